@@ -10,8 +10,13 @@ pub use transaction::syntax::{duration, invisible_character};
 /// # Errors
 /// Returns the errors of [`wal::whole_file::read`], and `InvalidData` for another encoding.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
-    transaction::syntax::decode(&wal::whole_file::read(path, bytes_max)?).map_err(|line| {
-        let cause = format!("line {line} is neither UTF-8 nor UTF-16; save the file as UTF-8");
+    let bytes = wal::whole_file::read(path, bytes_max)?;
+    let text = foundation::text::decode(&bytes).map_err(|error| {
+        let cause = format!(
+            "line {} is neither UTF-8 nor UTF-16; save the file as UTF-8",
+            error.line
+        );
         io::Error::new(io::ErrorKind::InvalidData, cause)
-    })
+    })?;
+    Ok(text.into_owned())
 }

@@ -95,7 +95,6 @@ pub struct Log {
     /// The checkpoint to keep for the next time.
     pub checkpoint: Checkpoint,
     /// The groups whose older records are lost. Only their records after the loss were verified.
-    #[doc(hidden)]
     pub cut_groups: Vec<u64>,
 }
 

@@ -70,9 +70,9 @@ impl File {
         if bytes.len() > 2 * TEXT_BYTES_MAX {
             return Err(too_large());
         }
-        let text = syntax::decode(bytes).map_err(|line| {
+        let text = foundation::text::decode(bytes).map_err(|error| {
             fail(
-                line,
+                error.line,
                 "it is neither UTF-8 nor UTF-16; save the file as UTF-8",
             )
         })?;
@@ -118,7 +118,6 @@ impl File {
     }
 
     /// Acts as [`Self::check_groups`] for a cluster whose ledgers may have been reassigned.
-    #[doc(hidden)]
     pub fn check_directory(&self, directory: &Directory) -> Result<(), FileError> {
         let groups = directory.groups();
         let together = match directory.version() {

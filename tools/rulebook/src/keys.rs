@@ -5,9 +5,9 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use foundation::text::decode;
 use rules::limits::APPROVERS_MAX;
 use rules::version::{Signature, SigningKey};
-use transaction::syntax::decode;
 use zerocopy::{FromBytes, IntoBytes};
 
 const SCHEME: &str = "ed25519:";
@@ -71,7 +71,12 @@ pub fn signatures_text(signatures: &[Signature]) -> String {
 /// Returns the number of the first line that is no signature, or that is one too many.
 pub fn parse_signatures(bytes: &[u8]) -> Result<Vec<Signature>, usize> {
     let mut all = Vec::new();
-    for (text, line) in decode(bytes)?.lines().zip(1_usize..) {
+    for (text, line) in decode(bytes)
+        .map_err(|error| error.line)?
+        .lines()
+        .zip(1_usize..)
+    {
+        // Where several files were joined into one, each may have brought its byte order mark.
         let text = text.trim().trim_start_matches('\u{feff}');
         if !text.is_empty() {
             let bytes = BASE64_STANDARD.decode(text).map_err(|_| line)?;

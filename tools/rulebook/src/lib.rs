@@ -5,12 +5,12 @@
 //! process and costs the nodes only reads.
 
 pub mod audit;
-#[doc(hidden)]
 pub mod customers;
 pub mod differences;
 pub mod examples;
 pub mod explanation;
 pub mod file;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 pub mod keys;
 mod lineage;

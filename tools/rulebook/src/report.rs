@@ -36,7 +36,6 @@ impl Day {
 
     /// Returns the time from which no transfer changes what a policy reports for the day.
     #[must_use]
-    #[doc(hidden)]
     pub fn end(&self, policy: &Policy) -> u64 {
         let ends = policy.rules.iter().map(|rule| match &rule.report {
             Some(Report::Above(total)) => self.summed(total).end,

@@ -33,7 +33,6 @@ pub enum ReadError {
     Malformed(u64),
     /// The answer needs an audit record that is among the rows whose loss this group has accepted.
     #[error("the audit records that this needs may be among the old rows which group {0} has lost")]
-    #[doc(hidden)]
     Lost(u64),
 }
 
@@ -101,14 +100,12 @@ pub fn newest(source: &mut impl Source) -> Result<(RulesState, Option<Accepted>)
 ///
 /// # Errors
 /// Fails if group 0 does not answer.
-#[doc(hidden)]
 pub fn copy_demands(source: &mut impl Source) -> Result<CopyDemands, ReadError> {
     let reply = source.query(GroupId(0), GET_RESIDENCY, &[])?;
     CopyDemands::decode(&reply).ok_or(ReadError::Malformed(0))
 }
 
 /// The rules that group 0 has in memory.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Active {
@@ -130,7 +127,6 @@ impl Active {
 ///
 /// # Errors
 /// Fails if group 0 does not answer.
-#[doc(hidden)]
 pub fn active(source: &mut impl Source) -> Result<Active, ReadError> {
     let body = RulesState::ACTIVE_POLICIES.to_le_bytes();
     let reply = source.query(GroupId(0), GET_RULES, &body)?;
@@ -142,14 +138,6 @@ pub fn active(source: &mut impl Source) -> Result<Active, ReadError> {
         (encoded, rest) = (after.split_at_checked(u32::from_le_bytes(*length) as usize))
             .ok_or(ReadError::Malformed(0))?;
         policies.push(Policy::decode(encoded).ok_or(ReadError::Malformed(0))?);
-    }
-    if policies.is_empty() {
-        // A node of an earlier release gives a policy only with the record of its version.
-        let numbers = BTreeSet::from([state.in_force.get(), state.newest.get()]);
-        for number in numbers.into_iter().filter(|number| *number > 0) {
-            let (_, accepted) = version(source, 0, number)?;
-            policies.extend(accepted.map(|one| one.version.policy().clone()));
-        }
     }
     Ok(Active { state, policies })
 }
@@ -241,7 +229,6 @@ pub(crate) fn last_loss(source: &mut impl Source, group: u64) -> Result<Option<u
 }
 
 /// Returns whether the record of this version is among the rows whose loss group 0 has accepted.
-#[doc(hidden)]
 pub fn is_version_lost(source: &mut impl Source, number: u64) -> bool {
     matches!(last_loss(source, 0), Ok(Some(_)))
         && matches!(version(source, 0, number), Err(ReadError::Lost(_)))

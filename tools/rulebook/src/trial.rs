@@ -44,7 +44,6 @@ pub struct Refused {
 pub struct Used {
     /// The id under which to add the amount to the total. Every trial returns the same id until it
     /// has been used, so the amount cannot be added twice.
-    #[doc(hidden)]
     pub id: u128,
     /// The name of the rule.
     pub rule: String,
@@ -69,7 +68,6 @@ pub struct Trial {
     /// The sums at the end of the trial.
     pub used: Vec<Used>,
     /// The indexes of the rules whose sums are not known, because they depend on who has sent a transfer.
-    #[doc(hidden)]
     pub unknown: BTreeSet<usize>,
 }
 
@@ -86,7 +84,6 @@ struct Sums {
 }
 
 /// The trial of a policy on a sequence of transfers.
-#[doc(hidden)]
 pub struct Trying {
     judge: Judge,
     lineage: Lineage,

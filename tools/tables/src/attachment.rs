@@ -152,7 +152,7 @@ impl Attachment {
                     ..Self::default()
                 },
                 Err(_) => Self {
-                    attachment_hex: Some(bytes.iter().map(|byte| format!("{byte:02x}")).collect()),
+                    attachment_hex: Some(hex::encode(bytes)),
                     ..Self::default()
                 },
             })

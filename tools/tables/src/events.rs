@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use foundation::text::Encoding;
 use ledger::details::{Details, LedgerDefinition};
 use ledger::pieces::PIECE_BYTES;
 
@@ -27,17 +28,16 @@ pub(crate) const VERBATIM: char = '\0';
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {
+    /// The encoding of a file without a byte order mark, if it is not UTF-8.
+    pub encoding: Option<&'static Encoding>,
     /// The way in which the amounts are written.
     pub notation: Notation,
     /// The decimal places of the ledgers that differ from `notation`.
-    #[doc(hidden)]
     pub decimals_by_ledger: BTreeMap<u32, u8>,
     /// The ledgers that the cluster has defined.
-    #[doc(hidden)]
     pub definitions: BTreeMap<u32, LedgerDefinition>,
     /// The ledger of each row that may omit it, such as a post, by the row's id. It only decides
     /// the unit of the amount.
-    #[doc(hidden)]
     pub ledgers_by_id: BTreeMap<u128, u32>,
     /// The ledger of the rows that need one and have none.
     pub ledger: Option<u32>,
@@ -58,13 +58,10 @@ pub struct Events<T> {
     /// The line on which each event begins.
     pub lines: Vec<usize>,
     /// The details of the events that have any, by their positions.
-    #[doc(hidden)]
     pub details: BTreeMap<usize, Details>,
     /// The lines that have text but are neither a header nor part of an event, each with what it is.
-    #[doc(hidden)]
     pub ignored: Vec<(usize, &'static str)>,
     /// A warning that the amounts may be in the wrong unit.
-    #[doc(hidden)]
     pub warning: Option<String>,
 }
 
@@ -122,10 +119,6 @@ enum Rounding {
 /// Collects the events and the faults of a file.
 pub(crate) struct Builder<'a, T> {
     options: &'a Options,
-    /// True if the file is not Unicode, so that its code page is only a guess.
-    pub(crate) is_encoding_guessed: bool,
-    /// The fault of the first description or metadata that depends on that guess.
-    encoding_doubt: Option<Fault>,
     events: Events<T>,
     faults: Vec<Fault>,
     /// The evidence for each field.
@@ -139,8 +132,6 @@ impl<'a, T: Event> Builder<'a, T> {
     pub(crate) fn new(options: &'a Options) -> Self {
         Self {
             options,
-            is_encoding_guessed: false,
-            encoding_doubt: None,
             events: Events {
                 all: Vec::new(),
                 lines: Vec::new(),
@@ -238,15 +229,9 @@ impl<'a, T: Event> Builder<'a, T> {
 
     /// Adds the event of a row, whose cells come with the indexes of their fields.
     pub(crate) fn row<'c>(&mut self, line: usize, cells: impl Iterator<Item = (usize, &'c str)>) {
-        let (mut texts, mut doubtful_name, mut doubtful_text) = (Vec::new(), None, None);
-        let is_guessed = self.is_encoding_guessed;
+        let mut texts = Vec::new();
         let own = cells.filter(|(at, cell)| {
             let field = &T::FIELDS[*at];
-            match is_guessed && !cell.is_ascii() {
-                true if field.is_detail() => doubtful_text = Some(*cell),
-                true if cell.contains('@') => doubtful_name = Some(*cell),
-                _ => {}
-            }
             texts.extend(
                 (field.is_detail() || *at == 0 && cell.contains('@'))
                     .then_some((field.name(), *cell)),
@@ -254,19 +239,6 @@ impl<'a, T: Event> Builder<'a, T> {
             !field.is_detail()
         });
         let event = self.event(line, own);
-        let doubt = |cell, fix| {
-            let cause = "may be misread for ever, because the file is not in UTF-8";
-            Fault::of_value(cell, cause, fix).at(line)
-        };
-        if let Some(cell) = doubtful_name {
-            return self.refuse(doubt(cell, "save it as CSV UTF-8"));
-        }
-        if let Some(cell) =
-            doubtful_text.filter(|_| self.encoding_doubt.is_none() && !self.options.is_exact)
-        {
-            let fix = "save it as CSV UTF-8, or give  --exact  if the file is in Windows-1252";
-            self.encoding_doubt = Some(doubt(cell, fix));
-        }
         match event.and_then(|event| Ok((event, details(&texts)?))) {
             Ok((event, details)) => {
                 self.events.details.extend(
@@ -399,7 +371,6 @@ impl<'a, T: Event> Builder<'a, T> {
             ));
         }
         self.faults.extend(last);
-        self.faults.extend(self.encoding_doubt);
         // The check for rounding needs all rows. It is reported without them if another fault advises `--exact`, so that
         // nobody turns it off without having seen it.
         if self.faults.is_empty()

@@ -48,7 +48,6 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     const FLAGS: &'static [&'static str];
     /// True if a file replaces a complete list of ids, so that a skipped or misread id would be
     /// removed from that list.
-    #[doc(hidden)]
     const IS_LIST: bool = false;
 
     /// Returns the id.
@@ -67,7 +66,6 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     fn without_amount(&mut self) {}
 
     /// Returns the fault of a value that the ledger would accept, but that is probably not meant.
-    #[doc(hidden)]
     fn implausibility(&self) -> Option<Fault> {
         None
     }
@@ -156,7 +154,6 @@ impl Event for Count {
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Customer<const IS_OWNER: bool> {
     /// The id of the account, or the owner.
     pub id: U128,

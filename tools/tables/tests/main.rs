@@ -1,5 +1,6 @@
 //! Tests that files are read as people and spreadsheets save them, and that nothing is guessed.
 
+use foundation::text::Encoding;
 use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags as F};
 use proptest::prelude::*;
@@ -55,19 +56,9 @@ fn every_way_to_save_a_file_gives_the_same_transfers() {
         format!("sep=,\n\"Payments, Zürich\n\n{CSV}"),
     ];
     let mut files = Vec::from_iter(texts.map(String::into_bytes));
-    for text in [CSV.to_owned(), format!("\u{feff}{JSON}")] {
+    for text in [CSV, JSON].map(|text| format!("\u{feff}{text}")) {
         files.extend([u16::to_le_bytes, u16::to_be_bytes].map(|unit| wide(&text, unit)));
     }
-    let (before, after) = CSV.split_once("1234567").expect("the amount");
-    files.push(
-        [
-            b"Z\xfcrich\n",
-            before.as_bytes(),
-            b"1\x92234\x92567",
-            after.as_bytes(),
-        ]
-        .concat(),
-    );
     for file in files {
         let read = tables::read::<Transfer>(&file, &Options::default());
         let all = read.map(|events| events.all);
@@ -77,6 +68,29 @@ fn every_way_to_save_a_file_gives_the_same_transfers() {
             "{}",
             String::from_utf8_lossy(&file)
         );
+    }
+}
+
+#[test]
+fn another_encoding_is_refused_until_it_is_named() {
+    let file = |description: &[u8]| [b"id,ledger,code,description\n1,1,1,", description].concat();
+    let without_mark = wide("id,ledger,code,description\n1,1,1,Иван", u16::to_le_bytes);
+    for (label, file, description) in [
+        ("windows-1252", file(b"Z\xfcrich \x80"), "Zürich €"),
+        ("windows-1251", file(b"\xc8\xe2\xe0\xed"), "Иван"),
+        ("shift_jis", file(b"\x93\x8c\x8b\x9e"), "東京"),
+        ("utf-16le", without_mark, "Иван"),
+    ] {
+        let mut options = Options::default();
+        let faults = tables::read::<Account>(&file, &options).expect_err(label);
+        assert!(faults[0].fix.contains("--encoding"), "{faults:?}");
+
+        options.encoding = Encoding::for_label(label.as_bytes());
+        let read = tables::read::<Account>(&file, &options).expect(label);
+        let in_utf8 = format!("id,ledger,code,description\n1,1,1,{description}");
+        let expected = tables::read::<Account>(in_utf8.as_bytes(), &Options::default());
+        assert_eq!(read.details.len(), 1);
+        assert_eq!(read.details, expected.expect("UTF-8").details);
     }
 }
 
@@ -242,12 +256,9 @@ fn the_files_of_excel_pandas_and_r_have_the_same_amounts() {
         b"memo,id,debit,credit,amount\n\"Flat 2,\nHigh Street\",1,1,2,1.50\nrent,2,1,2,100000\n",
     ] {
         let expected = Ok((vec![150, 10_000_000], None));
-        assert_eq!(
-            amounts(file, &in_euros()),
-            expected,
-            "{}",
-            file.escape_ascii()
-        );
+        let mut options = in_euros();
+        options.encoding = Encoding::for_label(b"windows-1252");
+        assert_eq!(amounts(file, &options), expected, "{}", file.escape_ascii());
     }
     let with_totals = "June\n;;;\nID;Debit;Credit;Amount\n1;1;2;1,50\nRent;;;1,50\n2;1;2;2\n;;;2\nTotal;2;4;3,50\n";
     let events = tables::read::<Transfer>(with_totals.as_bytes(), &in_euros()).expect("it adds up");

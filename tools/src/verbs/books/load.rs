@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use foundation::text::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use rulebook::words;
 use tables::events::{Events, Options};
@@ -57,10 +58,28 @@ pub(super) struct Arguments {
     exact: bool,
 
     #[command(flatten)]
+    text: Text,
+
+    #[command(flatten)]
     amounts: Amounts,
 
     #[command(flatten)]
     connection: Connection,
+}
+
+/// The flag of every command that reads a table.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Text {
+    /// Encoding of the file, such as windows-1252, shift_jis or utf-16le [default: UTF-8, or what the
+    /// file's byte order mark says]
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    pub(crate) encoding: Option<&'static Encoding>,
+}
+
+fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(label.as_bytes()).ok_or(
+        "expected a label of the WHATWG Encoding Standard, such as windows-1252, iso-8859-2, gbk or shift_jis",
+    )
 }
 
 /// The control totals of one ledger's rows.
@@ -139,7 +158,7 @@ fn read_and_check<T: Booked>(
 ) -> Result<(Events<T>, Option<Ledger<'_>>), Failure> {
     let mut options = arguments.amounts.options(&arguments.connection)?;
     (options.ledger, options.code) = (arguments.ledger, arguments.code);
-    options.is_exact = arguments.exact;
+    (options.is_exact, options.encoding) = (arguments.exact, arguments.text.encoding);
     options.ignored.clone_from(&arguments.ignore);
     let (bytes, name) = (bytes_of(&arguments.file)?, name_of(&arguments.file));
     // A transfer that posts a hold may omit its ledger, so the scale of its amount is not known yet. This first pass
@@ -182,9 +201,6 @@ fn read_and_check<T: Booked>(
     }
     drop(bytes);
     if let Some(ledger) = &ledger {
-        if !events.details.is_empty() {
-            super::details::check_level(ledger, &name)?;
-        }
         rejections::refuse(
             &checks::in_cluster(&events.all, &pendings, ledger)?,
             &events,

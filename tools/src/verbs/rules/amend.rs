@@ -76,6 +76,9 @@ pub(super) struct MarkArguments {
     exact: bool,
 
     #[command(flatten)]
+    text: load::Text,
+
+    #[command(flatten)]
     customers: Customers,
 }
 
@@ -98,6 +101,9 @@ pub(super) struct CountArguments {
     /// Accept long numbers that look as if a spreadsheet had rounded them
     #[arg(long)]
     exact: bool,
+
+    #[command(flatten)]
+    text: load::Text,
 
     #[command(flatten)]
     connection: Connection,
@@ -220,6 +226,7 @@ fn read_list<T: Event>(list: &Path, options: &Options) -> Result<BTreeSet<u128>,
 /// Sets and removes the mark so that exactly the customers in the list have it.
 fn mark_list(arguments: &MarkArguments, list: &Path, output: Output) -> Result<Answer, Failure> {
     let (customers, mut options) = (&arguments.customers, Options::default());
+    options.encoding = arguments.text.encoding;
     (options.ignored, options.is_exact) = (arguments.ignore.clone(), arguments.exact);
     let listed = match customers.owner {
         true => read_list::<Customer<true>>(list, &options)?,
@@ -288,6 +295,7 @@ fn check_counts(name: &str, policies: &[Policy], rows: &[Count]) -> Result<(), F
 
 pub(super) fn count(arguments: &CountArguments, output: Output) -> Result<Answer, Failure> {
     let mut options = Options::default();
+    options.encoding = arguments.text.encoding;
     (options.ledger, options.is_exact) = (arguments.ledger, arguments.exact);
     let rows = load::read_file::<Count>(&arguments.file, &options)?;
     let one = |row: &Count| {
