@@ -1,5 +1,4 @@
-//! The layout of a cluster and the options of a node, which are read from TOML and validated before
-//! anything starts.
+//! The layout of a cluster and the options of a node, which are validated before anything starts.
 //!
 //! - A `Layout` is the same on every node, and is fixed when the data folders are formatted. Nodes
 //!   compare its digest in the handshake, so nodes with different layouts never exchange a message.
@@ -143,8 +142,7 @@ pub enum Io {
 }
 
 /// Options of one node. Not part of the layout: nodes may differ.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The I/O driver.
     pub io: Io,
@@ -156,28 +154,22 @@ pub struct Options {
     pub connections_max: u32,
     /// The maximum disk space for the log of one core. Above it, writes are refused with "storage
     /// full".
-    #[serde(rename = "log_max")]
     pub log_bytes_max: ByteSize,
     /// A group takes a snapshot when its log has grown by this many bytes since the last one, which
     /// bounds the replay after a restart. 0 disables snapshots, so the log is never truncated.
-    #[serde(rename = "image_after")]
     pub image_after_bytes: ByteSize,
     /// The bytes of log that one core keeps for lagging replicas. Above this amount, entries that
     /// snapshots cover are truncated. The value is capped at half of `log_max`.
-    #[serde(rename = "log_keep")]
     pub log_keep_bytes: ByteSize,
     /// The rate limit, in bytes per second and core, for sending and fetching snapshots when a
     /// replica needs one. 0 means unlimited.
-    #[serde(rename = "fetch_rate")]
     pub fetch_bytes_per_second: ByteSize,
     /// The rate, in bytes per second and core, at which the log is scrubbed: read again to find
     /// corruption while peers can still repair it. 0 disables scrubbing.
-    #[serde(rename = "scrub_rate")]
     pub scrub_bytes_per_second: ByteSize,
     /// If set, the node refuses a data folder that belongs to another cluster.
     pub cluster: Option<u64>,
     /// The archived log, which keeps entries that are truncated from the log. It is off by default.
-    #[serde(skip)]
     pub history: Option<ArchiveOptions>,
     /// The gateway for clients of TigerBeetle; off by default.
     pub tigerbeetle: Option<GatewayOptions>,
@@ -318,25 +310,6 @@ const LAYOUT_KEYS: &[Key] = &[
         name: "node",
         within: &[Key::plain("id"), Key::plain("address")],
     },
-];
-
-const OPTIONS_KEYS: &[Key] = &[
-    Key::plain("io"),
-    Key::plain("cpus"),
-    Key::plain("connections_max"),
-    Key::plain("log_max"),
-    Key::plain("image_after"),
-    Key::plain("log_keep"),
-    Key::plain("fetch_rate"),
-    Key::plain("scrub_rate"),
-    Key::plain("cluster"),
-    Key {
-        name: "tigerbeetle",
-        within: &[Key::plain("address"), Key::plain("anywhere")],
-    },
-    Key::plain("awake_us"),
-    Key::plain("election_timeout_ms"),
-    Key::plain("stopwatch"),
 ];
 
 /// The TOML representation of a layout.
@@ -531,16 +504,6 @@ impl Layout {
 }
 
 impl Options {
-    /// Deprecated: parses options from TOML, with other keys than the settings file of `quorate
-    /// start`.
-    ///
-    /// # Errors
-    /// Returns a `ConfigError` for invalid TOML or an unknown key.
-    #[deprecated(since = "0.1.0", note = "set the fields of `Options` directly")]
-    pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        keys::read(text, OPTIONS_KEYS)
-    }
-
     /// Validates the options against a layout.
     ///
     /// # Errors

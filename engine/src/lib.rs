@@ -16,7 +16,6 @@ pub mod client;
 pub mod config;
 mod network;
 pub mod node;
-mod old_names;
 mod runtime;
 mod server;
 mod service;
@@ -29,7 +28,6 @@ pub use crate::network::{access, addresses, local_users, tls};
 pub use crate::node::{monitor, security};
 pub use crate::runtime::{core, driver};
 pub use crate::server::restore;
-#[doc(hidden)]
 pub use crate::service::background;
 pub use crate::service::{changes, gateway, ledger_client, prefault, region, resolver, spill};
 pub use crate::storage::{folder, keys, log};
@@ -47,7 +45,7 @@ pub use net::demand::{Durability, Freshness};
 pub use net::tls::name::Holder;
 pub use raft::caller::Caller;
 pub use raft::ids::{GroupId, Index, NodeId};
-pub use shard::manifest;
+pub use shard::group::manifest;
 
 pub use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, QueryCost, QuerySlice, Refusal, RestoreError,
@@ -63,12 +61,3 @@ pub use crate::ledger_client::{LedgerClient, LedgerClientError, Pending};
 pub use crate::log::format;
 pub use crate::node::{Node, NodeBuilder};
 pub use crate::server::{Server, ServerBuilder, ServerStopper, TestLedger};
-
-// Former names, for programs that use them.
-#[doc(hidden)]
-pub use crate::ledger_client::LedgerClientError as TellerError;
-#[doc(hidden)]
-#[allow(deprecated, reason = "for programs that use them")]
-pub use crate::old_names::{Teller, door, history, past, stock, teller};
-#[doc(hidden)]
-pub use raft::state_machine::Shelved;

@@ -77,14 +77,12 @@ impl Server {
     }
 
     /// Returns the recorder to which the HTTP API adds the latencies of its requests.
-    #[doc(hidden)]
     #[must_use]
     pub fn front_ends(&self) -> FrontEnds {
         self.front_ends.clone()
     }
 
     /// Returns the clocks from which the ledgers take their time.
-    #[doc(hidden)]
     #[must_use]
     pub fn clock(&self) -> NodeClock {
         self.clock.clone()

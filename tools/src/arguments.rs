@@ -3,6 +3,7 @@
 //! The flags of a subcommand are in its own file. All help texts come from doc comments.
 
 use std::ffi::OsString;
+use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -11,7 +12,6 @@ use log::LevelFilter;
 use crate::catalogue::usage;
 use crate::choices::{Format, Output};
 use crate::failure::Failure;
-use crate::old_spellings::{with_old_flags, with_present_command};
 use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::books::{account, transfer, trial_balance};
@@ -28,6 +28,12 @@ const SECTIONS: [(&str, &str); 4] = [
     ("cluster", "Maintain"),
 ];
 
+/// The version, with the commit if the build was given one in `QUORATE_COMMIT`, as packages are.
+pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let version = env!("CARGO_PKG_VERSION");
+    option_env!("QUORATE_COMMIT").map_or(version.into(), |commit| format!("{version} ({commit})"))
+});
+
 const EXAMPLES: &str = "\
 Examples:
   quorate demo
@@ -40,7 +46,7 @@ Examples:
 
 /// A ledger on a thread-per-core, multi-Raft storage engine.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version = env!("QUORATE_VERSION"), after_help = EXAMPLES, max_term_width = 100)]
+#[command(name = "quorate", version = VERSION.as_str(), after_help = EXAMPLES, max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) verb: Verb,
@@ -162,10 +168,9 @@ impl Cli {
             Ok(settings) => settings,
             Err(failure) => return ParsedLine::Refused(wanted_output(&line), failure),
         };
-        let mut words = with_present_command(line.clone());
+        let mut words = line.clone();
         words.extend(settings.words());
-        let mut command = with_old_flags(Self::command())
-            .mut_args(|flag| without_overridden_variable(flag, &line));
+        let mut command = Self::command().mut_args(|flag| without_overridden_variable(flag, &line));
         if line.iter().any(|word| word == "-h") {
             command = command.mut_subcommands(start::with_short_help);
         }
@@ -335,11 +340,11 @@ mod tests {
 
     #[test]
     fn the_definitions_hold_together() {
-        with_old_flags(Cli::command()).debug_assert();
+        Cli::command().debug_assert();
     }
 
     #[test]
-    fn every_verb_has_examples_and_they_parse_without_old_spellings() {
+    fn every_verb_has_examples_and_they_parse() {
         for (line, command) in commands() {
             let help = command.get_after_help().unwrap_or_default().to_string();
             let examples = Vec::from_iter(help.lines().filter(|one| one.starts_with("  quorate ")));

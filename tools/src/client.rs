@@ -101,10 +101,6 @@ impl<'a> Ledger<'a> {
             reserved: if is_brief { Moment::WITHOUT_CHANGED } else { 0 }.into(),
         }));
         let rows = self.request_all_groups(|client| client.balances_at(&queries))?;
-        if is_brief && rows.len() < queries.len() {
-            // A node of an earlier release omits rows from a brief query, so repeat it in full.
-            return self.balances(accounts, time, false);
-        }
         let by_id = rows.chunk_by(|one, next| one.account_id == next.account_id);
         let by_id = BTreeMap::from_iter(by_id.map(|rows| (rows[0].account_id, rows)));
         let balance = |account: &&Account| match by_id.get(&account.id).filter(|_| existed(account))
@@ -191,9 +187,6 @@ fn failure(nodes: &Nodes, error: &LedgerClientError) -> Failure {
     let entry = match error {
         LedgerClientError::Busy => &cluster::BUSY,
         LedgerClientError::TooMuch => &crate::catalogue::usage::COMMAND_LINE,
-        LedgerClientError::Refused(net::tigerbeetle::message::Reason::InvalidOperation) => {
-            &cluster::NOT_UPGRADED
-        }
         LedgerClientError::NoNode(Some(cause)) if is_forbidden(cause) => {
             &cluster::CERTIFICATE_REFUSED
         }
@@ -212,8 +205,8 @@ pub(crate) const fn is_forbidden(error: &ClientError) -> bool {
     )
 }
 
-/// Returns the result of a read of the compliance rules, or an empty value if the cluster is below
-/// format level 5 or the client may not read the rules.
+/// Returns the result of a read of the compliance rules, or an empty value if the client may not
+/// read them.
 pub(crate) fn rules_if_readable<T: Default>(
     read: Result<T, ReadError>,
     nodes: &Nodes,

@@ -354,7 +354,7 @@ mod tests {
         for (text, ago) in [
             ("1h30m ago", 3 * HOUR / 2),
             ("1 day ago", DAY),
-            ("1.5d ago", 36 * HOUR),
+            ("36h ago", 36 * HOUR),
             ("1 month ago", 30 * DAY),
             ("100 years ago", JULY),
         ] {

@@ -21,7 +21,6 @@ mod keys;
 mod logger;
 mod membership_change;
 mod nodes;
-mod old_spellings;
 mod out_file;
 mod panics;
 mod polling;

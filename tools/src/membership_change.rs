@@ -16,10 +16,6 @@ use engine::addresses::place::Place;
 use engine::clock::SystemClock;
 use engine::members::{self, Placed, Placement, Progress, Target, TargetError};
 use engine::members::{DryRun, GroupVoters};
-use net::client::ClientError;
-use net::handshake::LEVEL_OF_MEMBERS;
-use net::refusal::Refusal;
-use net::session::SessionError;
 use raft::pool::Pool;
 
 use crate::catalogue::cluster;
@@ -35,17 +31,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The minimum interval between two log lines about the progress.
 const LOG_EVERY_NS: u64 = 2_000_000_000;
 
-/// The error with which older versions answer any request under an operator's certificate.
-const REQUESTS_FORBIDDEN: SessionError = SessionError::ToldOff(Refusal::NotAllowed(3));
-
 /// The latest reports of a cluster's nodes about their membership.
 pub(crate) struct Survey<'a> {
     given_nodes: &'a Nodes,
     contact: &'a Contact,
     /// The addresses from the command line, which take precedence over those that the nodes report.
     given: BTreeMap<u32, Place>,
-    /// The progress of each core that has groups, for each node that answered. The list is empty if
-    /// the node's version is too old to report it.
+    /// The progress of each core that has groups, for each node that answered.
     pub(crate) answers: BTreeMap<u32, Vec<Progress>>,
     /// The site, the keys and the store of each node that answered.
     pub(crate) placements: BTreeMap<u32, Placement>,
@@ -98,8 +90,8 @@ impl<'a> Survey<'a> {
         }
         if survey.newest.groups == 0 {
             return Err(survey.failure(
-                &cluster::NOT_UPGRADED,
-                "the nodes that answer run an older version",
+                &cluster::NOBODY_ANSWERS,
+                "the nodes that answer report no groups",
             ));
         }
         // A node that was offline has an outdated list of members. Repeat until no newer list
@@ -125,19 +117,6 @@ impl<'a> Survey<'a> {
     pub(crate) fn level(&self) -> u8 {
         let lowest = |cores: &Vec<Progress>| cores.iter().map(|core| core.level).min();
         self.answers.values().filter_map(lowest).max().unwrap_or(0)
-    }
-
-    /// Fails unless the cluster's format level supports membership changes.
-    pub(crate) fn check_level(&self) -> Result<(), Failure> {
-        match self.level() {
-            level if raft::levels::Features::of(level).membership_changes => Ok(()),
-            level => Err(self.failure(
-                &cluster::NOT_UPGRADED,
-                format!(
-                    "its level is {level}, and membership changes need level {LEVEL_OF_MEMBERS}"
-                ),
-            )),
-        }
     }
 
     /// Returns the latest target configuration, or the initial configuration if there has been no
@@ -433,7 +412,7 @@ fn query_node(
         }
         match members::send_change(&mut connection, command.to_vec().into(), TIMEOUT) {
             Ok(Some(core_report)) if core_report.progress.groups > 0 => cores.push(core_report),
-            Ok(_) | Err(ClientError::Session(REQUESTS_FORBIDDEN)) => break,
+            Ok(_) => break,
             Err(error) => return Err(error.into()),
         }
     }

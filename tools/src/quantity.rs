@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(millis("2 m"), Ok(120_000));
         assert_eq!(millis("1h"), Ok(3_600_000));
         assert_eq!(millis("1m30s"), Ok(90_000));
-        assert_eq!(millis("1h 2.5s 7ms"), Ok(3_602_507));
+        assert_eq!(millis("1h 2.507s"), Ok(3_602_507));
         assert_eq!(
             parse_duration_in("200", "us"),
             Ok(Duration::from_micros(200))

@@ -81,7 +81,6 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
 fn of_core_change(error: &EngineError, source: &io::Error, location: &str) -> Failure {
     let refused = |cause| Failure::new(&disk::CORES_UNCHANGED, cause, location).also_at("--cores");
     let remedy = match source.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(CoreChangeError::Level(_)) => "run `quorate cluster upgrade`",
         Some(CoreChangeError::Damaged(_) | CoreChangeError::Copied(_)) => {
             "wait until `quorate status` is healthy"
         }

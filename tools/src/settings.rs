@@ -18,7 +18,6 @@ use std::ffi::{OsStr, OsString};
 use clap::{Command, CommandFactory};
 
 use crate::arguments::Cli;
-use crate::old_spellings::with_old_flags;
 
 const PREFIX: &str = "QUORATE_";
 
@@ -70,7 +69,7 @@ pub(crate) fn join_lists(line: impl IntoIterator<Item = OsString>) -> Vec<OsStri
         let text = word.to_str().unwrap_or_default();
         if text.starts_with("--") {
             let flag = text.split('=').next().unwrap_or(text);
-            let lists = lists.get_or_insert_with(|| list_flags(&with_old_flags(Cli::command())));
+            let lists = lists.get_or_insert_with(|| list_flags(&Cli::command()));
             in_list = lists.iter().any(|list| list == flag);
         }
         words.push(word);
@@ -88,10 +87,7 @@ fn goes_on(last: &OsStr, word: &OsStr) -> bool {
 /// Returns the names of all flags whose value is a list, in a command and its subcommands.
 fn list_flags(command: &Command) -> Vec<String> {
     let lists = (command.get_arguments()).filter(|flag| flag.get_value_delimiter().is_some());
-    let names = lists.flat_map(|flag| {
-        let aliases = flag.get_all_aliases().into_iter().flatten();
-        aliases.chain(flag.get_long())
-    });
+    let names = lists.filter_map(|flag| flag.get_long());
     let below = command.get_subcommands().flat_map(list_flags);
     names.map(|name| format!("--{name}")).chain(below).collect()
 }

@@ -227,19 +227,19 @@ pub fn prove(client: &tb::Client, moved: u64, load: &Load) {
 
 /// A pseudorandom number generator that yields the same numbers in every run.
 #[derive(Clone, Debug)]
-pub struct Dice(net::dice::Dice);
+pub struct Dice(foundation::split_mix::SplitMix64);
 
 impl Dice {
     /// Returns the generator that is seeded with a client's number.
     #[must_use]
     pub fn of(client: u64) -> Self {
         let seed = 0x9e37_79b9_7f4a_7c15 ^ client.wrapping_mul(0xd134_2543_de82_ef95);
-        Self(net::dice::Dice::new(seed))
+        Self(foundation::split_mix::SplitMix64::new(seed))
     }
 
     /// Returns the next 64 random bits.
     pub fn draw(&mut self) -> u64 {
-        self.0.roll()
+        self.0.next_u64()
     }
 
     /// Returns a random number below `most`.

@@ -20,7 +20,6 @@ const PAUSE: Duration = Duration::from_millis(10);
 impl ClientError {
     /// Returns whether this error means that the node does not know the operation. A node with TLS
     /// refuses an unknown operation as not allowed.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_unknown_operation(&self) -> bool {
         use ConnectionError::Session;
@@ -41,7 +40,6 @@ impl Client {
     ///
     /// # Errors
     /// Fails if group 0 does not answer.
-    #[doc(hidden)]
     pub fn directory(&mut self) -> Result<Directory, ClientError> {
         let (known, began) = (
             self.directory.as_ref().map(Directory::version),
@@ -69,7 +67,6 @@ impl Client {
     ///
     /// # Errors
     /// Fails if group 0 does not answer.
-    #[doc(hidden)]
     pub fn with_directory<T>(
         &mut self,
         mut work: impl FnMut(&mut Self, &Directory) -> T,
@@ -87,7 +84,6 @@ impl Client {
 
     /// Forgets the directory, so that groups answer this client's reads even if their ledgers have
     /// changed.
-    #[doc(hidden)]
     pub fn forget_directory(&mut self) {
         (self.directory, self.is_outdated) = (None, false);
     }
@@ -97,14 +93,13 @@ impl Client {
     ///
     /// # Errors
     /// Fails if group 0 does not answer.
-    #[doc(hidden)]
     pub fn listing(&mut self) -> Result<Listing, ClientError> {
         let first = Listing {
             published: Directory::new(self.layout.groups),
             proposed: None,
         };
         let listing = match self.request(GroupId(0), GET_DIRECTORY, Vec::new()) {
-            // The nodes of earlier releases have no directory.
+            // Only the built-in ledger has a directory.
             Err(error) if error.is_unknown_operation() => first,
             reply => Listing::decode(&reply?).ok_or(ClientError::Refused(Status::Malformed))?,
         };

@@ -50,10 +50,10 @@ pub struct Undiscovered {
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct ClusterAnswer {
     nodes: Vec<u32>,
-    /// The address of core 0 of each node; missing in answers of older versions.
+    /// The address of core 0 of each node.
     #[serde(default)]
     addresses: Vec<SocketAddr>,
-    /// The host and port of each node as they were configured; also missing in answers of older versions.
+    /// The host and port of each node as they were configured.
     #[serde(default)]
     places: Vec<String>,
     cores: u16,

@@ -5,8 +5,8 @@
 //! - A gap is not an error: the reader reports which entries are gone and where the log continues.
 
 use raft::ids::GroupId;
-use shard::entry::EntryHead;
-pub use shard::entry::EntryKind;
+use shard::group::entry::EntryHead;
+pub use shard::group::entry::EntryKind;
 use shard::history::{AnswerHead, ENTRIES, PieceHead, parse};
 
 use crate::client::{Client, ClientError};
@@ -176,7 +176,7 @@ mod tests {
             crc: crc32fast::hash(&PAYLOAD).into(),
             from: (from as u32).into(),
             here: ((to - from) as u32).into(),
-            head: [0; shard::entry::HEAD_BYTES],
+            head: [0; shard::group::entry::HEAD_BYTES],
         };
         [piece.as_bytes(), &PAYLOAD[from..to]].concat()
     }

@@ -14,10 +14,8 @@ use net::checksum::crc;
 use net::client::{ClientConnection, ClientError};
 use net::request::{ReplyHead, RequestHead, Status};
 pub use raft::target::{Sizes, Target, TargetError};
-#[doc(hidden)]
 pub use shard::peers::placement::{Placement, count_sites};
 use shard::shard::orders::{CORE, ORDER};
-#[doc(hidden)]
 pub use shard::shard::orders::{DryRun, GroupVoters, assignment_body, order_body};
 pub use shard::shard::orders::{Node, Nodes, Placed, Progress};
 
@@ -61,7 +59,6 @@ pub fn placed_progress(
 ///
 /// # Errors
 /// Fails like [`progress`].
-#[doc(hidden)]
 pub fn send_change(
     core: &mut ClientConnection,
     body: Bytes,
@@ -161,7 +158,6 @@ pub fn format_joining_with_origin(
 ///
 /// # Errors
 /// Fails if the folder cannot be written.
-#[doc(hidden)]
 pub fn mark_as_in_pool(dir: &Path) -> Result<(), Error> {
     File::create(dir.join(POOL_FILE))?.sync_all()?;
     File::open(dir)?.sync_all()

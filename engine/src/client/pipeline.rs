@@ -106,7 +106,6 @@ impl Client {
 
     /// Sends a read without a body to each node in turn, and returns the reply of the group's
     /// leader, or `None` if no leader answers. An ordinary read might be served by another replica.
-    #[doc(hidden)]
     pub fn read_at_leader(&mut self, group: u64, operation: u8) -> Option<Bytes> {
         let request = Ask {
             group,
@@ -122,7 +121,6 @@ impl Client {
 
     /// Returns two values from the status of a group's leader: the section `backup`, and the number of
     /// the first file of old transfers that the group has lost.
-    #[doc(hidden)]
     pub fn losses_at_leader(&mut self, group: u64) -> Option<(serde_json::Value, Option<u64>)> {
         let nodes = Vec::from_iter(self.layout().nodes.iter().map(|node| NodeId(node.id)));
         nodes.into_iter().find_map(|node| {

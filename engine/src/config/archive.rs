@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cold::offload::Policy;
-use shard::sealed_segments::History;
+use shard::group::sealed_segments::History;
 
 use crate::config::size::ByteSize;
 

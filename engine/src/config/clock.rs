@@ -46,7 +46,6 @@ impl shard::clock::Clock for SystemClock {
 
 /// The clocks from which a node's ledgers take their time. They are the system's clocks, unless a [`crate::TestLedger`]
 /// has advanced the wall clock.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct NodeClock {
     pub(crate) of_test: Option<Arc<TestClock>>,

@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-pub use shard::open::OpenError;
+pub use shard::recovery::open::OpenError;
 pub use wal::Shortage;
 use wal::{DeviceError, ReadError, WalError};
 

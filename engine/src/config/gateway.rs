@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 use crate::config::error::EngineError;
 
 /// The options of the gateway.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayOptions {
     /// The address on which the gateway listens.
     pub address: SocketAddr,
     /// Allows non-loopback addresses. Anybody who can connect can then move money.
-    #[serde(default)]
     pub anywhere: bool,
 }
 

@@ -25,8 +25,6 @@ impl Key {
 /// Reads `text` as a `T`. Refuses keys outside `known` first, so that a typing mistake is reported
 /// as one.
 pub(crate) fn read<T: DeserializeOwned>(text: &str, known: &[Key]) -> Result<T, ConfigError> {
-    // Some editors on Windows begin a file with a byte order mark.
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let table = DeTable::parse(text).map_err(|error| syntax(text, &error))?;
     check(text, table.get_ref(), known)?;
     toml::from_str(text).map_err(|error| syntax(text, &error))

@@ -208,16 +208,8 @@ fn a_layout_that_cannot_run_is_refused() {
 }
 
 #[test]
-#[expect(deprecated, reason = "the deprecated parser must keep working")]
-fn options_are_read_and_checked_against_the_layout() {
-    let options = Options::parse(
-        "io = \"threads\"\ncpus = [0, 1]\nlog_max = \"1GiB\"\nimage_after = \"64MiB\"\n",
-    )
-    .expect("good options");
-    assert_eq!(options.io, Io::Threads);
-    assert_eq!(options.check(&good()), Ok(()));
-    assert_eq!(options.log_bytes_max, ByteSize(1 << 30));
-    assert_eq!(options.image_after_bytes, ByteSize(64 << 20));
+fn options_are_checked_against_the_layout() {
+    assert_eq!(Options::default().check(&good()), Ok(()));
     let tiny = Options {
         log_bytes_max: ByteSize(1 << 20),
         ..Options::default()
@@ -246,15 +238,4 @@ fn options_are_read_and_checked_against_the_layout() {
         unsealed.check(&good()),
         Err(ConfigError::HistoryWithoutImages)
     );
-    assert!(matches!(
-        Options::parse("iO = \"threads\""),
-        Err(ConfigError::UnknownKey {
-            suggestion: Some("io"),
-            ..
-        })
-    ));
-    assert!(matches!(
-        Options::parse("io = \"epoll\""),
-        Err(ConfigError::Syntax { line: 1, .. })
-    ));
 }

@@ -2,7 +2,6 @@
 
 use ledger::operations::{OPERATIONS, Operation, Role};
 use net::tls::name::Holder;
-#[doc(hidden)]
 pub use raft::caller::NAMED;
 pub use shard::operations as core_operations;
 

@@ -11,7 +11,6 @@
 //!   are kept in a separate file.
 //! - Names are resolved when a node starts, and repeatedly while their node is unreachable.
 
-#[doc(hidden)]
 pub mod host_name;
 pub(crate) mod lookup;
 pub(crate) mod name_resolver;

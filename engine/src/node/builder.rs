@@ -166,7 +166,6 @@ impl NodeBuilder {
             founding: folder.founding(),
             origin: folder.origin(),
             lacks_restored_state: folder.lacks_restored_state(core),
-            level: folder.level,
             addresses: addresses.clone(),
             options: options.clone(),
             losses: all.losses.clone(),

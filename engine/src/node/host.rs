@@ -11,7 +11,7 @@ use net::transport::Transport;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::state_machine::StateMachine;
 use shard::metrics::incident::Incident;
-use shard::open::{Meanwhile, OpenError};
+use shard::recovery::open::{Meanwhile, OpenError};
 use shard::setup::Setup;
 use shard::shard::{NextTurn, NodeSplits, SetAside, Shard};
 use wal::archive::folder::{ArchiveThread, FolderArchive};
@@ -55,8 +55,6 @@ pub(crate) struct Host<M> {
     /// True if the cluster was restored from a backup but this disk lacks the restored state, which
     /// means that the disk is a replacement.
     pub(crate) lacks_restored_state: bool,
-    /// The highest format level to which groups may rise automatically.
-    pub(crate) level: u8,
     /// The node addresses that the operator has configured on this node.
     pub(crate) addresses: Addresses,
     pub(crate) options: Options,
@@ -373,7 +371,6 @@ impl<M: StateMachine + 'static> Host<M> {
         // The gateway opens when all cores have started, possibly before this core's event loop first
         // runs.
         shard.take_incidents(|incident| report(incident, &self.notices, &self.gateway));
-        shard.hold_level(self.level);
         shard.set_encryption(self.encryption.of_core(core));
         let store = self
             .options

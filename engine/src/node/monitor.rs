@@ -14,15 +14,13 @@ use raft::state_machine::StateMachine;
 pub use raft::state_machine::TableFill;
 use serde_json::Value;
 use shard::Shard;
-#[doc(hidden)]
 pub use shard::metrics::load;
 pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
+pub use shard::metrics::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 pub use shard::metrics::{ANNEX, kinds, slow};
 use shard::setup::RetentionOptions;
-#[doc(hidden)]
 pub use shard::status_document;
-pub use shard::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use wal::Device;
 
 use crate::config::Options;
@@ -32,7 +30,6 @@ use crate::network::addresses::place::Place;
 use crate::node::security::SecurityReport;
 use crate::service::region::bank::{Bank, NodeReport};
 use crate::storage::folder::Folder;
-#[doc(hidden)]
 pub use crate::telemetry::front_ends;
 use crate::telemetry::front_ends::FrontEnds;
 use crate::telemetry::notices::event::Event;
@@ -132,7 +129,6 @@ impl Monitor {
     }
 
     /// Returns the latencies of the requests at the gateway and at the HTTP API.
-    #[doc(hidden)]
     #[must_use]
     pub fn front_ends(&self) -> FrontEnds {
         lock(&self.0.front_ends).clone()

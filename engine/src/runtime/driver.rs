@@ -13,7 +13,6 @@ mod contention;
 pub mod gateway_channel;
 #[cfg(feature = "glommio")]
 pub mod glommio;
-mod old_names;
 pub mod ring;
 pub(crate) mod slice;
 mod sockets;
@@ -30,8 +29,6 @@ use net::tls::stream::Reception;
 use net::transport::Transport;
 use raft::ids::Time;
 pub use shard::shard::NextTurn;
-#[doc(hidden)]
-pub use shard::shard::NextTurn as Next;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::config::clock::SystemClock;
@@ -39,9 +36,6 @@ use crate::config::error::EngineError;
 use crate::runtime::driver::busy_poll::BusyPoll;
 use crate::runtime::driver::contention::Contention;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
-#[doc(hidden)]
-#[allow(deprecated, reason = "for programs that use former names")]
-pub use crate::runtime::driver::old_names::{Doors, Seat, hatch};
 use crate::runtime::driver::wake::Wake;
 
 /// The kernel probes a connection that is silent for this long.

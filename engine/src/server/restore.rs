@@ -77,7 +77,6 @@ pub enum Progress<'a> {
     PassedOver(&'a ObjectError),
     /// These chapters (files of a group's old transfers) are lost, and the restore continues without
     /// them because [`RestoreOptions::accepts_loss`] is set.
-    #[doc(hidden)]
     Lost {
         /// The group whose history is incomplete.
         group: u64,

@@ -145,7 +145,6 @@ fn copy_logs(folder: &Folder, new: &Path, cores: u16, keys: Option<&FolderKeys>)
     let change = CoreChange {
         node,
         groups: layout.groups,
-        founding: folder.founding_cores,
         from: layout.cores,
         to: cores,
     };

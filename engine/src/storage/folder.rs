@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 
 use raft::ids::NodeId;
 use rustix::fs::{FlockOperation, flock};
-use shard::entry::LEVEL;
+use shard::group::entry::LEVEL;
 use wal::archive::{FileKind, Name};
 
 use crate::config::error::EngineError;
@@ -38,9 +38,7 @@ use crate::network::addresses::place::Place;
 use crate::network::addresses::{self, Addresses};
 use crate::storage::core_change;
 
-#[doc(hidden)]
 pub use crate::storage::core_change::CHANGE_CORES;
-#[doc(hidden)]
 pub use shard::recovery::core_change::CoreChangeError;
 
 /// The format that `format` writes.
@@ -66,6 +64,7 @@ pub(crate) const ARCHIVE: &str = "archive";
 pub(crate) const LOCK: &str = "LOCK";
 const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
+/// Only 0.1.3 reads this line, in a folder that returns to it before the cluster's level has risen.
 const LEVEL_LINE: &str = "# level ";
 const FOUNDERS_LINE: &str = "# founders ";
 /// The empty file that marks a folder as formatted for a cluster that keeps each group on only some of
@@ -111,9 +110,6 @@ pub struct Folder {
     /// The number of nodes, at the front of the layout, that founded the cluster. It is one less
     /// than the number of nodes if this node joined later.
     pub(crate) founders: usize,
-    /// The format level of the version that formatted the folder, or 0 if that version did not
-    /// record it.
-    pub(crate) level: u8,
     origin: Option<Origin>,
     _lock: Lock,
 }
@@ -241,7 +237,6 @@ impl Folder {
             founders: noted(&text, FOUNDERS_LINE)
                 .unwrap_or(usize::MAX)
                 .clamp(1, layout.nodes.len()),
-            level: noted(&text, LEVEL_LINE).unwrap_or(0),
             origin: Origin::noted_in(&text),
             layout,
             _lock: lock,
@@ -612,7 +607,7 @@ fn read_description(path: &Path) -> Result<String, EngineError> {
 
 /// Parses arbitrary text as a description, both as it is and with a valid version line and checksum
 /// added. This is for fuzzing.
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub fn check_description(text: &str) {
     let (path, sealed) = (Path::new(""), guarded(format!("{VERSION_LINE}1\n{text}")));
     let _ = [text, &sealed].map(|text| undescribe(path, path, text));
@@ -735,7 +730,7 @@ mod tests {
             assert!(super::is_marked_encrypted(dir.path()));
             assert_eq!(super::origin_of(dir.path()), origin);
             fs::create_dir(folder.archive_dir(1)).expect("room for a folder");
-            let manifest = shard::manifest::manifest_name(1, raft::ids::Index(1));
+            let manifest = shard::group::manifest::manifest_name(1, raft::ids::Index(1));
             fs::write(folder.archive_dir(1).join(manifest.to_string()), "").expect("room");
             let found = [0, 1].map(|core| folder.lacks_restored_state(core));
             assert_eq!(found, [lacks, false]);

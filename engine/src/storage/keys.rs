@@ -193,7 +193,6 @@ fn open_keyring<'a>(
 ///
 /// # Errors
 /// Fails if the copies cannot be listed.
-#[doc(hidden)]
 pub fn encrypted_copies(dir: &Path) -> Result<Vec<PathBuf>, KeysError> {
     let mut copies = set_aside::copies_in(dir).map_err(EngineError::file("list", dir))?;
     copies.retain(|copy| is_encrypted(copy));

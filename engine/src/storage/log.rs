@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use raft::ids::NodeId;
-use shard::manifest::Manifest;
+use shard::group::manifest::Manifest;
 use wal::cipher::log::LogKeys;
 use wal::device::Action;
 use wal::device::file::FileDevice;

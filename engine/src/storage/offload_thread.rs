@@ -22,9 +22,9 @@ use cold::chores::Plan;
 use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::Location;
 use cold::store::remote::{OpenError, Remote};
+use shard::history::merge::merge_segments;
+use shard::history::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 use shard::history::orders::{self, Event};
-use shard::merge::merge_segments;
-use shard::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 
 use self::statistics::Statistics;
 use crate::config::Layout;

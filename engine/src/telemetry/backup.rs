@@ -22,9 +22,6 @@ const OLD_NS_MIN: u64 = 10 * SECOND;
 /// The backup's age is a failure at this multiple of the warning threshold for the usual interval.
 const FAILURE_FACTOR: u64 = 6;
 
-/// The name of the cause that is reported when nothing has failed, but the cluster's format level is
-/// too low for a backup.
-const LEVEL: &str = "level";
 /// The cause that is reported for a late backup when no other is known.
 const SLOW: &str = "the store is slow";
 
@@ -231,7 +228,6 @@ impl Known {
             None => format!("no restore point of the backup is known: {cause}"),
         };
         let what_to_do = match waits_for.as_str() {
-            LEVEL => "run `quorate cluster upgrade` when all nodes have this version",
             "group" => "start the missing nodes, so that every group has a leader",
             "leader" => "start every node with the same --cold, and check the network between them",
             "time" => "set the clocks of the nodes, for example with NTP",
@@ -241,7 +237,7 @@ impl Known {
         };
         Some(Trouble {
             what: kinds::BACKUP_OLD,
-            is_failure: waits_for != LEVEL && age >= self.failure_ns,
+            is_failure: age >= self.failure_ns,
             text,
             what_to_do: what_to_do.to_owned(),
         })
@@ -250,7 +246,6 @@ impl Known {
 
 fn cause_of(obstacle: &Obstacle) -> (String, String) {
     let name = match obstacle {
-        Obstacle::Level(_) => LEVEL,
         Obstacle::Silent(_) => "group",
         Obstacle::Log(_) | Obstacle::State(_) => "upload",
         Obstacle::Time(_) => "time",
@@ -268,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_never_made_a_moment_is_warned_and_then_fails_unless_its_level_is_low() {
+    fn a_cluster_that_never_made_a_moment_is_warned_and_then_fails() {
         let age = BackupAge::new(2 * SECOND, 10 * SECOND, at(0));
         let trouble = |seconds| age.to_json(at(seconds))["trouble"].clone();
         age.hindered(&Obstacle::Silent(3));
@@ -279,13 +274,6 @@ mod tests {
         assert_eq!(
             trouble(20)["text"],
             "no restore point of the backup is known: group 3 does not answer"
-        );
-        age.hindered(&Obstacle::Level(0));
-        assert_eq!(trouble(600)["is_failure"], false);
-        assert!(
-            trouble(600)["text"]
-                .to_string()
-                .contains("`quorate cluster upgrade` turns the backup on")
         );
     }
 

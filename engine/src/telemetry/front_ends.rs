@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::ids::Time;
 use shard::metrics::slow::{KEPT_NS, Span};
-use shard::stopwatch::{Buckets, Durations};
+use shard::metrics::stopwatch::{Buckets, Durations};
 
 /// The number of slow requests of each kind that are kept for each one that is listed.
 const KEPT_PER_LISTED: usize = 32;
@@ -174,7 +174,6 @@ impl FrontEnds {
     }
 
     /// Returns the number of nodes that have each group, if that is fewer than all.
-    #[doc(hidden)]
     #[must_use]
     pub fn copies(&self) -> Option<u8> {
         Some(self.copies.load(Ordering::Relaxed)).filter(|copies| *copies > 0)

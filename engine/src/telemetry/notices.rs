@@ -24,7 +24,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use raft::ids::{NodeId, Time};
-pub use shard::notice::{Notice, Severity};
+pub use shard::metrics::notice::{Notice, Severity};
 
 use crate::config::clock::SystemClock;
 use crate::telemetry::notices::event::Event;

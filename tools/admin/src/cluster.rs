@@ -54,7 +54,6 @@ pub struct Page {
 
 type Document = StatusDocument<Trouble, serde_json::Map<String, serde_json::Value>>;
 
-#[doc(hidden)]
 impl Deref for Page {
     type Target = Document;
 
@@ -136,7 +135,6 @@ pub struct Cluster {
 
 impl Cluster {
     /// Returns the load of the nodes, cores, groups and ledgers.
-    #[doc(hidden)]
     #[must_use]
     pub const fn load(&self) -> &ClusterLoad {
         &self.load
@@ -181,7 +179,7 @@ struct Node {
     sealed: SealedTotals,
     /// Says where the past transfers of the node's groups are stored.
     history: Places,
-    /// The node's location, load and round-trip times. Older versions report none.
+    /// The node's location, load and round-trip times.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<Summary>,
 }

@@ -14,14 +14,13 @@ pub mod bank;
 pub mod cluster;
 mod console;
 pub mod events;
-#[doc(hidden)]
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod histogram;
 mod http;
 pub mod json;
 pub mod kinds;
 pub mod labels;
-#[doc(hidden)]
 pub mod load;
 pub mod metrics;
 mod peers;

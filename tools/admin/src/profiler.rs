@@ -27,7 +27,6 @@ use std::{fs, io, thread};
 use engine::clock::SystemClock;
 
 pub use self::flame_graph::flame_graph;
-#[doc(hidden)]
 pub use self::pprof::pprof;
 use self::sampling::Sampling;
 use self::symbols::Symbols;

@@ -122,7 +122,6 @@ impl Admin {
     }
 
     /// Shows what is wrong with the tokens or the certificate of the HTTP API, if anything is.
-    #[doc(hidden)]
     pub fn report_api(&self, causes: &[String], is_failure: bool) {
         let fix = "mend the named file or server, which the node reads again by itself; a restart would lose what it still has";
         let warning = Trouble::warning(kinds::API_CREDENTIALS, causes.join("; "), fix);

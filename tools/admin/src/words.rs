@@ -79,7 +79,6 @@ pub fn printable_lines(text: &str) -> String {
 
 /// Escapes the control characters that JSON allows in its strings. The document's value stays the
 /// same.
-#[doc(hidden)]
 pub fn printable_json(json: &str) -> String {
     escaped(json, &['\n'], |letter| {
         format!("\\u{:04x}", u32::from(letter))

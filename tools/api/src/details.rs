@@ -164,7 +164,7 @@ pub(crate) async fn of_transfers(
     Ok(())
 }
 
-/// Adds the state of a pending transfer, unless a node of an earlier release answers.
+/// Adds the state of a pending transfer.
 pub(crate) async fn add_state(
     client: &LedgerClient,
     row: &mut Value,
@@ -174,12 +174,14 @@ pub(crate) async fn add_state(
         number(row, "id"),
         number(row, "ledger") as u32,
     );
-    match client.details([key], |found| found.hold).await {
-        Err(LedgerClientError::Refused(_)) => {}
-        found => found?
-            .into_iter()
-            .flatten()
-            .for_each(|state| row["state"] = state.name().into()),
+    if let Some(state) = client
+        .details([key], |found| found.hold)
+        .await?
+        .into_iter()
+        .flatten()
+        .next()
+    {
+        row["state"] = state.name().into();
     }
     Ok(())
 }

@@ -131,7 +131,6 @@ pub(crate) fn results(
 }
 
 /// Adds details to the object with which `out` ends.
-#[doc(hidden)]
 pub fn add_details(out: &mut Vec<u8>, details: &StoredDetails) {
     let mut members = serde_json::json!({});
     crate::details::add_stored(&mut members, details);
@@ -148,7 +147,6 @@ pub fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: Option<&
 }
 
 /// Acts as [`change`], and adds these details to the event's account or transfer.
-#[doc(hidden)]
 pub fn change_with(
     out: &mut Vec<u8>,
     group: GroupId,

@@ -163,11 +163,7 @@ async fn first_float_with_scale(
     let distinct = Vec::from_iter(BTreeSet::from_iter(
         floats.clone().map(|(index, _)| ledgers[index]),
     ));
-    let defined = match client.ledger_definitions(&distinct).await {
-        // A node of an earlier release has no definitions.
-        Err(LedgerClientError::Refused(_)) => Vec::new(),
-        found => found?,
-    };
+    let defined = client.ledger_definitions(&distinct).await?;
     let scaled = BTreeSet::from_iter(
         defined
             .iter()

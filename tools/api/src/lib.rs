@@ -31,7 +31,6 @@
 //! - Every error but `outcome-unknown` means that the request has changed nothing.
 //! - Memory is reserved before a body is read and before a reply is built.
 
-#[doc(hidden)]
 pub mod books;
 mod budget;
 mod caller;
@@ -41,6 +40,7 @@ mod decode;
 mod details;
 pub mod encode;
 mod extras;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod handler;
 mod limits;
@@ -77,15 +77,12 @@ use crate::handler::Handler;
 use crate::limits::CONNECTIONS_MAX;
 use crate::listener::{Port, Service};
 use crate::stopping::{Stop, Stopper};
-#[doc(hidden)]
 pub use crate::testing::TestApi;
 pub use crate::tokens::Tokens;
-#[doc(hidden)]
 pub use crate::tokens::file as token_file;
 
 /// Returns the HTTP status of a write that was sent and has ended with this error, for the simulator's
 /// checks.
-#[doc(hidden)]
 #[must_use]
 pub fn status_of_failed_write(error: engine::LedgerClientError) -> u16 {
     handler::failed_write(error).kind.status.as_u16()

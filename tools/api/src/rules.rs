@@ -135,11 +135,6 @@ pub(crate) fn amend(client: &mut Client, events: &[u8]) -> Result<Vec<u8>, Probl
     let events = <[Amendment]>::ref_from_bytes(events).expect("the route has these records");
     match client.amend_accounts(events) {
         Ok(results) => Ok(results.as_bytes().to_vec()),
-        // An earlier group may have applied its part, so even after this refusal the outcome is
-        // unknown.
-        Err(ClientError::Refused(Status::UnknownOperation)) => Err(OUTCOME_UNKNOWN.because(
-            "a group is below level 5; run `quorate cluster upgrade`, and send the same request again",
-        )),
         Err(error) => Err(crate::handler::outcome_unknown(&error.to_string())),
     }
 }

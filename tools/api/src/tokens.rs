@@ -200,7 +200,6 @@ impl Tokens {
     }
 
     /// Calls `report` every second with the current problems, and with whether they make valid requests fail.
-    #[doc(hidden)]
     #[must_use]
     pub fn reporting(self, report: impl Fn(&[String], bool) + Send + Sync + 'static) -> Self {
         Self {
@@ -210,7 +209,6 @@ impl Tokens {
     }
 
     /// Returns the scheme of the API's address, unless that depends on the node's TLS.
-    #[doc(hidden)]
     #[must_use]
     pub fn scheme(&self) -> Option<&'static str> {
         match self.transport {

@@ -44,7 +44,6 @@ pub struct Written {
     /// The number of transfers and expiries that the folder did not have before.
     pub transfers: u64,
     /// The number of the group's rows whose loss an operator has accepted, and which no export can read.
-    #[doc(hidden)]
     pub rows_lost: u64,
 }
 
@@ -62,7 +61,6 @@ impl Export {
     ///
     /// # Errors
     /// Fails if transfers of such a group were exported, or if a file cannot be used.
-    #[doc(hidden)]
     pub fn truncate(&self, groups: u64) -> Result<(), ExportError> {
         let later = |kind| -> Result<Vec<_>, ExportError> {
             let all = folder::newest_first(&self.0.path.join(kind), "group=", "")?;

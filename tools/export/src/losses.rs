@@ -19,8 +19,7 @@ pub(crate) struct Remains<'a, S> {
 impl<'a, S: Source> Remains<'a, S> {
     pub(crate) fn of(source: &'a mut S, group: GroupId) -> Result<Self, ClientError> {
         let rows_lost = match source.query(group, GET_LOST_ROWS, &[]) {
-            // Assume no loss if the group is below format level 6, or if the caller may not read all
-            // ledgers.
+            // Assume no loss if the caller may not read all ledgers.
             Err(ClientError::Refused(_)) => 0,
             Err(error) if error.is_unknown_operation() => 0,
             reply => accepted_rows(&reply?).unwrap_or(0),

@@ -102,9 +102,8 @@ entries! {
             section on credit limits. Nothing was changed. Only accounts with the flag debits_must_not_exceed_credits or \
             credits_must_not_exceed_debits have a credit limit, and those flags are set when an account is created." }
     LIMITS_FIXED { code: "E4018", title: "the group cannot report or raise its limits", exit: Failed,
-        fix: ["install this version on every node, then:  quorate cluster upgrade"],
-        explanation: "All replicas of a group must agree on when a table is full. Limits can therefore be raised only after \
-            every node runs a version that supports it, and the cluster has been upgraded to level 2. Nothing was changed in \
+        fix: ["give the addresses of a cluster that runs the ledger"],
+        explanation: "Only the built-in ledger has these limits, and this group runs another state machine. Nothing was changed in \
             this group." }
     ORDER_REFUSED { code: "E4040", title: "the members cannot be changed in this way", exit: Failed,
         fix: ["show the members and the state of the latest change:  quorate cluster members"],
@@ -116,7 +115,7 @@ entries! {
             "if a node is permanently lost:  quorate cluster upgrade --without NODE"],
         explanation: "A cluster uses only the formats and operations of the version that formatted it until quorate cluster upgrade \
             raises its level. Until then a downgrade is possible. Raising the level requires that every node answers and \
-            runs a version that supports the new level. Membership changes require level 2. Nothing was changed." }
+            runs a version that supports the new level. Nothing was changed." }
     ORDER_UNFINISHED { code: "E4042", title: "the change is not complete yet", exit: Failed,
         fix: ["start the nodes that the cause names, if any, and run the same command again",
             "or cancel the addition of a node:  quorate cluster members --remove NODE"],
@@ -163,7 +162,7 @@ entries! {
     RULES_UNREADABLE { code: "E4111", title: "the cluster does not answer questions about rules", exit: Failed,
         fix: ["run  quorate cluster upgrade  once every node runs this version",
             "use an auditor's certificate; without TLS, the client `local` needs the right to read all ledgers"],
-        explanation: "Rules need level 5, and the lookups of marks and totals need level 6. The audit trail and the explanations of refusals concern all ledgers, so a client \
+        explanation: "The audit trail and the explanations of refusals concern all ledgers, so a client \
             whose rights are limited to some of them cannot read those. Nothing was changed." }
     TRAIL_TAMPERED { code: "E4112", title: "the audit trail has been tampered with", exit: Unhealthy,
         fix: ["keep the output and copies of the data folders, and compare the nodes with  quorate status",

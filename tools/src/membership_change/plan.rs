@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use engine::members::{GroupVoters, Target, assignment_body, order_body};
 use raft::ids::NodeId;
-use raft::levels::Features;
 use raft::membership::RETIRED_MAX;
 use raft::pool::{Assignment, Candidate, GROUPS_MAX, Pool, spread};
 
@@ -75,12 +74,6 @@ impl Survey<'_> {
             target.number += u64::from(is_new);
             return Ok(Plan::Everywhere(target));
         };
-        if !Features::of(target.level).pools {
-            return Err(format!(
-                "the cluster is at level {}, and --copies needs level 6; run `quorate cluster upgrade` first",
-                target.level
-            ));
-        }
         let wanted = self.wanted_voters()?;
         let newcomers = self.sites_of_newcomers(&target)?;
         let candidate = |node: &NodeId| Candidate {

@@ -57,7 +57,7 @@ impl Contact {
             .or_else(|| Some(tls.as_ref()?.certificate().name.cluster));
         let cluster = known.map_or_else(|| cluster_at(&flags.addresses), Ok)?;
         // A file that is named on the command line wins over addresses from the environment.
-        let is_typed = typed("--addresses").is_some() || is_typed_at(&flags.addresses);
+        let is_typed = typed("--addresses").is_some();
         let addresses = match settings.filter(|_| !is_typed) {
             Some(settings) => vec![first_to_answer(settings.addresses, cluster, tls.as_ref())?],
             None => flags.addresses.clone(),
@@ -101,14 +101,6 @@ impl Settings {
             tls: node.tls.clone(),
         })
     }
-}
-
-/// Returns whether these addresses were typed after `--at`, which is a former name of `--addresses`
-/// in two commands, and takes a time in the others.
-fn is_typed_at(addresses: &[Place]) -> bool {
-    let first = |flag: String| flag.split([' ', '=', ',']).nth(1)?.parse::<Place>().ok();
-    let first = typed("--at").and_then(first);
-    first.is_some_and(|first| addresses.first() == Some(&first))
 }
 
 /// Returns the first of the addresses at which a node answers. The others may belong to former

@@ -92,6 +92,12 @@ impl Settings {
         let Some(given) = typed(line, &table) else {
             return Ok(Self::default());
         };
+        // Unknown variables are ignored, but a node that ignored this one would stop archiving its log.
+        if std::env::var_os("QUORATE_KEEP_HISTORY").is_some() {
+            let fix = "rename it to QUORATE_LOG_ARCHIVE_MAX".to_owned();
+            let cause = "QUORATE_KEEP_HISTORY is not a setting";
+            return Err(refused(cause, "the environment", fix));
+        }
         let mut settings = Self {
             given,
             ..Self::default()
@@ -297,14 +303,10 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
 }
 
 /// Makes the path of a key provider relative to the folder of the settings file. A program without
-/// a folder is still searched in `PATH`. A path that exists only in the working directory stays as
-/// it is, because earlier versions looked there.
+/// a folder is still searched in `PATH`.
 fn provider_beside(file: &Path, provider: &str) -> OsString {
-    let stays = |path: &str| {
-        path.is_empty() || Path::new(path).exists() && !file.with_file_name(path).exists()
-    };
     match provider.split_once(':') {
-        Some((kind, path)) if !stays(path) && (kind == "file" || path.contains('/')) => {
+        Some((kind, path)) if !path.is_empty() && (kind == "file" || path.contains('/')) => {
             [kind.as_ref(), file.with_file_name(path).as_os_str()].join(":".as_ref())
         }
         _ => provider.into(),
@@ -322,7 +324,7 @@ fn define<'a>(
     }: &Entry,
     table: &'a [Definition],
 ) -> Result<&'a Definition, (String, String)> {
-    match table.iter().find(|definition| definition.is_called(key)) {
+    match table.iter().find(|definition| definition.key == *key) {
         Some(found) if !found.is_in_file() => Err((
             format!("{key} is for one start, not for a file"),
             format!("remove it, and give {} when it is needed", found.long()),

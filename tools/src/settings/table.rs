@@ -62,17 +62,6 @@ impl Definition {
         format!("--{}", self.key.replace('_', "-"))
     }
 
-    /// Returns whether `key` is the name or a former name of this setting.
-    pub(crate) fn is_called(&self, key: &str) -> bool {
-        self.key == key
-            || self
-                .flag
-                .get_all_aliases()
-                .into_iter()
-                .flatten()
-                .any(|alias| alias.replace('-', "_") == key)
-    }
-
     pub(crate) fn is_in_file(&self) -> bool {
         !ONCE.contains(&&*self.key) && !matches!(&*self.key, "config" | "output")
     }
@@ -83,16 +72,10 @@ impl Definition {
         own.or_else(|| has_one.then(|| variable_of(&self.key)))
     }
 
-    /// Returns the key under which earlier releases had this setting, if it was renamed since.
-    pub(crate) fn former_key(&self) -> Option<&'static str> {
-        (self.key == "log_archive_max").then_some("keep_history")
-    }
-
     /// Returns the name and the value of the variable that gives this setting, if one is set.
     pub(crate) fn in_environment(&self) -> Option<(String, OsString)> {
-        let former = self.former_key().map(variable_of);
-        let mut names = self.variable().into_iter().chain(former);
-        names.find_map(|name| std::env::var_os(&name).map(|value| (name, value)))
+        let name = self.variable()?;
+        std::env::var_os(&name).map(|value| (name, value))
     }
 
     pub(crate) fn is_reloaded(&self) -> bool {

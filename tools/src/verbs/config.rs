@@ -77,7 +77,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 .map(|setting| setting.described() + "\n")
                 .collect()
         };
-        let shown = given.flat_map(json_rows);
+        let shown = given.map(json_row);
         (text, json!({ "settings": shown.collect::<Vec<_>>() }))
     };
     document["schema_version"] = SCHEMA_VERSION.into();
@@ -87,12 +87,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     }))
 }
 
-/// Lists a setting under its key, and also under its former key, which scripts may look for.
-fn json_rows(setting: &Setting) -> Vec<serde_json::Value> {
+fn json_row(setting: &Setting) -> serde_json::Value {
     let [key, value, origin] = setting.shown();
-    let keys = [Some(key.as_str()), setting.definition.former_key()];
-    let row = |key| json!({ "key": key, "value": value, "origin": origin });
-    keys.into_iter().flatten().map(row).collect()
+    json!({ "key": key, "value": value, "origin": origin })
 }
 
 /// Checks the settings as a start would, and says what was examined.

@@ -38,7 +38,7 @@ never deletes data. An interrupted command can be repeated.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     /// The node's data folder
-    #[arg(long, alias = "data", value_name = "DIR", env = "QUORATE_DATA_DIR")]
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
 
     /// Number of the cluster; nodes and clients of different clusters refuse each other [with --join:
@@ -179,7 +179,6 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
         arguments.tls.clone(),
     );
     let survey = Survey::take(&nodes)?;
-    survey.check_level()?;
     let newest = &survey.newest;
     let used = newest
         .nodes

@@ -36,13 +36,7 @@ pub(crate) struct Arguments {
     what: Option<What>,
 
     /// The data folder of a stopped node
-    #[arg(
-        long,
-        alias = "data",
-        value_name = "DIR",
-        env = "QUORATE_DATA_DIR",
-        required = true
-    )]
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", required = true)]
     data_dir: Option<PathBuf>,
 
     /// Examine only the log of this core, counted from 0

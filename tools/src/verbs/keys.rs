@@ -145,11 +145,8 @@ fn add_key(path: &Path) -> io::Result<String> {
     );
     let name = format!("{now}-{:08x}", u32::from_le_bytes(random));
     let is_ended = before.is_empty() || before.ends_with(b"\n");
-    let mut line = format!("{}{name} ", if is_ended { "" } else { "\n" });
-    for byte in wal::cipher::random::<32>()? {
-        let _ = write!(line, "{byte:02x}");
-    }
-    line.push('\n');
+    let key = hex::encode(wal::cipher::random::<32>()?);
+    let line = format!("{}{name} {key}\n", if is_ended { "" } else { "\n" });
     let wide = |unit: fn(u16) -> [u8; 2]| line.encode_utf16().flat_map(unit).collect();
     let bytes: Vec<u8> = match before[..] {
         [0xff, 0xfe, ..] => wide(u16::to_le_bytes),

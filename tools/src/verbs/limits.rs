@@ -118,7 +118,7 @@ fn failure(error: &ClientError, location: String) -> Failure {
     match error {
         ClientError::Refused(Status::UnknownOperation) => Failure::new(
             &cluster::LIMITS_FIXED,
-            "the group is below level 2",
+            "the group keeps no ledger",
             location,
         ),
         _ => crate::client::unanswered(error, location),

@@ -56,7 +56,6 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let mut survey = Survey::take(&arguments.nodes)?;
     let mut proposal = None;
     if arguments.change != Change::default() {
-        survey.check_level()?;
         let planned = plan(&arguments.change, &survey);
         let (plan, cost) =
             planned.map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;

@@ -16,7 +16,6 @@ use engine::region::bank::Bank;
 use engine::{Client, ClientError, GroupId};
 use ledger::directory::{Directory, LEDGERS_MAX, Listing, Reassignment, Step, StepStatus};
 use ledger::instruction::operation::{GET_PARTNER_PAYMENTS, PROPOSE_REASSIGNMENT};
-use raft::levels::Features;
 use serde::Serialize;
 
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
@@ -146,18 +145,6 @@ fn listing(nodes: &Nodes, client: &mut Client) -> Result<Listing, Failure> {
         .map_err(|error| unanswered(&error, nodes.addresses_text()))
 }
 
-/// Fails if the cluster cannot reassign any ledger now.
-pub(super) fn check_cluster(survey: &Survey<'_>) -> Result<(), Failure> {
-    if !Features::of(survey.level()).directory {
-        let cause = format!(
-            "its level is {}, and splits and assignments need level 6",
-            survey.level()
-        );
-        return Err(survey.failure(&cluster::NOT_UPGRADED, cause));
-    }
-    Ok(())
-}
-
 /// Waits until a node has begun and completed a new lookup of the settlement accounts in the map of
 /// regions, and returns that view of the bank.
 fn fresh_view(nodes: &Nodes) -> Result<Option<Bank>, Failure> {
@@ -220,8 +207,7 @@ pub(super) fn settlement_ledgers(
         refused("the nodes have no recent reports of the regions; see `quorate status --bank`")
     })?;
     for region in &bank.regions {
-        // Every region must be up and run a recent version. Earlier versions reject payments from a
-        // group that was split off, and a payment to a region that is down would make the split wait.
+        // A payment to a region that is down would make the split wait.
         let reports = Option::<Vec<_>>::from_iter(
             region
                 .nodes
@@ -231,7 +217,7 @@ pub(super) fn settlement_ledgers(
         let Some(reports) = reports.filter(|all| !all.is_empty() && !region.health.is_down())
         else {
             return Err(refused(&format!(
-                "region {} is down, is starting or has a node of an earlier version; `quorate status --bank` shows which",
+                "region {} is down or is starting; `quorate status --bank` shows which",
                 region.name
             )));
         };
@@ -308,7 +294,6 @@ pub(super) fn reassign(
     timeout: Duration,
 ) -> Result<Listing, Failure> {
     let survey = settled_survey(nodes, timeout)?;
-    check_cluster(&survey)?;
     let refused = |cause: &str| survey.failure(&cluster::REASSIGNMENT_REFUSED, cause);
     let (mut client, began, mut accepted) = (nodes.client(timeout)?, SystemClock.now(), None);
     loop {

@@ -107,8 +107,7 @@ fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, F
     let voters = voters.map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;
     let measured = Measurement::take(&arguments.nodes, survey, &voters, arguments.duration)?;
     let groups = Vec::from_iter(measured.groups.into_values());
-    let splits = reassign::check_cluster(survey)
-        .and_then(|()| staying_ledgers(&arguments.nodes, survey, &measured.ledgers))
+    let splits = staying_ledgers(&arguments.nodes, survey, &measured.ledgers)
         .inspect_err(|failure| log::info!("no group can be split: {}", failure.cause()))
         .map(|staying| splits::plan(&measured.nodes, &groups, &measured.ledgers, &staying));
     let moves = assignment
@@ -199,7 +198,6 @@ fn settled_assignment(
         .plan(present.clone(), survey.copies(), false)
         .map_err(refused)?;
     let Plan::Assigned(assignment) = &plan else {
-        reassign::check_cluster(survey)?;
         log::info!(
             "every node has every group, so none can move; `quorate cluster members --copies N` changes that"
         );

@@ -60,7 +60,7 @@ const USUAL_FLAGS: &str =
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     /// The node's data folder, which `quorate format` has prepared
-    #[arg(long, alias = "data", value_name = "DIR", env = "QUORATE_DATA_DIR")]
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
 
     /// I/O driver for the disk and the network [default: glommio where io_uring works, otherwise
@@ -111,7 +111,7 @@ pub(crate) struct Arguments {
 
     /// Take a snapshot of a group whenever its log has grown by this size; 0 disables snapshots, so
     /// the log is never truncated [default: 4GiB]
-    #[arg(long, alias = "image-after", value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE")]
     pub(crate) snapshot_after: Option<ByteSize>,
 
     /// Amount of log that one core keeps for lagging replicas; at most half of --log-max is used
@@ -142,7 +142,7 @@ pub(crate) struct Arguments {
     /// Archive the entries that are truncated from the log in sealed segments, using up to this
     /// much disk space per core; beyond that, the oldest segments are removed [default: off, or
     /// 16GiB with --cold]
-    #[arg(long, alias = "keep-history", value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE")]
     pub(crate) log_archive_max: Option<ByteSize>,
 
     /// Upload sealed segments to this object store, given as file:///folder,

@@ -127,20 +127,17 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     Ok(Answer::done(formatted(output, &report, render)))
 }
 
-/// Reads a list from a group. A group of an older version, which lacks the operation, has none.
+/// Reads a list from a group.
 fn list<T: FromBytes + Immutable + Clone>(
     client: &mut Client,
     group: u64,
     operation: u8,
     body: &[u8],
 ) -> Result<Vec<T>, ClientError> {
-    match client.request(GroupId(group), operation, body.to_vec()) {
-        Ok(reply) => <[T]>::ref_from_bytes(&reply)
-            .map(<[T]>::to_vec)
-            .map_err(|_| ClientError::Refused(Status::Malformed)),
-        Err(ClientError::Refused(Status::UnknownOperation)) => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
+    let reply = client.request(GroupId(group), operation, body.to_vec())?;
+    <[T]>::ref_from_bytes(&reply)
+        .map(<[T]>::to_vec)
+        .map_err(|_| ClientError::Refused(Status::Malformed))
 }
 
 fn add_open(

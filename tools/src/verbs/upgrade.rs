@@ -59,7 +59,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         let (id, address) = (node.id, &node.place);
         match survey.answers.get(&id).map(|cores| cores.first()) {
             Some(Some(core)) => level = level.min(core.program_level),
-            Some(None) => obstacles.push(format!("node {id} at {address} runs an older version")),
+            Some(None) => obstacles.push(format!("node {id} at {address} reports no groups")),
             None if arguments.without.contains(&id) => {}
             None => obstacles.push(format!("node {id} at {address} does not answer")),
         }

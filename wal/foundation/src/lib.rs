@@ -3,7 +3,6 @@
 //! Nothing here performs I/O, reads a clock or starts a thread. The crate is internal: its items may
 //! change with every version.
 
-
 pub mod executor;
 pub mod human;
 mod mutant_switch;

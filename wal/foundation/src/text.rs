@@ -29,7 +29,10 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 ///
 /// # Errors
 /// Fails if the bytes are not valid in that encoding.
-pub fn decode_as<'a>(bytes: &'a [u8], encoding: &'static Encoding) -> Result<Cow<'a, str>, NotText> {
+pub fn decode_as<'a>(
+    bytes: &'a [u8],
+    encoding: &'static Encoding,
+) -> Result<Cow<'a, str>, NotText> {
     let (mut text, encoding, is_malformed) = encoding.decode(bytes);
     if text.contains('\r') {
         text = text.replace("\r\n", "\n").replace('\r', "\n").into();

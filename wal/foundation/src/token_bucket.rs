@@ -35,7 +35,11 @@ impl TokenBucket {
 
     /// Returns a full bucket of bytes, with a burst of a quarter second. The rate 0 means no limit.
     pub const fn of_bytes(per_second: u64, now_ns: u64) -> Self {
-        let rate = if per_second == 0 { u64::MAX } else { per_second };
+        let rate = if per_second == 0 {
+            u64::MAX
+        } else {
+            per_second
+        };
         Self::new(rate, rate / 4, now_ns)
     }
 

@@ -10,7 +10,7 @@ use backup::replay::{Files, Finding, Replay, ReplayError};
 use backup::runner::Store;
 use ledger::ledger::Ledger;
 use raft::membership::Membership;
-use shard::manifest::Manifest;
+use shard::group::manifest::Manifest;
 use shard::sessions::Sessions;
 use wal::archive::Archive;
 use wal::archive::folder::{ArchiveThread, FolderArchive};

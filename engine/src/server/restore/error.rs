@@ -54,7 +54,6 @@ pub enum RestoreFailure {
         "this standby is at {}, but the store can be restored only up to {}",
         utc(*.standby_at), utc(*.stored)
     )]
-    #[doc(hidden)]
     StoreBehind {
         /// The time of the standby's state, in nanoseconds since the Unix epoch.
         standby_at: u64,
@@ -65,7 +64,6 @@ pub enum RestoreFailure {
     #[error(
         "the store has the backup of another cluster with the number {cluster}, or of a copy of it that went another way"
     )]
-    #[doc(hidden)]
     OtherHistory {
         /// The number of both clusters.
         cluster: u64,
@@ -77,7 +75,6 @@ pub enum RestoreFailure {
     #[error(
         "{cause}; it has old transfers of group {group}, which the stored log cannot give either"
     )]
-    #[doc(hidden)]
     OldHistoryLost {
         /// The group whose history is incomplete.
         group: u64,
@@ -90,19 +87,16 @@ pub enum RestoreFailure {
     #[error(
         "the rules in the backup have `encrypted = true`, and the new folder would have no keys"
     )]
-    #[doc(hidden)]
     KeysDemanded,
     /// The rules in the backup do not permit a standby at this site, or at its address.
     #[error(
         "the rules in the backup list sites, and permit no standby with the location {0:?} and this address"
     )]
-    #[doc(hidden)]
     SiteForbidden(String),
     /// The store cannot be used, and the standby needs old transfers that it has not copied from there.
     #[error(
         "{cause}; this standby has left old transfers in the store, and cannot take over without it"
     )]
-    #[doc(hidden)]
     OldHistoryAway {
         /// The failure of the store.
         cause: Box<Self>,

@@ -13,7 +13,7 @@ use backup::catalog::Route;
 use backup::replay::Replay;
 use ledger::ledger::Ledger;
 use serde::{Deserialize, Serialize};
-use shard::manifest::Manifest;
+use shard::group::manifest::Manifest;
 use shard::sessions::Sessions;
 
 use super::{RestoreFailure, RestoreOptions};

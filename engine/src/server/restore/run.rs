@@ -12,7 +12,7 @@ use ledger::ledger::Ledger;
 use raft::ids::{GroupId, NodeId};
 use raft::membership::Membership;
 use raft::state_machine::StateMachine;
-use shard::manifest::Manifest;
+use shard::group::manifest::Manifest;
 use shard::sessions::Sessions;
 use wal::archive::folder::ArchiveThread;
 use xxhash_rust::xxh3::xxh3_128;

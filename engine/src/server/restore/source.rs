@@ -224,8 +224,18 @@ pub(super) fn run_locally<T>(procedure: impl AsyncFnOnce(&Store) -> T) -> T {
         std::thread::park_timeout(time);
         true
     };
-    let runner = Runner::new(cold::store::memory::Memory::new(), false);
+    let runner = Runner::new(NoStore, false);
     drive(runner, procedure, wait).expect("nothing cancels it")
+}
+
+struct NoStore;
+
+impl ObjectStore for NoStore {
+    fn submit(&mut self, _: u64, _: Task) -> Result<(), Busy> {
+        unreachable!("a local procedure uses no objects")
+    }
+
+    fn poll(&mut self, _: &mut Vec<Ended>) {}
 }
 
 /// Polls a procedure until it ends, or until `wait` returns false.

@@ -1,6 +1,6 @@
 //! Events: the lines of a node's log, each with a name that programs can rely on.
 
-use shard::notice::{Notice, Severity};
+use shard::metrics::notice::{Notice, Severity};
 
 /// The event name of a line that has no specific name.
 pub const UNNAMED: &str = "message";

@@ -8,7 +8,7 @@
 use std::mem::{Discriminant, discriminant};
 
 use raft::ids::Time;
-use shard::notice::{Notice, Severity};
+use shard::metrics::notice::{Notice, Severity};
 
 use crate::telemetry::notices::event::Event;
 

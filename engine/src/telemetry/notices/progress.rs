@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 
 use raft::ids::Time;
-use shard::notice::Severity;
+use shard::metrics::notice::Severity;
 
 use crate::telemetry::notices::event::Event;
 

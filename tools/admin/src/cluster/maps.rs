@@ -16,7 +16,6 @@ pub(super) fn difference<'a>(
     let cause = match (lacks(usual, other), lacks(other, usual)) {
         (Some((what, origin)), _) => format!(": {what} differs at {origin}"),
         (_, Some((what, origin))) => format!(": it lacks {what}, there at {origin}"),
-        // Older versions report only the digest of the map, and not its parts.
         _ => String::new(),
     };
     let (other, usual) = (name(other), name(usual));

@@ -48,7 +48,6 @@ impl Message {
 
 /// Returns the profile of folded stacks that were sampled for this time, or `None` if the text is not
 /// in that format.
-#[doc(hidden)]
 #[must_use]
 pub fn pprof(folded: &str, time: Duration) -> Option<Vec<u8>> {
     let new = Message::default;

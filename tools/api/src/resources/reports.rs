@@ -134,19 +134,14 @@ impl Exchange {
 
     async fn credit_limit_of(&self, account: &Account) -> Result<u128, Problem> {
         let client = self.reader.clone().reading_group_of(account.ledger.get());
-        // A node of an earlier release answers only the second filter.
-        for reserved in [CreditLimitFilter::ONLY_AMOUNT, 0] {
-            let filter = CreditLimitFilter {
-                account_id: account.id,
-                timestamp_max: 0.into(),
-                limit: 1.into(),
-                reserved: reserved.into(),
-            };
-            if let Some(in_force) = client.credit_limits(&filter)?.await?.first() {
-                return Ok(in_force.amount.get());
-            }
-        }
-        Ok(0)
+        let filter = CreditLimitFilter {
+            account_id: account.id,
+            timestamp_max: 0.into(),
+            limit: 1.into(),
+            reserved: CreditLimitFilter::ONLY_AMOUNT.into(),
+        };
+        let in_force = client.credit_limits(&filter)?.await?;
+        Ok(in_force.first().map_or(0, |limit| limit.amount.get()))
     }
 
     pub(super) async fn available(&self) -> Result<Value, Problem> {
@@ -218,7 +213,7 @@ impl Exchange {
             let balances = client.balances_at(&moments)?.await?;
             if balances.len() != accounts.len() {
                 return Err(crate::clients::unavailable(
-                    "a node of an earlier release has answered",
+                    "the balance of an account is missing",
                 ));
             }
             for (account, balance) in accounts

@@ -64,18 +64,6 @@ pub(super) fn digest(token: &str) -> Digest {
         .expect("SHA-256 has 32 bytes")
 }
 
-fn to_hex(bytes: [u8; 32]) -> String {
-    bytes.map(|byte| format!("{byte:02x}")).concat()
-}
-
-fn of_hex(text: &str) -> Option<Digest> {
-    let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
-    let digits = digits.filter(|all| all.len() == 64)?;
-    Some(std::array::from_fn(|at| {
-        (16 * digits[2 * at] + digits[2 * at + 1]) as u8
-    }))
-}
-
 /// Puts the number of a line before a cause. It does not quote the line, where somebody may have pasted a token.
 fn at(text: &str, span: Range<usize>, cause: &str) -> String {
     let line = 1 + text
@@ -146,7 +134,7 @@ impl TokenFile {
                     )
                 })
             })?;
-            let digest = of_hex(sha256.get_ref()).ok_or_else(|| {
+            let digest = <Digest as hex::FromHex>::from_hex(sha256.get_ref()).map_err(|_| {
                 at(
                     text,
                     sha256.span(),
@@ -179,8 +167,8 @@ pub fn add(
     until: Option<u64>,
 ) -> Result<(String, String), String> {
     let random = generate(&SystemRandom::new()).map_err(|_| "the system has no random numbers")?;
-    let token = format!("{PREFIX}{}", to_hex(random.expose()));
-    let hash = to_hex(digest(&token));
+    let token = format!("{PREFIX}{}", hex::encode(random.expose()));
+    let hash = hex::encode(digest(&token));
     *text += &format!("\n[[token]]\nholder = \"{holder}\"\n");
     text.extend(until.map(|until| format!("expires = {}Z\n", &to_iso(until)[..19])));
     // The hash is written last, so that a truncated copy of the file cannot contain a valid token without its expiry.
@@ -202,7 +190,7 @@ pub fn revoke(text: &mut String, holder_or_id: &str) -> Result<usize, String> {
     let hash = holder_or_id
         .trim()
         .starts_with(PREFIX)
-        .then(|| to_hex(digest(holder_or_id.trim())));
+        .then(|| hex::encode(digest(holder_or_id.trim())));
     let holder_or_id = hash.as_deref().unwrap_or(holder_or_id);
     let mut entries = Written::parse(text)?.token;
     entries.retain(|Entry { holder, sha256, .. }| {

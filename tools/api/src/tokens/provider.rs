@@ -146,8 +146,8 @@ impl Provider {
 
     /// Parses a JWK Set. As RFC 7517 asks, it skips the keys that it does not understand. An empty set revokes all keys.
     pub(crate) fn parse_keys(&self, bytes: &[u8]) -> io::Result<KeySet> {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-        let set: Value = serde_json::from_slice(bytes).unwrap_or_default();
+        let text = foundation::text::decode(bytes).unwrap_or_default();
+        let set: Value = serde_json::from_str(&text).unwrap_or_default();
         let all = set["keys"].as_array().ok_or_else(|| {
             failure(
                 &self.keys,

@@ -120,27 +120,10 @@ pub(super) fn scales(ledger: &Ledger) -> Result<BTreeMap<u32, u8>, Failure> {
     }
 }
 
-/// Returns the defined ledgers, of which a cluster of an earlier release has none.
+/// Returns the defined ledgers.
 pub(super) fn definitions(ledger: &Ledger) -> Result<BTreeMap<u32, LedgerDefinition>, Failure> {
-    let read = ledger.read(async |client| match api::books::definitions(client).await {
-        Err(engine::LedgerClientError::Refused(_)) => Ok(Vec::new()),
-        other => other,
-    });
+    let read = ledger.read(async |client| api::books::definitions(client).await);
     Ok(read?.into_iter().map(|one| (one.ledger, one)).collect())
-}
-
-/// Fails unless the cluster stores details. Without this check, a cluster below format level 6 would book a file's rows
-/// that have no details, and refuse the others.
-pub(super) fn check_level(ledger: &Ledger, file: &str) -> Result<(), Failure> {
-    let key = DetailKey::new(Subject::LastReplacement, 0, 0);
-    match ledger.read(async |client| client.details([key], Some).await)?[0] {
-        Some(_) => Ok(()),
-        None => Err(Failure::new(
-            &cluster::NOT_UPGRADED,
-            "names, descriptions, metadata and value dates need format level 6".to_owned(),
-            file,
-        )),
-    }
 }
 
 fn undefined(cause: String) -> Failure {

@@ -154,10 +154,6 @@ impl Arguments {
         let reply = client.request(GroupId(group), operation, body.to_vec());
         reply.map(Vec::from).map_err(|error| {
             let (entry, cause) = match error {
-                ClientError::Refused(Status::UnknownOperation) => (
-                    &cluster::NOT_UPGRADED,
-                    "a loss can be accepted only from level 6 on",
-                ),
                 ClientError::Refused(Status::Malformed) => (
                     &cold::LOSS_UNCERTAIN,
                     "the leader has changed, or has found some of the rows meanwhile",

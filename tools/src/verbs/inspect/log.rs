@@ -20,7 +20,7 @@ use crate::refusal;
 #[derive(Clone, Debug, Args)]
 pub(super) struct Arguments {
     /// The data folder of a stopped node
-    #[arg(long, alias = "data", value_name = "DIR", env = "QUORATE_DATA_DIR")]
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR")]
     pub(super) data_dir: PathBuf,
 
     /// Examine only this core, counted from 0

@@ -42,8 +42,6 @@ pub(super) struct ManifestLine {
     term: u64,
     digest: String,
     snapshot_bytes: u64,
-    /// A copy of `snapshot_bytes` under its former name, for existing scripts.
-    image_bytes: u64,
     chapters: usize,
     chapter_bytes: u64,
     pub(super) damage: Vec<Damage>,
@@ -144,7 +142,7 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Mani
         let path = archive.join(name.to_string());
         let bytes = fs::metadata(&path).map_or(0, |file| file.len());
         match name.kind {
-            FileKind::Snapshot => (line.snapshot_bytes, line.image_bytes) = (bytes, bytes),
+            FileKind::Snapshot => line.snapshot_bytes = bytes,
             FileKind::Chapter => line.chapter_bytes += bytes,
             _ => {}
         }
@@ -174,7 +172,6 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Ma
         term: 0,
         digest: String::new(),
         snapshot_bytes: 0,
-        image_bytes: 0,
         chapters: 0,
         chapter_bytes: 0,
         damage: Vec::new(),
@@ -212,7 +209,7 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Ma
     };
     line.term = manifest.last.term.0;
     line.digest = format!("{:032x}", manifest.digest);
-    (line.snapshot_bytes, line.image_bytes) = (manifest.image.length, manifest.image.length);
+    line.snapshot_bytes = manifest.image.length;
     line.chapters = manifest.chapter_files().count();
     line.chapter_bytes = manifest.chapters.iter().map(|file| file.length).sum();
     for (name, expected) in manifest.files() {

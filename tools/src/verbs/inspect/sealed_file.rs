@@ -258,15 +258,8 @@ fn look_at_segment(bytes: &[u8], damage: &mut Vec<Damage>) -> Option<SegmentCont
             Codec::Zstd(level) => format!("zstd {level}"),
         },
         columns: spec.columns,
-        root: hex(&segment.root()),
+        root: hex::encode(&segment.root()),
         keys: spec.key_ids.iter().map(|id| format!("{id:x}")).collect(),
-    })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
     })
 }
 

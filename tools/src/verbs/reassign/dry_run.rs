@@ -7,9 +7,7 @@ use ledger::filter::QueryFilter;
 use serde::Serialize;
 use zerocopy::FromZeros;
 
-use super::{
-    Pending, SplitArguments, check_cluster, is_done, ledgers_text, listed, listing, next_version,
-};
+use super::{Pending, SplitArguments, is_done, ledgers_text, listed, listing, next_version};
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::client::Ledger;
@@ -37,7 +35,6 @@ pub(super) fn split(
 ) -> Result<Answer, Failure> {
     let (nodes, ledgers) = (&arguments.nodes, listed(&arguments.ledgers));
     let survey = Survey::take(nodes)?;
-    check_cluster(&survey)?;
     let directory = listing(nodes, &mut nodes.client(timeout)?)?.published;
     let split = match is_done(&directory, &ledgers, None) {
         true => None,

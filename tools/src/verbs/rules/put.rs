@@ -9,7 +9,6 @@ use engine::{Client, CreateResult, GroupId};
 use ledger::capacity::TableRows;
 use ledger::instruction::operation::{PUT_RULES, RAISE_LIMITS};
 use ledger::status::PutRulesStatus;
-use raft::levels::{Features, ORIGINS_LEVEL, RULES_LEVEL};
 use rulebook::{stored, words};
 use rules::limits::{MARKS_MAX, SIGNATURES_NEEDED};
 use rules::policy::Policy;
@@ -51,22 +50,6 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let (path, connection) = (&arguments.file, &arguments.connection);
     let file = check::read_signed(path)?;
     let survey = Survey::take(&connection.nodes)?;
-    let features = Features::of(survey.level());
-    let (is_supported, level, what) = match file.policy().needs_level_6() {
-        true => (
-            features.strict_rules,
-            ORIGINS_LEVEL,
-            "counts, sums of credits, weeks, rolling periods, time zones and attachments_to",
-        ),
-        false => (features.rules, RULES_LEVEL, "rules"),
-    };
-    if !is_supported {
-        let cause = format!(
-            "its level is {}, and {what} need level {level}",
-            survey.level()
-        );
-        return Err(survey.failure(&cluster::NOT_UPGRADED, cause));
-    }
     let (mut client, groups) = connection.open()?;
     let mut review = check::review_in(connection, &mut client, &file, path)?;
     if !review.is_known {

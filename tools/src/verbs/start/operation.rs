@@ -249,7 +249,7 @@ impl Operation {
             ));
         }
         Ok(Profile {
-            version: env!("QUORATE_VERSION"),
+            version: crate::arguments::VERSION.as_str(),
             location: self.location.clone().unwrap_or_default(),
             coordinates: self.coordinates,
             access: Access::new(token.as_deref(), self.admin_names.clone()),

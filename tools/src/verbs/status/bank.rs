@@ -47,7 +47,7 @@ pub(super) fn look(arguments: &Arguments, output: Output) -> Result<Answer, Fail
 /// Returns the failure of a command that needs a bank, but has found a cluster without a map of
 /// regions.
 pub(crate) fn in_no_region(location: &str) -> Failure {
-    let cause = "the nodes have no view of a bank: they were started without --map, or run an older version";
+    let cause = "the nodes have no view of a bank, because they were started without --map";
     let fix = "name the nodes of a region, which `quorate start --map` has started";
     Failure::new(&usage::CONFIGURATION, cause, location).with_fix(vec![fix.to_owned()])
 }

@@ -23,12 +23,9 @@ pub(super) fn used_ids<T: Booked>(
     let mut client = ledger.client_of_groups()?;
     for ids in ids.chunks(IDS_AT_ONCE) {
         for group in (0..ledger.directory()?.groups()).map(GroupId) {
-            match client.request(group, T::FIND_USED, ids.as_bytes().to_vec()) {
-                Ok(reply) => used.extend(T::used_among(ids, &reply)),
-                // A node of an earlier release does not know the operation.
-                Err(ClientError::Refused(_)) => {}
-                Err(error) => return Err(unanswered(&error, ledger.addresses_text())),
-            }
+            let reply = client.request(group, T::FIND_USED, ids.as_bytes().to_vec());
+            let reply = reply.map_err(|error| unanswered(&error, ledger.addresses_text()))?;
+            used.extend(T::used_among(ids, &reply));
         }
     }
     Ok(used)
