@@ -1,9 +1,6 @@
 //! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any
 //! position. The module `all` prints those of all groups.
 //!
-//! Each line has the fields of TigerBeetle's change data capture, the number of the change, and a
-//! cursor.
-//!
 //! A ledger that was restored from a backup reuses the numbers of its lost changes. To detect this,
 //! every request starts one change early and checks that this change is still the one that was
 //! printed.
@@ -19,13 +16,11 @@ use engine::changes::{Cursor, Position};
 use ledger::directory::Directory;
 
 use engine::{Client, ClientError, GroupId};
-use ledger::change::{Change, ChangedAccount, ChangesFilter};
+use ledger::change::{Change, ChangesFilter};
 use ledger::instruction::operation;
 use net::refusal::Refusal;
 use net::session::SessionError;
-use serde_json::{Value, json};
-use tables::changes::{CREDIT_LIMIT, ID_FAILED, type_name};
-use tables::numbers::EXACT_MAX;
+use tables::changes::line;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::answer::{Answer, is_still_read};
@@ -179,14 +174,13 @@ fn print_group(
             let checked = feed.check(last, cursor)?;
             (anchor, cursor) = (Some(checked), Some(Cursor::of(last, &checked)));
         }
-        let lines = changes.iter().map(|change| {
+        let mut lines = Vec::new();
+        for change in changes {
             let position = Cursor::advance(&mut anchor, change);
             cursor = Some(position);
-            let mut line = line(change);
-            line["cursor"] = position.to_string().into();
-            line
-        });
-        if !is_still_read(print(lines))? {
+            line::write(&mut lines, change, &position.to_string());
+        }
+        if !is_still_read(io::stdout().write_all(&lines))? {
             break;
         }
         next = changes.last().map_or(next, |last| last.number.get() + 1);
@@ -311,84 +305,6 @@ impl Feed<'_> {
         );
         Failure::new(&disk::READER_AHEAD, cause, location)
     }
-}
-
-fn print(lines: impl Iterator<Item = Value>) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    for line in lines {
-        serde_json::to_writer(&mut out, &line)?;
-        out.write_all(b"\n")?;
-    }
-    out.flush()
-}
-
-/// Converts an integer to JSON, as a string if a double could not hold it exactly.
-fn number(value: impl Into<u128>) -> Value {
-    let value = value.into();
-    if value <= EXACT_MAX.into() {
-        json!(value as u64)
-    } else {
-        json!(value.to_string())
-    }
-}
-
-fn line(change: &Change) -> Value {
-    let event = &change.event;
-    let position = number(change.number.get());
-    let kind = match type_name(event) {
-        CREDIT_LIMIT => {
-            return json!({
-                "number": position,
-                "timestamp": number(event.timestamp.get()),
-                "type": CREDIT_LIMIT,
-                "ledger": event.ledger.get(),
-                "id": number(event.transfer_id.get()),
-                "account": { "id": number(event.debit_account.id.get()) },
-                "limit": number(event.transfer_amount.get()),
-            });
-        }
-        ID_FAILED => {
-            let id = number(event.transfer_id.get());
-            return json!({ "number": position, "type": ID_FAILED, "transfer": { "id": id } });
-        }
-        kind => kind,
-    };
-    json!({
-        "number": position,
-        "timestamp": number(event.timestamp.get()),
-        "type": kind,
-        "ledger": event.ledger.get(),
-        "transfer": {
-            "id": number(event.transfer_id.get()),
-            "amount": number(event.transfer_amount.get()),
-            "pending_id": number(event.transfer_pending_id.get()),
-            "user_data_128": number(event.transfer_user_data_128.get()),
-            "user_data_64": number(event.transfer_user_data_64.get()),
-            "user_data_32": event.transfer_user_data_32.get(),
-            "timeout": event.transfer_timeout.get(),
-            "code": event.transfer_code.get(),
-            "flags": event.transfer_flags.get(),
-            "timestamp": number(event.transfer_timestamp.get()),
-        },
-        "debit_account": account(&event.debit_account, event.debit_account_timestamp.get()),
-        "credit_account": account(&event.credit_account, event.credit_account_timestamp.get()),
-    })
-}
-
-fn account(account: &ChangedAccount, timestamp: u64) -> Value {
-    json!({
-        "id": number(account.id.get()),
-        "debits_pending": number(account.debits_pending.get()),
-        "debits_posted": number(account.debits_posted.get()),
-        "credits_pending": number(account.credits_pending.get()),
-        "credits_posted": number(account.credits_posted.get()),
-        "user_data_128": number(account.user_data_128.get()),
-        "user_data_64": number(account.user_data_64.get()),
-        "user_data_32": account.user_data_32.get(),
-        "code": account.code.get(),
-        "flags": account.flags.get(),
-        "timestamp": number(timestamp),
-    })
 }
 
 fn warn_of_other_groups(group: GroupId, groups: u64) {

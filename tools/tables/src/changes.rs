@@ -1,5 +1,7 @@
 //! The names of the types in a ledger's stream of changes, and the records that a change contains.
 
+pub mod line;
+
 use ledger::account::Account;
 use ledger::change::{ChangeEvent, ChangeKind, ChangedAccount};
 use ledger::transfer::Transfer;

@@ -7,6 +7,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::little_endian::{U32, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use crate::events::{Events, Options};
 use crate::fault::Fault;
 use crate::{numbers, plausibility};
 
@@ -50,6 +51,13 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     /// removed from that list.
     const IS_LIST: bool = false;
 
+    /// Reads the events of a file, which is JSON lines, a JSON array of objects, or CSV.
+    ///
+    /// # Errors
+    /// Returns the first few faults.
+    // A default body would be compiled in the caller's crate, which is not optimized for speed.
+    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>>;
+
     /// Returns the id.
     fn id(&self) -> u128;
 
@@ -90,6 +98,10 @@ impl Event for Account {
         "imported",
         "closed",
     ];
+
+    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
+        crate::read(bytes, options)
+    }
 
     fn id(&self) -> u128 {
         self.id.get()
@@ -133,6 +145,10 @@ impl Event for Count {
         fields!(Self: id 16, account_id 16 "account", ledger 4, amount 16,);
     const FLAGS: &'static [&'static str] = &[];
 
+    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
+        crate::read(bytes, options)
+    }
+
     fn id(&self) -> u128 {
         self.id.get()
     }
@@ -166,6 +182,10 @@ impl<const IS_OWNER: bool> Event for Customer<IS_OWNER> {
     };
     const IS_LIST: bool = true;
     const FLAGS: &'static [&'static str] = &[];
+
+    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
+        crate::read(bytes, options)
+    }
 
     fn id(&self) -> u128 {
         self.id.get()
@@ -202,6 +222,10 @@ impl Event for Transfer {
         "closing_credit",
         "imported",
     ];
+
+    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
+        crate::read(bytes, options)
+    }
 
     fn id(&self) -> u128 {
         self.id.get()

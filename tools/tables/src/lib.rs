@@ -27,11 +27,7 @@ use crate::events::{Builder, Events, Options};
 use crate::fault::Fault;
 use crate::fields::Event;
 
-/// Reads the events of a file, which is JSON lines, a JSON array of objects, or CSV.
-///
-/// # Errors
-/// Returns the first few faults.
-pub fn read<T: Event>(bytes: &[u8], options: &Options) -> Result<Events<T>, Vec<Fault>> {
+fn read<T: Event>(bytes: &[u8], options: &Options) -> Result<Events<T>, Vec<Fault>> {
     let text = decode(bytes, options).map_err(|fault| vec![fault])?;
     let mut builder = Builder::new(options);
     let start = text.trim_start();

@@ -60,7 +60,7 @@ fn every_way_to_save_a_file_gives_the_same_transfers() {
         files.extend([u16::to_le_bytes, u16::to_be_bytes].map(|unit| wide(&text, unit)));
     }
     for file in files {
-        let read = tables::read::<Transfer>(&file, &Options::default());
+        let read = Transfer::read(&file, &Options::default());
         let all = read.map(|events| events.all);
         assert_eq!(
             all,
@@ -82,13 +82,13 @@ fn another_encoding_is_refused_until_it_is_named() {
         ("utf-16le", without_mark, "Иван"),
     ] {
         let mut options = Options::default();
-        let faults = tables::read::<Account>(&file, &options).expect_err(label);
+        let faults = Account::read(&file, &options).expect_err(label);
         assert!(faults[0].fix.contains("--encoding"), "{faults:?}");
 
         options.encoding = Encoding::for_label(label.as_bytes());
-        let read = tables::read::<Account>(&file, &options).expect(label);
+        let read = Account::read(&file, &options).expect(label);
         let in_utf8 = format!("id,ledger,code,description\n1,1,1,{description}");
-        let expected = tables::read::<Account>(in_utf8.as_bytes(), &Options::default());
+        let expected = Account::read(in_utf8.as_bytes(), &Options::default());
         assert_eq!(read.details.len(), 1);
         assert_eq!(read.details, expected.expect("UTF-8").details);
     }
@@ -157,7 +157,7 @@ fn a_fault_names_its_line_its_column_and_its_cause() {
         (format!("{JSON}\n\n\n{{\"id\":3"), None, "JSON is invalid"),
     ];
     for (text, column, cause) in cases {
-        let faults = tables::read::<Transfer>(text.as_bytes(), &Options::default());
+        let faults = Transfer::read(text.as_bytes(), &Options::default());
         let fault = &faults.expect_err(&text)[0];
         assert_eq!((fault.line, fault.column), (Some(6), column), "{text}");
         assert!(fault.cause.contains(cause), "{fault:?}");
@@ -167,7 +167,7 @@ fn a_fault_names_its_line_its_column_and_its_cause() {
 #[test]
 fn a_file_that_is_no_table_is_refused_as_a_whole() {
     for file in [&b""[..], b"1,2,3", b"PK\x03\x04", b"\0\0\0"] {
-        let faults = tables::read::<Transfer>(file, &Options::default());
+        let faults = Transfer::read(file, &Options::default());
         assert_eq!(faults.expect_err("no table")[0].line, None);
     }
 }
@@ -177,7 +177,7 @@ fn long_numbers_that_end_in_zeros_pass_if_something_shows_that_they_are_exact() 
     let mut options = Options::default();
     (options.ledger, options.code) = (Some(1), Some(1));
     let ids = |text: &str, options: &Options| {
-        let events = tables::read::<Account>(format!("id\n{text}").as_bytes(), options);
+        let events = Account::read(format!("id\n{text}").as_bytes(), options);
         events.ok().map(|events| events.all[0].id.get())
     };
     let long = 1_234_567_890_123_450_000;
@@ -239,8 +239,7 @@ fn in_euros() -> Options {
 
 /// Returns the amounts of a file with its warning, or the cause of its first fault.
 fn amounts(file: &[u8], options: &Options) -> Result<(Vec<u128>, Option<String>), String> {
-    let events =
-        tables::read::<Transfer>(file, options).map_err(|faults| faults[0].cause.clone())?;
+    let events = Transfer::read(file, options).map_err(|faults| faults[0].cause.clone())?;
     let amounts = events.all.iter().map(|one| one.amount.get());
     Ok((amounts.collect(), events.warning))
 }
@@ -261,7 +260,7 @@ fn the_files_of_excel_pandas_and_r_have_the_same_amounts() {
         assert_eq!(amounts(file, &options), expected, "{}", file.escape_ascii());
     }
     let with_totals = "June\n;;;\nID;Debit;Credit;Amount\n1;1;2;1,50\nRent;;;1,50\n2;1;2;2\n;;;2\nTotal;2;4;3,50\n";
-    let events = tables::read::<Transfer>(with_totals.as_bytes(), &in_euros()).expect("it adds up");
+    let events = Transfer::read(with_totals.as_bytes(), &in_euros()).expect("it adds up");
     assert_eq!(events.lines, [4, 6]);
     assert_eq!(
         events.ignored,
@@ -323,7 +322,7 @@ fn an_amount_in_another_unit_is_refused_or_gets_a_warning() {
 #[test]
 fn a_timestamp_counts_nanoseconds_or_is_a_time_with_an_offset() {
     let read = |cell: &str, options: &Options| {
-        let events = tables::read::<Account>(format!("id,timestamp\n1,{cell}").as_bytes(), options);
+        let events = Account::read(format!("id,timestamp\n1,{cell}").as_bytes(), options);
         events.ok().map(|events| events.all[0].timestamp.get())
     };
     let (mut options, second) = (in_euros(), 1_760_000_000_000_000_000);
@@ -367,7 +366,7 @@ fn a_request_holds_whole_chains_that_are_all_imported_or_not() {
     };
     let rows = (1..BATCH_MAX + 4).map(|id| format!("{id},1,1,{}\n", flags(id)));
     let text = "id,ledger,code,flags\n".to_owned() + &rows.collect::<String>();
-    let events = tables::read::<Account>(text.as_bytes(), &Options::default());
+    let events = Account::read(text.as_bytes(), &Options::default());
     let batches = events.expect("accounts").batches();
     assert_eq!(
         Vec::from_iter(batches.iter().map(|one| one.len())),

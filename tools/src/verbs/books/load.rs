@@ -238,7 +238,7 @@ fn bytes_of(file: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 fn parse<T: Event>(bytes: &[u8], options: &Options, name: &str) -> Result<Events<T>, Failure> {
-    tables::read(bytes, options).map_err(|faults| refusal(&faults, name))
+    T::read(bytes, options).map_err(|faults| refusal(&faults, name))
 }
 
 /// Warns of the lines that were ignored, and of amounts that may be in the wrong unit.
