@@ -56,8 +56,6 @@ enum OffloadCommand {
     Connect(Core),
     /// Upload a sealed segment.
     Store(Upload),
-    /// Allow this group's manifest in the object store to be split into pages.
-    AllowPages(u64),
     /// Find the file that holds an entry. The numbers are the core's token, the group and the
     /// entry's index.
     Find(u64, u64, u64),
@@ -280,15 +278,6 @@ impl StoreClient for OffloadClient {
         }
     }
 
-    fn allow_pages(&mut self, group: u64) {
-        // If the thread has ended, nothing is uploaded any more.
-        let _ = self
-            .offload_thread
-            .0
-            .commands
-            .send(OffloadCommand::AllowPages(group));
-    }
-
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {
         while let Ok(upload_result) = self.answers.try_recv() {
             self.waiting -= 1;
@@ -397,7 +386,6 @@ impl Work<'_> {
         match command {
             OffloadCommand::Connect(core) => self.core = Some(core),
             OffloadCommand::Store(upload) => self.uploader.offer(upload),
-            OffloadCommand::AllowPages(group) => self.uploader.allow_pages(group),
             OffloadCommand::Find(token, group, index) => self.uploader.find(token, group, index),
             OffloadCommand::Leader(group, command) => self.uploader.order(group, command),
             OffloadCommand::Tend(groups) => {

@@ -81,6 +81,8 @@ struct SegmentContent {
     codec: String,
     columns: bool,
     root: String,
+    /// The hash of the entries, which is the same whichever compressor wrote the file. A damaged file has none.
+    entries_hash: Option<String>,
     keys: Vec<String>,
 }
 
@@ -258,7 +260,8 @@ fn look_at_segment(bytes: &[u8], damage: &mut Vec<Damage>) -> Option<SegmentCont
             Codec::Zstd(level) => format!("zstd {level}"),
         },
         columns: spec.columns,
-        root: hex::encode(&segment.root()),
+        root: hex::encode(segment.root()),
+        entries_hash: segment.entries_hash().ok().map(hex::encode),
         keys: spec.key_ids.iter().map(|id| format!("{id:x}")).collect(),
     })
 }
@@ -292,6 +295,10 @@ fn render(report: &SegmentReport) -> String {
                 if it.columns { " in columns" } else { "" }
             ),
             format!("  root {}", it.root),
+            format!(
+                "  entries hash {}",
+                it.entries_hash.as_deref().unwrap_or("unknown")
+            ),
         ]);
     }
     lines.extend(
