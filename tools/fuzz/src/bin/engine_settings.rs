@@ -1,4 +1,4 @@
-//! Fuzzes the parsers of layouts, data folder descriptions, options, addresses and sizes.
+//! Fuzzes the parsers of layouts, data folder descriptions, addresses and sizes.
 
 #![no_main]
 
@@ -9,8 +9,6 @@ fuzz_target!(|text: &str| {
         assert_eq!(engine::Layout::parse(&layout.to_toml()).ok(), Some(layout));
     }
     engine::folder::check_description(text);
-    #[expect(deprecated, reason = "programs may still call it")]
-    let _ = engine::Options::parse(text);
     let _ = text.parse::<engine::addresses::place::Place>();
     let _ = text.parse::<engine::ByteSize>();
 });
