@@ -63,19 +63,17 @@ impl Checksum {
     }
 }
 
-/// Returns the CRC-32 of the concatenation of pieces whose own checksums are known. Long pieces are
-/// not read again.
-pub fn crc_of_parts<'a>(parts: impl IntoIterator<Item = (&'a [u8], u32)>) -> u32 {
-    let mut checksum = Checksum::new();
-    for (piece, crc) in parts {
-        checksum.append(piece, crc);
-    }
-    checksum.value()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn crc_of_parts<'a>(parts: impl IntoIterator<Item = (&'a [u8], u32)>) -> u32 {
+        let mut checksum = Checksum::new();
+        for (piece, crc) in parts {
+            checksum.append(piece, crc);
+        }
+        checksum.value()
+    }
 
     #[test]
     fn the_function_is_the_ieee_one() {

@@ -9,7 +9,7 @@
 //!   An idle connection stays open.
 
 use crate::frame::{FrameError, Kind, VERSION_MAX, VERSION_MIN};
-use crate::handshake::{Demands, Hello, Identity, LEVEL_MAX, LEVEL_OF_NAMES, Role};
+use crate::handshake::{Demands, Hello, Identity, Role};
 use crate::inbound::Inbound;
 use crate::limits::{FrameLimits, HOARD_IDLE_NS, HOARD_NS, Limits};
 use crate::outbound::Outbound;
@@ -26,8 +26,6 @@ use crate::transport::{Frame, Outgoing, Remote, SendError};
 pub struct EndpointContext {
     /// The identity of this core.
     pub identity: Identity,
-    /// The node ids of the cluster, sorted.
-    pub members: Vec<u32>,
     /// The limits on connections, buffers and timeouts.
     pub limits: Limits,
     /// Receive buffers for peers.
@@ -102,32 +100,17 @@ impl EndpointContext {
     }
 }
 
-/// Returns the range of format levels from `level` to the newest, in the form that a handshake
-/// between nodes carries.
-pub(crate) fn levels_from(level: u8) -> (u16, u16) {
-    (VERSION_MIN.max(level.into()), LEVEL_MAX.into())
-}
-
 impl Connection {
     /// Creates an incoming connection, which waits for a HELLO.
     pub fn accepted(context: &EndpointContext, now: u64) -> Connection {
         Connection::new(context, ConnectionStage::AwaitHello, now)
     }
 
-    /// Creates an outgoing connection to `node`, with its HELLO already queued.
-    pub fn dialled(context: &EndpointContext, node: u32, now: u64) -> Connection {
-        Connection::dialled_at(context, node, 0, now)
-    }
-
-    /// Creates an outgoing connection to a node that must support at least format level `level`.
-    pub(crate) fn dialled_at(
-        context: &EndpointContext,
-        node: u32,
-        level: u8,
-        now: u64,
-    ) -> Connection {
+    /// Creates an outgoing connection, with its HELLO already queued, to a node that must support at
+    /// least format level `level`.
+    pub(crate) fn dialled(context: &EndpointContext, node: u32, level: u8, now: u64) -> Connection {
         let mut hello = Hello::from_peer(&context.identity, node);
-        (hello.version_min, hello.version_max) = levels_from(level);
+        hello.version_min = level.into();
         let mut connection = Connection::new(context, ConnectionStage::AwaitWelcome(hello), now);
         connection
             .outbound
@@ -190,19 +173,9 @@ impl Connection {
         matches!(self.stage, ConnectionStage::Parting)
     }
 
-    /// Parses the received bytes and returns the next event, if one is complete. If `is_full` is
-    /// true, a new client is refused. After an error, call [`Connection::part`].
-    pub fn next_arrival(
-        &mut self,
-        context: &EndpointContext,
-        is_full: bool,
-    ) -> Result<Option<Arrival>, End> {
-        self.next_arrival_with(context, &Demands::default(), &|| is_full)
-    }
-
-    /// Acts as `next_arrival`, but also enforces `demands` on peers. `is_full` is called only when
-    /// a client's HELLO arrives.
-    pub(crate) fn next_arrival_with(
+    /// Parses the received bytes and returns the next event, if one is complete. A peer must meet the
+    /// `demands`, and a new client is refused if `is_full` returns true. After an error, call [`Connection::part`].
+    pub(crate) fn next_arrival(
         &mut self,
         context: &EndpointContext,
         demands: &Demands,
@@ -276,18 +249,9 @@ impl Connection {
         is_full: &dyn Fn() -> bool,
     ) -> Result<Arrival, Refusal> {
         self.pass.map_or(Ok(()), |pass| pass.check_hello(&hello))?;
-        let (min, max) = match hello.role {
-            Role::Peer => levels_from(demands.level),
-            Role::Client if hello.version_max == u16::from(LEVEL_OF_NAMES) => {
-                (VERSION_MIN, hello.version_max)
-            }
-            Role::Client => (VERSION_MIN, VERSION_MAX),
-        };
-        let is_member = |node| {
-            let is_known = context.members.binary_search(&node).is_ok();
-            (is_known || node > 0 && hello.may_be_stranger()) && !demands.removed.contains(&node)
-        };
-        let welcome = hello.answer_demanding(&context.identity, is_member, min, max)?;
+        // A node that is unknown here may have joined the cluster while this one was away.
+        let is_member = |node| node > 0 && !demands.removed.contains(&node);
+        let welcome = hello.answer_demanding(&context.identity, is_member, demands.level)?;
         let is_rival = |&(node, incarnation): &(u32, u64)| {
             node == hello.node && incarnation != hello.incarnation
         };

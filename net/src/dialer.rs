@@ -15,7 +15,8 @@
 
 use std::net::SocketAddr;
 
-use crate::dice::Dice;
+use foundation::split_mix::SplitMix64;
+
 use crate::handshake::dials;
 use crate::limits::Limits;
 use crate::refusal::Refusal;
@@ -30,7 +31,7 @@ pub struct Dialer {
     targets: Vec<Target>,
     pause_min: u64,
     pause_max: u64,
-    random: Dice,
+    random: SplitMix64,
 }
 
 #[derive(Debug)]
@@ -94,7 +95,7 @@ impl Dialer {
             targets,
             pause_min: limits.redial_ns_min,
             pause_max: limits.redial_ns_max,
-            random: Dice::new(seed),
+            random: SplitMix64::new(seed),
         }
     }
 
@@ -150,7 +151,7 @@ impl Dialer {
 
     pub(crate) fn target_lost(&mut self, id: TargetId, now: u64) {
         let (pause_min, pause_max) = (self.pause_min, self.pause_max);
-        let chance = self.random.roll();
+        let chance = self.random.next_u64();
         let Some(target) = self.target(id) else {
             return;
         };

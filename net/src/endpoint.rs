@@ -28,13 +28,13 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::Bytes;
 
 use crate::config::{ConfigError, TransportConfig};
-use crate::connection::{Arrival, Connection, End, EndpointContext, levels_from};
+use crate::connection::{Arrival, Connection, End, EndpointContext};
 use crate::counters::Counters;
 use crate::crowd::{ClientIdentity, ConnectionCounts};
 use crate::departed::Departed;
 use crate::dialer::{Dialer, PeerReport};
 use crate::ended::Ended;
-use crate::handshake::{Demands, Identity, LEVEL_OF_MEMBERS};
+use crate::handshake::{Demands, Identity, LEVEL_MAX};
 use crate::inbound::Lent;
 use crate::incumbent::Incumbent;
 use crate::limits::KIB;
@@ -143,8 +143,6 @@ impl Endpoint {
             ..
         } = config;
         let TransportConfig { peers, limits, .. } = config;
-        let mut members: Vec<u32> = peers.iter().map(|peer| peer.0).chain([node]).collect();
-        members.sort_unstable();
         let seed = incarnation ^ (u64::from(node) << 16) ^ u64::from(core);
         let dialer = Dialer::new(node, &peers, &limits, seed, now);
         let identity = Identity {
@@ -158,7 +156,6 @@ impl Endpoint {
         };
         let context = EndpointContext {
             identity,
-            members,
             peer_pool: Pool::new(limits.peer_pool_bytes_max),
             client_pool: Pool::new(limits.client_pool_bytes_max),
             limits,
@@ -349,9 +346,6 @@ impl Endpoint {
             PeerChange::Meet(node, address) => {
                 self.peer_addresses.retain(|known| known.0 != node);
                 self.peer_addresses.push((node, address));
-                if let Err(at) = self.context.members.binary_search(&node) {
-                    self.context.members.insert(at, node);
-                }
                 let own = self.context.identity.node;
                 self.dialer.meet(own, node, address, self.now);
                 self.dial_further_peers(node);
@@ -376,7 +370,7 @@ impl Endpoint {
             PeerChange::Readmit(node) => self.demands.removed.retain(|one| *one != node),
             PeerChange::Require(level) => {
                 self.demands.level = level;
-                let (min, max) = levels_from(level);
+                let (min, max) = (level.into(), LEVEL_MAX.into());
                 let is_older = |id: &ConnectionId| {
                     self.slots
                         .get(*id)
@@ -449,10 +443,9 @@ impl Endpoint {
                         .identity_to_evict(client_identity)
                         .is_none()
             };
-            let arrival =
-                entry
-                    .connection
-                    .next_arrival_with(&self.context, &self.demands, &is_full);
+            let arrival = entry
+                .connection
+                .next_arrival(&self.context, &self.demands, &is_full);
             match arrival {
                 Ok(Some(Arrival::Frame(frame))) => {
                     entry.incumbent.last_frame_at = now;
@@ -576,10 +569,8 @@ impl Endpoint {
                 self.dialer.target_lost(target, now);
                 continue;
             }
-            let least = u8::from(self.dialer.is_met(target)) * LEVEL_OF_MEMBERS;
             self.counters.dialled += 1;
-            let mut connection =
-                Connection::dialled_at(&self.context, node, least.max(self.demands.level), now);
+            let mut connection = Connection::dialled(&self.context, node, self.demands.level, now);
             connection.dialled_core = core;
             let id = self.insert(connection, Some(node), None);
             self.commands.push_back(Order::Dial(id, address));
@@ -683,7 +674,6 @@ impl Endpoint {
     }
 
     /// Implements [`crate::transport::Transport::peer_core`].
-    #[doc(hidden)]
     pub fn peer_core(&self, id: ConnectionId) -> Option<NodeCore> {
         match self.slots.get(id) {
             Some(entry) => entry.connection.peer_core,
@@ -796,8 +786,8 @@ impl Endpoint {
                 }
                 End::Refused(Refusal::Superseded)
             }
-            // An older version answers `SelfConnection` to any process with its node id, so that
-            // also indicates a duplicate.
+            // This core did not refuse the connection itself, so `SelfConnection` too means that
+            // something else has its address.
             End::Told(refusal)
                 if self.dials_self
                     && self.dialled(id) == Some(own)

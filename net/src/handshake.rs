@@ -28,25 +28,20 @@ use crate::transport::Outgoing;
 /// fields carry levels. The frame format is the same at all levels.
 pub const LEVEL_MAX: u8 = 6;
 
-/// The first format level that allows membership changes. From this level on, a leader may dial a
-/// follower that does not know it, even if the leader has the higher id.
-pub const LEVEL_OF_MEMBERS: u8 = 2;
+/// The lowest format level at which a cluster runs, which every peer must therefore support.
+pub const LEVEL_MIN: u8 = 6;
 
-/// The first format level at which a request may carry, after its head, the name of the caller on whose
-/// behalf it is sent. A client offers this level as its newest version, and learns from the WELCOME
-/// whether the node supports it.
-pub const LEVEL_OF_NAMES: u8 = 5;
+/// The newest version of the protocol between a client and a node. In this version a request may carry,
+/// after its head, the name of the caller on whose behalf it is sent.
+pub const CLIENT_VERSION: u16 = 5;
 
-/// The first format level whose nodes may differ in their number of cores.
-const LEVEL_OF_OWN_CORES: u8 = 6;
-
-/// Returns whether two cores that have agreed on this version may be connected as peers.
-fn may_be_peers(own: NodeCore, other: NodeCore, version: u16) -> bool {
-    own == other || version >= LEVEL_OF_OWN_CORES.into() && own.is_peer_of(other)
+/// Returns whether two cores may be connected as peers.
+fn may_be_peers(own: NodeCore, other: NodeCore) -> bool {
+    own == other || own.is_peer_of(other)
 }
 
 /// The conditions for accepting a peer that change while a core runs.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Demands {
     /// The format level that every peer must support.
     pub(crate) level: u8,
@@ -55,6 +50,16 @@ pub(crate) struct Demands {
     /// The ids and incarnations of connected, live peers. Another process with one of these ids is
     /// refused.
     pub(crate) incumbents: Vec<(u32, u64)>,
+}
+
+impl Default for Demands {
+    fn default() -> Self {
+        Self {
+            level: LEVEL_MIN,
+            removed: Vec::new(),
+            incumbents: Vec::new(),
+        }
+    }
 }
 
 /// The role of the side that opens a connection.
@@ -187,8 +192,8 @@ impl Hello {
     /// Returns the HELLO that the core `identity` sends when it dials `node`.
     pub fn from_peer(identity: &Identity, node: u32) -> Hello {
         Hello {
-            version_min: VERSION_MIN,
-            version_max: VERSION_MAX,
+            version_min: LEVEL_MIN.into(),
+            version_max: LEVEL_MAX.into(),
             role: Role::Peer,
             codec: identity.codec,
             core: identity.core,
@@ -263,30 +268,28 @@ impl Hello {
         })
     }
 
-    /// Returns whether the sender's format level allows membership changes, so that it may be a
-    /// member that this node does not know yet.
-    pub(crate) fn may_be_stranger(&self) -> bool {
-        self.version_min >= LEVEL_OF_MEMBERS.into()
-    }
-
     /// Validates the HELLO on the accepting side, and returns the WELCOME or the reason to refuse.
-    /// `is_member` reports whether a node belongs to the cluster.
+    /// `is_member` reports whether a node may belong to the cluster.
     pub fn answer(
         &self,
         own: &Identity,
         is_member: impl FnOnce(u32) -> bool,
     ) -> Result<Welcome, Refusal> {
-        self.answer_demanding(own, is_member, VERSION_MIN, VERSION_MAX)
+        self.answer_demanding(own, is_member, LEVEL_MIN)
     }
 
-    /// Acts as `answer`, but accepts only versions from `min` to `max`.
+    /// Acts as `answer`, but accepts only peers that support this format level.
     pub(crate) fn answer_demanding(
         &self,
         own: &Identity,
         is_member: impl FnOnce(u32) -> bool,
-        min: u16,
-        max: u16,
+        level: u8,
     ) -> Result<Welcome, Refusal> {
+        let (min, max) = match self.role {
+            Role::Peer => (level.into(), LEVEL_MAX.into()),
+            Role::Client if self.version_max == CLIENT_VERSION => (VERSION_MIN, CLIENT_VERSION),
+            Role::Client => (VERSION_MIN, VERSION_MAX),
+        };
         if self.cluster != own.cluster {
             return Err(Refusal::WrongCluster(own.cluster));
         }
@@ -307,11 +310,10 @@ impl Hello {
             if !is_member(self.node) {
                 return Err(Refusal::UnknownNode(self.node));
             }
-            if self.expected != own.node || !(dials(self.node, own.node) || self.may_be_stranger())
-            {
+            if self.expected != own.node {
                 return Err(Refusal::NotExpected(own.node));
             }
-            if !may_be_peers(own.node_core(), self.node_core(), version) {
+            if !may_be_peers(own.node_core(), self.node_core()) {
                 return Err(Refusal::WrongCore {
                     core: own.core,
                     cores: own.cores,
@@ -410,7 +412,7 @@ impl Welcome {
         if self.node != hello.expected {
             return Err(Refusal::NotExpected(hello.node));
         }
-        if !may_be_peers(hello.node_core(), self.node_core(), self.version) {
+        if !may_be_peers(hello.node_core(), self.node_core()) {
             return Err(Refusal::WrongCore {
                 core: hello.core,
                 cores: hello.cores,
@@ -460,7 +462,7 @@ mod tests {
         let welcome = answer(hello()).expect("all matches");
         assert_eq!(
             (welcome.version, welcome.node, welcome.incarnation),
-            (1, 2, 77)
+            (LEVEL_MAX.into(), 2, 77)
         );
         let decoded = Welcome::decode(&welcome.encode().head);
         assert_eq!(decoded, Ok(welcome));
@@ -482,17 +484,15 @@ mod tests {
             change(&mut hello);
             assert_eq!(answer(hello), Err(refusal));
         };
-        let version = Refusal::UnknownVersion { min: 1, max: 1 };
+        let version = Refusal::UnknownVersion { min: 6, max: 6 };
         let core = Refusal::WrongCore { core: 1, cores: 4 };
         check(|it| it.cluster = 5, Refusal::WrongCluster(0xC1));
-        check(|it| (it.version_min, it.version_max) = (2, 9), version);
-        check(|it| (it.version_min, it.version_max) = (0, 0), version);
+        check(|it| (it.version_min, it.version_max) = (7, 9), version);
+        check(|it| (it.version_min, it.version_max) = (1, 5), version);
         check(|it| it.node = 9, Refusal::UnknownNode(9));
         check(|it| it.layout_digest = 1, Refusal::LayoutDiffers(0xD1));
         check(|it| it.core = 0, core);
-        check(|it| it.cores = 2, core);
         check(|it| it.expected = 3, Refusal::NotExpected(2));
-        check(|it| it.node = 3, Refusal::NotExpected(2));
         check(
             |it| *it = Hello::from_peer(&own(), 2),
             Refusal::SelfConnection,
@@ -501,21 +501,15 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_different_numbers_of_cores_connect_the_cores_that_share_groups_from_level_6_on() {
-        for (core, cores, level, is_accepted) in [
-            (1, 2, 6, true),
-            (2, 3, 6, true),
-            (0, 2, 6, false),
-            (1, 2, 5, false),
-            (0, 0, 6, false),
-        ] {
+    fn nodes_with_different_numbers_of_cores_connect_the_cores_that_share_groups() {
+        for (core, cores, is_accepted) in [(1, 2, true), (2, 3, true), (0, 2, false), (0, 0, false)]
+        {
             let hello = Hello {
                 core,
                 cores,
-                version_max: level,
                 ..hello()
             };
-            let welcome = hello.answer_demanding(&own(), |_| true, 1, LEVEL_MAX.into());
+            let welcome = answer(hello);
             assert_eq!(
                 welcome.and_then(|welcome| welcome.check(&hello)).is_ok(),
                 is_accepted,
@@ -533,8 +527,8 @@ mod tests {
         };
         check(|it| it.cluster = 5, Refusal::WrongCluster(0xC1));
         check(
-            |it| it.version = 2,
-            Refusal::UnknownVersion { min: 1, max: 1 },
+            |it| it.version = 5,
+            Refusal::UnknownVersion { min: 6, max: 6 },
         );
         check(|it| it.codec = Codec::Lz4, Refusal::Malformed(0));
         check(|it| it.node = 1, Refusal::SelfConnection);

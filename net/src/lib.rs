@@ -38,12 +38,12 @@ mod crowd;
 pub mod demand;
 mod departed;
 pub mod dialer;
-pub mod dice;
 pub mod ended;
 pub mod endpoint;
 pub mod envelope;
 pub mod fetch;
 pub mod frame;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod handshake;
 pub mod inbound;

@@ -6,7 +6,6 @@
 //!   the nodes.
 
 /// One of a node's cores. Its number and the node's number of cores determine its groups.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeCore {
     /// The core's number.

@@ -100,7 +100,7 @@ struct WireGoodbye {
 const _: () = assert!(size_of::<WireGoodbye>() == 16);
 
 /// The bit in the detail of [`Refusal::TooManyConnections`] which says that the other bits are a node
-/// id that two processes use. Older versions can decode that, whereas they would reject a new code.
+/// id that two processes use.
 const DUPLICATE: u64 = 1 << 63;
 
 fn too_many(detail: u64) -> String {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::frame::{Codec, FrameError, Kind, VERSION_MAX};
-use crate::handshake::{Hello, LEVEL_OF_NAMES, Welcome};
+use crate::handshake::{CLIENT_VERSION, Hello, Welcome};
 use crate::inbound::Inbound;
 use crate::inspect::InspectHead;
 use crate::limits::{FrameLimits, Limits, MIB};
@@ -78,7 +78,7 @@ impl Session {
             ..
         } = Limits::default();
         let hello = Hello {
-            version_max: LEVEL_OF_NAMES.into(),
+            version_max: CLIENT_VERSION,
             ..Hello::from_client(cluster, codec)
         };
         let limits = FrameLimits::HANDSHAKE;
@@ -149,9 +149,7 @@ impl Session {
         self.send(Kind::REQUEST, &head.encode(), bulk, bulk_crc)
     }
 
-    /// Acts as [`Self::request`] on behalf of the named caller, or of nobody if the name is empty. The
-    /// name is not sent to a node of an older version. That is safe, because only compliance rules need
-    /// the name, and a cluster with such a node cannot have them.
+    /// Acts as [`Self::request`] on behalf of the named caller, or of nobody if the name is empty.
     pub fn request_for(
         &mut self,
         caller: &str,
@@ -159,11 +157,7 @@ impl Session {
         bulk: &[Bytes],
         bulk_crc: u32,
     ) -> Result<(), SendError> {
-        if caller.is_empty()
-            || self
-                .welcome
-                .is_none_or(|welcome| welcome.version < LEVEL_OF_NAMES.into())
-        {
+        if caller.is_empty() {
             return self.request(head, bulk, bulk_crc);
         }
         self.send(

@@ -36,7 +36,6 @@ mod trust;
 mod verifier;
 
 /// Returns the cryptography below every TLS connection.
-#[doc(hidden)]
 #[must_use]
 #[allow(
     deprecated,

@@ -6,6 +6,7 @@
 //! - No method of the trait blocks. A transport that can wait for events offers that as a separate
 //!   method.
 
+#[cfg(feature = "testing")]
 pub mod memory;
 pub mod tcp;
 
@@ -181,7 +182,6 @@ pub trait Transport {
     /// Returns the core at the other end of a peer's connection. It is known for every event of the
     /// last `poll`. `None` means that the peer has the same core number and the same count of cores as
     /// this side.
-    #[doc(hidden)]
     fn peer_core(&self, _connection: ConnectionId) -> Option<NodeCore> {
         None
     }

@@ -8,7 +8,7 @@ use net::checksum::crc;
 use net::envelope::{Envelope, EnvelopeBuilder, Heartbeat};
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::{Codec, Kind};
-use net::handshake::{Hello, Identity};
+use net::handshake::{Hello, Identity, Welcome};
 use net::inbound::Inbound;
 use net::inspect::{InspectHead, ReportHead, Topic};
 use net::limits::{FrameLimits, MIB};
@@ -99,6 +99,18 @@ fn examples() -> Vec<(&'static str, Outgoing)> {
     let welcome = hello()
         .answer(&identity(), |_| true)
         .expect("they belong together");
+    // The examples have fixed version numbers, so that their bytes are the same at every level.
+    let (hello, welcome) = (
+        Hello {
+            version_min: 1,
+            version_max: 1,
+            ..hello()
+        },
+        Welcome {
+            version: 1,
+            ..welcome
+        },
+    );
     let inspect = InspectHead {
         id: 8,
         topic: Topic::Digests,
@@ -124,7 +136,7 @@ fn examples() -> Vec<(&'static str, Outgoing)> {
         status: PartStatus::Ok,
     };
     vec![
-        ("HELLO", hello().encode()),
+        ("HELLO", hello.encode()),
         ("WELCOME", welcome.encode()),
         ("ENVELOPE", envelope()),
         (
@@ -150,9 +162,8 @@ fn decode(bytes: &[u8]) -> Frame {
 /// Formats bytes as the examples show them: an offset, then sixteen bytes per line in groups of
 /// four.
 fn dump(bytes: &[u8]) -> String {
-    let hex = |group: &[u8]| -> String { group.iter().map(|b| format!("{b:02x}")).collect() };
     let line = |(at, chunk): (usize, &[u8])| {
-        let groups: Vec<_> = chunk.chunks(4).map(hex).collect();
+        let groups: Vec<_> = chunk.chunks(4).map(hex::encode).collect();
         format!("{:04x}  {}\n", at * 16, groups.join(" "))
     };
     bytes.chunks(16).enumerate().map(line).collect()
@@ -198,10 +209,9 @@ fn what_the_page_shows_is_read_back() {
         let groups = page
             .lines()
             .flat_map(|line| line.split_whitespace().skip(1));
-        let hex: String = groups.collect();
+        let digits: String = groups.collect();
         let mut bytes = bytes_of(CLUSTER, frame.clone())[..hidden(name)].to_vec();
-        let pairs = (0..hex.len()).step_by(2).map(|at| &hex[at..at + 2]);
-        bytes.extend(pairs.map(|byte| u8::from_str_radix(byte, 16).expect("two digits")));
+        bytes.extend(hex::decode(digits).expect("whole bytes"));
         let read = decode(&bytes);
         assert_eq!(
             (read.kind, &read.head[..]),

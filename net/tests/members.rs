@@ -1,7 +1,7 @@
 //! Tests of peers that are added or removed while a core runs, and of peers whose version is too
 //! old.
 
-use net::handshake::Hello;
+use net::handshake::{Hello, LEVEL_MAX, LEVEL_MIN};
 use net::limits::HEADER_BYTES;
 use net::refusal::Refusal;
 use net::transport::memory::MemoryNetwork;
@@ -38,26 +38,33 @@ fn it_is_enough_that_one_of_two_knows_the_other_until_one_is_refused() {
 }
 
 #[test]
-fn an_older_program_is_a_peer_until_the_level_is_raised() {
+fn a_program_is_a_peer_only_while_it_supports_the_level_of_the_cluster() {
     let mut world = World::new(1, 2);
-    // This HELLO offers only version 1, like that of a binary from before format level 2.
     let hello = Hello::from_peer(&world.node(1).endpoint().context().identity, 2);
     world.nodes[0] = None;
-    let greet = |world: &mut World| {
+    let greet = |world: &mut World, level: u8| {
+        let hello = Hello {
+            version_min: 1,
+            version_max: level.into(),
+            ..hello
+        };
         let [from, to] = [1, 2].map(|node| MemoryNetwork::address(node, 0));
         let mut stream = world.network.connect(from, to).expect("it listens");
         stream.write(&bytes_of(CLUSTER, hello.encode()));
         world.run(SECOND / 10);
         stream
     };
-    let _first = greet(&mut world);
-    assert!(world.node(2).endpoint().peer(1).is_some());
-    world.node(2).change_peers(PeerChange::Require(2));
-    assert!(world.node(2).endpoint().peer(1).is_none());
     let mut answer = [0; 256];
-    greet(&mut world).read(&mut answer);
+    greet(&mut world, LEVEL_MIN - 1).read(&mut answer);
+    let (min, max) = (LEVEL_MIN.into(), LEVEL_MAX.into());
     assert_eq!(
         Refusal::decode(&answer[HEADER_BYTES..][..16]),
-        Ok(Refusal::UnknownVersion { min: 2, max: 6 })
+        Ok(Refusal::UnknownVersion { min, max })
     );
+    let _open = greet(&mut world, LEVEL_MIN);
+    assert!(world.node(2).endpoint().peer(1).is_some());
+    world
+        .node(2)
+        .change_peers(PeerChange::Require(LEVEL_MIN + 1));
+    assert!(world.node(2).endpoint().peer(1).is_none());
 }

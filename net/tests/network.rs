@@ -248,7 +248,6 @@ fn nodes_that_do_not_belong_together_tell_each_other_why() {
         Refusal::LayoutDiffers(9),
     );
     check(&|config| config.node = 3, Refusal::NotExpected(3));
-    check(&|config| config.peers[0].0 = 4, Refusal::UnknownNode(1));
     check(
         &|config| (config.node, config.peers[0].0) = (1, 2),
         Refusal::SelfConnection,
@@ -414,13 +413,6 @@ fn a_full_endpoint_turns_clients_away_and_peers_still_come_in() {
     // Connections that never send a HELLO must not keep the peer from connecting.
     let _silent: Vec<_> = (0..10).map(|number| client(&world, 100 + number)).collect();
     world.step(MILLISECOND);
-    let peer = identity(2, 1);
-    assert!(
-        Hello::from_peer(&peer, 1)
-            .answer(&Identity { node: 1, ..peer }, |_| true)
-            .is_err(),
-        "2 does not dial 1"
-    );
     world.restart(config(2, 2));
     world.run(3 * SECOND);
     assert!(world.node(1).endpoint().peer(2).is_some());

@@ -250,7 +250,7 @@ fn the_document_shows_these_bytes() {
     });
     let mut bytes = message.encode(&envelope(0), &body).to_vec();
     bytes.extend_from_slice(&body);
-    let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let written = hex::encode(&bytes);
     assert_eq!(shown, written, "docs/internals/formats-tigerbeetle.md");
     let mut reader = Reader::default();
     let space = reader.space();

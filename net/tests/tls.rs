@@ -354,7 +354,7 @@ fn no_secret_shows_in_debug_output() {
     let shown = format!("{files:?} {credentials:?}");
     let as_list = format!("{secret:?}");
     let as_list = as_list.trim_matches(['[', ']']);
-    let as_hex: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
+    let as_hex = hex::encode(secret);
     for secret in [line, as_list, &as_hex] {
         assert!(!shown.contains(secret), "{shown}");
     }

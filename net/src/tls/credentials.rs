@@ -378,7 +378,12 @@ impl Current {
 }
 
 fn revoked(files: &Files) -> Result<Option<Revoked>, CredentialsError> {
-    let read = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).parse();
+    // A comment in another code page must not invalidate the list.
+    let read = |bytes: &Vec<u8>| {
+        let text = foundation::text::decode(bytes);
+        text.unwrap_or_else(|_| String::from_utf8_lossy(bytes))
+            .parse()
+    };
     let list = files.revoked.as_ref().map(read).transpose();
     list.map_err(CredentialsError::BadList)
 }

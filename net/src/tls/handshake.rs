@@ -53,7 +53,6 @@ impl Handshake {
 
     /// Returns this handshake's verifier of client certificates, for use in a separate TLS configuration in which a
     /// client certificate is optional.
-    #[doc(hidden)]
     #[must_use]
     pub fn optional_verifier(&self) -> Arc<dyn ClientCertVerifier> {
         self.examiner.make_optional();

@@ -27,7 +27,7 @@ impl FromStr for Revoked {
     type Err = BadLine;
 
     fn from_str(text: &str) -> Result<Revoked, BadLine> {
-        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        let lines = (1..).zip(text.lines().map(str::trim));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let row = |line: &str| {
             let mut words = line.split_whitespace();

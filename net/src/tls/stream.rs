@@ -46,7 +46,6 @@ pub trait Socket: Read + Write {
 
     /// Acts as `write_vectored`, but raises no SIGPIPE if the peer has gone. That signal would end a C
     /// program that uses the client.
-    #[doc(hidden)]
     fn send_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.write_vectored(slices)
     }

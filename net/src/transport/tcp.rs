@@ -189,7 +189,6 @@ impl TcpTransport {
     }
 
     /// Makes every byte that arrives on this non-blocking socket act like a trigger of the waker.
-    #[doc(hidden)]
     pub fn wake_on(&mut self, socket: std::os::unix::net::UnixStream) -> io::Result<()> {
         let socket = self.wake_socket.insert(UnixStream::from_std(socket));
         (self.poll.registry()).register(socket, WAKER, Interest::READABLE)

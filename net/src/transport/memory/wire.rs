@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::{Buf, Bytes};
+use foundation::split_mix::SplitMix64;
 
-use crate::dice::Dice;
 use crate::limits::{KIB, MIB};
 
 /// The behaviour of the simulated link between two addresses, in one direction.
@@ -58,7 +58,7 @@ pub(super) struct WireEnd {
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) now: u64,
-    random: Dice,
+    random: SplitMix64,
     pub(super) links: BTreeMap<(SocketAddr, SocketAddr), Link>,
     pub(super) link: Link,
     /// The listening addresses, each with its backlog of wires that have not been accepted yet.
@@ -108,7 +108,7 @@ impl World {
     pub(super) fn new(seed: u64) -> World {
         World {
             now: 0,
-            random: Dice::new(seed),
+            random: SplitMix64::new(seed),
             links: BTreeMap::new(),
             link: Link::default(),
             listeners: BTreeMap::new(),
