@@ -67,6 +67,7 @@ macro_rules! define {
 
         /// A request that changes nothing.
         #[derive(Debug)]
+        #[expect(dead_code, reason = "a lookup reads its checked body anew in each slice")]
         pub(crate) enum Read<'a> {
             $($Read(view!('a $read_body)),)*
         }
@@ -96,40 +97,6 @@ pub(crate) enum Request<'a> {
 
 crate::operations!(define);
 
-/// A parsed request of one of the first release's operations, for programs that read logs. Later
-/// operations are not added to this enum.
-#[derive(Clone, Copy, Debug)]
-pub enum Instruction<'a> {
-    /// See [`operation::PULSE`].
-    Pulse,
-    /// See [`operation::CREATE_ACCOUNTS`].
-    CreateAccounts(&'a [Account]),
-    /// See [`operation::CREATE_TRANSFERS`].
-    CreateTransfers(&'a [Transfer]),
-    /// See [`operation::LOOKUP_ACCOUNTS`].
-    LookupAccounts(&'a [U128]),
-    /// See [`operation::LOOKUP_TRANSFERS`].
-    LookupTransfers(&'a [U128]),
-    /// See [`operation::GET_ACCOUNT_TRANSFERS`].
-    GetAccountTransfers(&'a AccountFilter),
-    /// See [`operation::GET_ACCOUNT_BALANCES`].
-    GetAccountBalances(&'a AccountFilter),
-    /// See [`operation::QUERY_ACCOUNTS`].
-    QueryAccounts(&'a QueryFilter),
-    /// See [`operation::QUERY_TRANSFERS`].
-    QueryTransfers(&'a QueryFilter),
-    /// See [`operation::GET_CHANGE_EVENTS`].
-    GetChangeEvents(&'a ChangeEventsFilter),
-    /// See [`operation::AUDIT`].
-    Audit,
-    /// See [`operation::GET_CHANGES`].
-    GetChanges(&'a ChangesFilter),
-    /// See [`operation::GET_BALANCES_AT`].
-    GetBalancesAt(&'a [Moment]),
-    /// See [`operation::GET_ACCOUNT_SUMS`].
-    GetAccountSums(&'a SumsFilter),
-}
-
 /// The reason why a request is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InstructionError {
@@ -157,42 +124,6 @@ pub enum InstructionError {
     NoFilter,
 }
 
-impl<'a> Instruction<'a> {
-    /// Parses a request without copying its body.
-    ///
-    /// # Errors
-    /// Fails if this enum has no variant for the operation, or if the body is not an array of the
-    /// operation's elements with an allowed length.
-    pub fn parse(operation: u8, body: &'a [u8]) -> Result<Self, InstructionError> {
-        Ok(match Request::parse(operation, body)? {
-            Request::Write(Write::Pulse(())) => Self::Pulse,
-            Request::Write(Write::CreateAccounts(events)) => Self::CreateAccounts(events),
-            Request::Write(Write::CreateTransfers(events)) => Self::CreateTransfers(events),
-            Request::Read(Read::LookupAccounts(ids)) => Self::LookupAccounts(ids),
-            Request::Read(Read::LookupTransfers(ids)) => Self::LookupTransfers(ids),
-            Request::Read(Read::GetAccountTransfers(filter)) => Self::GetAccountTransfers(filter),
-            Request::Read(Read::GetAccountBalances(filter)) => Self::GetAccountBalances(filter),
-            Request::Read(Read::QueryAccounts(filter)) => Self::QueryAccounts(filter),
-            Request::Read(Read::QueryTransfers(filter)) => Self::QueryTransfers(filter),
-            Request::Read(Read::GetChangeEvents(filter)) => Self::GetChangeEvents(filter),
-            Request::Read(Read::Audit(())) => Self::Audit,
-            Request::Read(Read::GetChanges(filter)) => Self::GetChanges(filter),
-            Request::Read(Read::GetBalancesAt(instants)) => Self::GetBalancesAt(instants),
-            Request::Read(Read::GetAccountSums(filter)) => Self::GetAccountSums(filter),
-            _ => return Err(InstructionError::UnknownOperation(operation)),
-        })
-    }
-
-    /// Returns whether the request may change the state, and must therefore go through the log.
-    #[must_use]
-    pub fn writes(&self) -> bool {
-        matches!(
-            self,
-            Self::Pulse | Self::CreateAccounts(_) | Self::CreateTransfers(_)
-        )
-    }
-}
-
 fn elements<T>(body: &[u8], elements_max: usize) -> Result<&[T], InstructionError>
 where
     T: FromBytes + Immutable + KnownLayout + Unaligned,
@@ -218,12 +149,12 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::{Instruction, InstructionError, operation};
+    use super::{InstructionError, Request, Write, operation};
     use crate::records::limits::EVENTS_MAX;
 
     fn check(operation: u8, bytes: usize, expected: Result<(), InstructionError>) {
         let body = vec![0; bytes];
-        let parsed = Instruction::parse(operation, &body).map(|_| ());
+        let parsed = Request::parse(operation, &body).map(|_| ());
         assert_eq!(parsed, expected, "operation {operation} with {bytes} bytes");
     }
 
@@ -300,7 +231,8 @@ mod tests {
         let bytes = [7; 129];
         for start in 0..2 {
             let body = &bytes[start..start + 128];
-            let Ok(Instruction::CreateTransfers(events)) = Instruction::parse(147, body) else {
+            let Ok(Request::Write(Write::CreateTransfers(events))) = Request::parse(147, body)
+            else {
                 panic!("128 bytes are one transfer");
             };
             assert_eq!(events[0].code.get(), 0x0707);

@@ -672,8 +672,6 @@ impl HeldCommands for Ledger {
 }
 
 impl StateMachine for Ledger {
-    raft::former_methods!();
-
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         let (caller, operation, payload) = caller::split(operation, payload);
         let request = Request::parse(operation, payload).map_err(|error| match error {
@@ -686,7 +684,7 @@ impl StateMachine for Ledger {
         };
         let (is_supported, adds) = demands(&request, &self.books.features);
         if !is_supported {
-            // A replica that runs an older version would ignore the command and diverge.
+            // The group has yet to apply the entry that raises its level.
             return Err(Refusal::UnknownOperation);
         }
         if let Write::AcceptLoss(records) = request {
@@ -714,8 +712,8 @@ impl StateMachine for Ledger {
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        // Below the format level that lets tables grow, a replica of an older version executes the
-        // request even if a table is full. This replica must do the same, or they would diverge.
+        // Below the format level that lets tables grow, a request is executed even if a table is
+        // full. A replay of such an entry must do the same.
         match operation {
             _ if !self.books.features.growing_tables => true,
             operation::CREATE_ACCOUNTS => self.books.has_room_for_accounts(events),

@@ -14,7 +14,7 @@
 //! - An invalid event gets a status in the reply, and never causes an error or a panic.
 //!
 //! Each folder imports only from those before it: `records`, `memory`, `chapter`, `volumes`,
-//! `tables`, `execute`, `query`, `legacy`, `persist`. The table of operations and the state machine are
+//! `tables`, `execute`, `query`, `replay`, `persist`. The table of operations and the state machine are
 //! on top.
 
 pub mod chapter;
@@ -24,15 +24,14 @@ mod commands;
 mod execute;
 pub mod instruction;
 pub mod ledger;
-mod legacy;
 #[cfg(test)]
 mod long_books;
 mod memory;
-mod old_names;
 pub mod operations;
 mod persist;
 mod query;
 mod records;
+mod replay;
 mod seen;
 mod tables;
 mod volumes;
@@ -48,18 +47,11 @@ pub use crate::records::{
     account, amendment, change, credit_limit, details, filter, limits, payment, period, regime,
     selection, status, transaction, transfer,
 };
-#[doc(hidden)]
 pub use crate::records::{detail_lookup, directory, lost_rows, pieces, value_dates};
 pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;
-#[doc(hidden)]
 pub use crate::volumes::inventory;
-#[doc(hidden)]
 pub use records::customers;
-
-#[doc(hidden)]
-#[allow(deprecated, reason = "for programs that use former names")]
-pub use crate::old_names::image;
 
 pub use crate::ledger::Ledger;

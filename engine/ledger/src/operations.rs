@@ -118,17 +118,14 @@ pub mod records {
     pub use crate::records::amendment::Amendment;
     pub use crate::records::change::{Change, ChangeEvent, ChangeEventsFilter, ChangesFilter};
     pub use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
-    #[doc(hidden)]
     pub use crate::records::detail_lookup::{DETAIL_KEYS_MAX, DetailKey, DetailPart};
     pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
-    #[doc(hidden)]
     pub use crate::records::lost_rows::{LOSSES_MAX, LostRows};
     pub(crate) use crate::records::mark::BarrierBody;
     pub use crate::records::mark::{Marked, Marks};
     pub use crate::records::payment::{PaymentPart, PaymentTrace};
     pub use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
-    #[doc(hidden)]
     pub use crate::records::pieces::AttachmentEvent;
     pub use crate::records::status::CreateResult;
     pub use crate::records::transaction::{Answer, OpenTransaction};

@@ -110,7 +110,7 @@ fn a_change_that_breaks_a_rule_is_answered_with_the_first() {
 }
 
 #[test]
-fn a_limit_enters_the_log_when_every_program_of_the_group_knows_it() {
+fn a_limit_is_not_admitted_at_level_0() {
     let mut ledger = Ledger::new(ROOMY).expect("limits of a test are sound");
     let change = limit("limit 50 1 100");
     let admit = |ledger: &Ledger| ledger.admit(operation::SET_CREDIT_LIMITS, change.as_bytes());
@@ -126,7 +126,7 @@ fn version(ledger: &mut Ledger) -> u8 {
 }
 
 #[test]
-fn a_snapshot_without_limits_is_one_that_older_programs_read() {
+fn a_snapshot_without_limits_keeps_the_first_format() {
     let mut world = World::new(ROOMY);
     let one = account("account 1 debits_limited");
     world.apply(operation::CREATE_ACCOUNTS, one.as_bytes());

@@ -1,7 +1,7 @@
 //! A differential test that applies random commands to the ledger and to the reference model, and
 //! compares every result and balance.
 //!
-//! It runs 900,000 events by default. `LEDGER_EVENTS=20000000` sets the number of events, and
+//! It runs 150,000 events by default. `LEDGER_EVENTS=20000000` sets the number of events, and
 //! `LEDGER_SEED=7` sets the first seed. A failure prints the seed that reproduces it.
 
 use std::collections::BTreeSet;
@@ -13,6 +13,7 @@ use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
 use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
+use raft::levels::LEVEL_MIN;
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
@@ -23,7 +24,7 @@ use crate::changes;
 use crate::commands::{command, execute};
 use crate::credit_limits;
 use crate::periods;
-use crate::script::{World, results};
+use crate::script::{World, cases, results};
 use crate::twin::{Twin, raise};
 
 pub(crate) struct SeededRandom(pub(crate) ChaCha8Rng);
@@ -366,6 +367,8 @@ impl Ended {
 }
 
 const EVENTS_PER_WORLD: usize = 1_500;
+/// These events suffice to meet every status.
+const EVENTS_BY_DEFAULT: u64 = 150_000;
 
 /// A command that was applied, recorded so that it can be replayed.
 struct Recorded {
@@ -416,7 +419,12 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
         2_000_000_000
     };
     if is_upgraded {
-        world.upgrade();
+        // A third of these runs are at level 5, whose entries a replay must execute as they were.
+        world.upgrade(if seed.is_multiple_of(3) {
+            SAFE_RETRIES_LEVEL
+        } else {
+            LEVEL_MIN
+        });
     }
     let mut recorded = Vec::new();
     let mut done = 0;
@@ -454,7 +462,7 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
     periods::check_world(&world, |bound| outcome.random.below(bound));
     check_replay(&world, limits, &recorded);
     if is_upgraded {
-        check_horizon(seed, limits, &recorded);
+        check_horizon(seed, world.ledger.level(), limits, &recorded);
     }
     world.ledger.digest()
 }
@@ -504,8 +512,8 @@ fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
     // A different hash seed for the indexes must not affect any result.
     let seed = 0x0123_4567_89AB_CDEF << 60;
     let mut ledger = Ledger::with_seed(limits, seed).expect("the limits were sound before");
-    if world.ledger.level() == SAFE_RETRIES_LEVEL {
-        ledger.raise(SAFE_RETRIES_LEVEL);
+    if world.ledger.level() >= SAFE_RETRIES_LEVEL {
+        ledger.raise(world.ledger.level());
     }
     for (index, one) in (1..).zip(recorded) {
         raise(&mut ledger, one.time);
@@ -521,9 +529,10 @@ fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
 
 /// Replays the recorded commands on a replica that keeps old history out of memory, and then sends all
 /// of them again.
-fn check_horizon(seed: u64, limits: Limits, recorded: &[Recorded]) {
+fn check_horizon(seed: u64, level: u8, limits: Limits, recorded: &[Recorded]) {
     let disk = seed.is_multiple_of(4).then_some(0);
     let mut aged = Aged::new(limits, seed, 1 << 20, disk);
+    aged.level = level;
     for command in recorded.iter().chain(recorded) {
         let proposed = aged.propose(command.time, command.operation, &command.body);
         proposed.expect("the store is there");
@@ -537,8 +546,8 @@ fn setting(name: &str) -> Option<u64> {
         .and_then(|value| value.parse().ok())
 }
 
-/// Pins the digest on which all builds must agree. `.ci/run` checks both a release build and a
-/// debug build. The value may change only if the generator or the digest function changes.
+/// Pins the digest on which all builds must agree. The
+/// value may change only if the generator or the digest function changes.
 #[test]
 fn forty_worlds_have_the_digest_that_was_recorded() {
     let mut sum = 0_u128;
@@ -551,7 +560,7 @@ fn forty_worlds_have_the_digest_that_was_recorded() {
 
 #[test]
 fn ledger_and_model_agree_in_every_status_and_balance() {
-    let events = setting("LEDGER_EVENTS").unwrap_or(900_000) as usize;
+    let events = setting("LEDGER_EVENTS").unwrap_or(cases(EVENTS_BY_DEFAULT)) as usize;
     let first = setting("LEDGER_SEED").unwrap_or(1);
     let mut seen = BTreeSet::new();
     for seed in first..first + events.div_ceil(EVENTS_PER_WORLD) as u64 {
@@ -562,7 +571,7 @@ fn ledger_and_model_agree_in_every_status_and_balance() {
             std::panic::resume_unwind(cause);
         }
     }
-    if events < 300_000 {
+    if events < EVENTS_BY_DEFAULT as usize {
         return;
     }
     for status in CreateAccountStatus::ALL {

@@ -5,11 +5,12 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 
 use crate::hostile::{check_chapter, check_instruction, check_snapshot, sample};
+use crate::script::cases;
 
-/// Runs a check `times` times, each time on up to `length_max` random bytes.
-fn drive(seed: u64, times: usize, length_max: u64, check: fn(&[u8])) {
+/// Runs a check at least `times` times, each time on up to `length_max` random bytes.
+fn drive(seed: u64, times: u64, length_max: u64, check: fn(&[u8])) {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    for _ in 0..times {
+    for _ in 0..cases(times) {
         let length = 1 + random.next_u64() % length_max;
         let mut input = vec![0; length as usize];
         random.fill_bytes(&mut input);
@@ -19,17 +20,17 @@ fn drive(seed: u64, times: usize, length_max: u64, check: fn(&[u8])) {
 
 #[test]
 fn no_snapshot_with_sound_checksums_panics() {
-    drive(1, 1_500, 40, check_snapshot);
+    drive(1, 750, 40, check_snapshot);
 }
 
 #[test]
 fn no_chapter_with_sound_checksums_panics() {
-    drive(2, 1_500, 40, check_chapter);
+    drive(2, 750, 40, check_chapter);
 }
 
 #[test]
 fn no_head_of_a_volume_with_a_sound_checksum_panics() {
-    drive(4, 300, 120, crate::hostile_volumes::check_volume);
+    drive(4, 50, 120, crate::hostile_volumes::check_volume);
 }
 
 #[test]

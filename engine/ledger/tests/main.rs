@@ -30,6 +30,7 @@ mod memory;
 mod periods;
 mod plain;
 mod queries;
+mod replay;
 mod rule_decisions;
 mod slices;
 mod sparse;

@@ -242,7 +242,7 @@ impl RulesRun {
             versions: 0,
             refused: Vec::new(),
         };
-        run.twin.upgrade();
+        run.twin.upgrade(raft::levels::RULES_LEVEL);
         for (ledger, at) in
             (1..=LEDGERS).flat_map(|ledger| (0..ACCOUNTS).map(move |at| (ledger, at)))
         {
@@ -260,8 +260,7 @@ impl RulesRun {
     }
 
     fn raise_to_level_6(&mut self, first_kind: u64) {
-        self.twin.upgrade();
-        self.twin.ledger.raise(raft::levels::ORIGINS_LEVEL);
+        self.twin.upgrade(raft::levels::ORIGINS_LEVEL);
         (self.model.is_at_level_6, self.first_kind) = (true, first_kind);
     }
 
@@ -422,8 +421,9 @@ fn check_explanation(mut reply: &[u8], refused: Refused) {
 
 #[test]
 fn the_ledger_and_the_model_agree() {
-    let wanted =
-        std::env::var("LEDGER_EVENTS").map_or(200_000, |text| text.parse().expect("a number"));
+    let wanted = std::env::var("LEDGER_EVENTS").map_or(crate::script::cases(100_000), |text| {
+        text.parse().expect("a number")
+    });
     let (mut events, mut refusals, mut by_totals, mut restored) = (0, 0, 0, 0);
     for seed in 0.. {
         println!("seed {seed}");

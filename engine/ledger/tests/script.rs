@@ -3,7 +3,7 @@
 //! ```text
 //! # a comment
 //! at 12 +3                               sets the clock for later commands: seconds, nanoseconds
-//! upgrade                                raises the ledger to level 5
+//! upgrade                                raises the ledger to the level that runs
 //! account 1 history                      an account; by default ledger=1 code=1
 //! account 2 ledger=0                     => ledger_must_not_be_zero
 //!
@@ -25,9 +25,10 @@ use ledger::change::{Change, ChangesFilter};
 use ledger::credit_limit::CreditLimit;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
+use ledger::limits::Limits;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
+use raft::levels::LEVEL_MIN;
 use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -65,7 +66,7 @@ pub(crate) fn check_within(limits: Limits, script: &str) {
             "at" => world.time = clock(&line[2..]),
             "account" | "transfer" | "limit" => batch.lines.push(line.to_owned()),
             "balances" => world.check_balances(line),
-            "upgrade" => world.upgrade(),
+            "upgrade" => world.upgrade(LEVEL_MIN),
             "pulse" => _ = world.apply(operation::PULSE, &[]),
             _ => panic!("no such line: {line}"),
         }
@@ -111,10 +112,10 @@ impl World {
         self.apply(operation::CREATE_TRANSFERS, &transfers_body(lines));
     }
 
-    /// Raises the ledgers and the model to format level 5.
-    pub(crate) fn upgrade(&mut self) {
-        self.ledger.raise(SAFE_RETRIES_LEVEL);
-        self.twin.upgrade();
+    /// Raises the ledgers and the model to a format level from 5 on.
+    pub(crate) fn upgrade(&mut self, level: u8) {
+        self.ledger.raise(level);
+        self.twin.upgrade(level);
         self.model.use_safe_retries();
     }
 
@@ -400,4 +401,11 @@ pub(crate) fn accounts_body(lines: &[&str]) -> Vec<u8> {
 pub(crate) fn transfers_body(lines: &[&str]) -> Vec<u8> {
     let transfers: Vec<Transfer> = lines.iter().copied().map(transfer).collect();
     transfers.as_bytes().to_vec()
+}
+
+/// Returns the number of random cases that a test runs, which `QUORATE_SEEDS_FACTOR` multiplies.
+pub(crate) fn cases(by_default: u64) -> u64 {
+    let factor = std::env::var("QUORATE_SEEDS_FACTOR").ok();
+    let factor = factor.map_or(1, |text| text.parse().expect("the factor is a number"));
+    by_default * u64::max(factor, 1)
 }

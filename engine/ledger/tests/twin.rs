@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ledger::ledger::Ledger;
-use ledger::limits::{Limits, SAFE_RETRIES_LEVEL, SPARSE_LEVEL};
+use ledger::limits::{Limits, SPARSE_LEVEL};
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
@@ -107,12 +107,12 @@ impl Twin {
         (self.random.next_u64() % bound) as usize
     }
 
-    /// Raises the ledger to format level 5, as the next log entry would.
-    pub(crate) fn upgrade(&mut self) {
+    /// Raises the ledger to a format level, as the next log entry would.
+    pub(crate) fn upgrade(&mut self, level: u8) {
         if self.snapshot.take().is_some() {
             self.ledger.abandon_snapshot();
         }
-        self.ledger.raise(SAFE_RETRIES_LEVEL);
+        self.ledger.raise(level);
     }
 
     /// Applies a command, and then takes a random number of steps of chapter and snapshot writing.

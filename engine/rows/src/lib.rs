@@ -270,7 +270,6 @@ impl<'a> Block<'a> {
     }
 
     /// Returns the 8-byte word at index `number` from every row.
-    #[doc(hidden)]
     #[inline]
     pub fn column(&self, number: usize) -> impl Iterator<Item = u64> {
         let before = self.spans.iter().take_while(|span| span.word < number);

@@ -42,7 +42,6 @@ macro_rules! widest {
 
 /// Returns the closure unchanged. It exists because stable Rust allows attributes on a closure only
 /// if the closure is a function argument.
-#[doc(hidden)]
 #[inline(always)]
 pub const fn once<R, F: FnOnce() -> R>(work: F) -> F {
     work

@@ -25,11 +25,9 @@ pub enum Every {
     /// A period begins on the same date of each year.
     Year,
     /// A period begins on the same day of each week.
-    #[doc(hidden)]
     Week,
     /// The sum covers a sliding window that ends now. The window moves in steps, and each step is
     /// one period.
-    #[doc(hidden)]
     Rolling,
 }
 
@@ -51,7 +49,6 @@ pub struct Calendar {
     pub offset_seconds: i32,
     /// The time zone. rkyv skips this field, and an encoded policy stores it separately.
     #[rkyv(with = Skip)]
-    #[doc(hidden)]
     pub zone: Option<Zone>,
 }
 
@@ -93,7 +90,6 @@ impl Calendar {
 
     /// Returns the calendar of a sum over the last `seconds`.
     #[must_use]
-    #[doc(hidden)]
     pub const fn rolling(seconds: u32) -> Self {
         Self {
             seconds,
@@ -125,7 +121,6 @@ impl Calendar {
     /// Returns the number of periods that a sum covers, including the present one.
     #[inline]
     #[must_use]
-    #[doc(hidden)]
     pub const fn periods_summed(&self) -> u32 {
         match self.every {
             Every::Rolling => ROLLING_STEPS + 1,
@@ -135,7 +130,6 @@ impl Calendar {
 
     /// Returns the earliest timestamp of the transfers that count in a sum at this time.
     #[must_use]
-    #[doc(hidden)]
     pub fn summed_since(&self, time: u64) -> u64 {
         let (Period { start, end, .. }, earlier) = (self.period(time), self.periods_summed() - 1);
         start.saturating_sub((end - start) * u64::from(earlier))
@@ -143,7 +137,6 @@ impl Calendar {
 
     /// Returns the number of seconds by which local time is ahead of UTC at this time.
     #[must_use]
-    #[doc(hidden)]
     pub fn offset_at(&self, time: u64) -> i32 {
         let instant = Timestamp::from_second((time / SECOND) as i64).expect("64 bits end in 2554");
         (self.time_zone()).map_or(self.offset_seconds, |zone| {

@@ -78,7 +78,6 @@ pub enum Field {
     /// The field `user_data_32`.
     UserData32,
     /// The number 1, whose sum counts the transfers. It can only be summed.
-    #[doc(hidden)]
     Count,
 }
 
@@ -114,7 +113,6 @@ impl Field {
     }
 
     /// Sets the field to zero in a transfer, if it is one of the fields of user data.
-    #[doc(hidden)]
     pub const fn erase(self, facts: &mut Facts) {
         match self {
             Self::UserData128 => facts.user_data_128 = 0,

@@ -182,26 +182,9 @@ impl Policy {
             && self.rules.iter().all(Rule::is_well_formed)
     }
 
-    /// Returns the index of the first rule whose total (its limit on a customer's sum) would be tracked
-    /// in more than one Raft group. Groups share nothing, so a customer could spend up to the limit in
-    /// each of them.
-    #[must_use]
-    pub fn total_over_groups(&self, groups: u64) -> Option<usize> {
-        self.total_over(|ledgers| {
-            let mut all = ledgers
-                .ranges()
-                .flatten()
-                .map(|one| u64::from(one) % groups);
-            groups > 1
-                && all
-                    .next()
-                    .is_some_and(|first| all.any(|other| other != first))
-        })
-    }
-
     /// Returns the index of the first rule whose per-owner limit covers ledgers in more than one Raft
-    /// group. `are_parted` says whether a set of ledgers spans groups.
-    #[doc(hidden)]
+    /// group. Groups share nothing, so a customer could spend up to the limit in each of them.
+    /// `are_parted` says whether a set of ledgers spans groups.
     #[must_use]
     pub fn total_over(&self, are_parted: impl Fn(&Numbers) -> bool) -> Option<usize> {
         let is_of_owners =

@@ -50,11 +50,9 @@ pub enum Cause {
     NoRight(Right, u32),
     /// The post would raise this field above the value that the rule's total counted for the
     /// pending transfer.
-    #[doc(hidden)]
     Raised(Field),
     /// The rule keeps the transfer pending until a client releases it, but the transfer's chain
     /// would pay another region at once.
-    #[doc(hidden)]
     HeldAbroad,
 }
 
@@ -313,7 +311,6 @@ impl Judge {
     /// # Errors
     /// Returns the refusal of the first rule that forbids a new value, or whose total sums a field
     /// that the post raises.
-    #[doc(hidden)]
     pub fn replacement(
         &self,
         caller: &Caller,
@@ -344,7 +341,6 @@ impl Judge {
     /// Returns the index of the first rule that holds this transfer pending until a client named in
     /// `released_by` posts it.
     #[must_use]
-    #[doc(hidden)]
     pub fn holding_rule(&self, facts: &Facts) -> Option<usize> {
         let mut holding = self.holding.iter().copied();
         holding.find(|rule| facts.is_pending && self.matches_for_somebody(*rule, facts))
@@ -354,7 +350,6 @@ impl Judge {
     ///
     /// # Errors
     /// Fails if a rule holds the transfer, because the remote payee cannot wait for its release.
-    #[doc(hidden)]
     pub fn beside_outgoing(&self, facts: &Facts) -> Result<(), Objection> {
         let cause = Cause::HeldAbroad;
         (self.holding_rule(facts)).map_or(Ok(()), |rule| Err(Objection { rule, cause }))
@@ -362,7 +357,6 @@ impl Judge {
 
     /// Zeroes those fields of user data in a refused transfer that a rule's `empty` forbids, so
     /// that the record of the refusal does not contain them.
-    #[doc(hidden)]
     pub fn erase_forbidden(&self, refusal: &mut Refusal) {
         for (at, rule) in self.policy.rules.iter().enumerate() {
             // If a right was missing, the accounts were not looked up, so any rule may match.

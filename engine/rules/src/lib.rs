@@ -12,6 +12,7 @@
 pub mod calendar;
 pub mod facts;
 pub mod flaws;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod judge;
 pub mod limits;
@@ -22,5 +23,4 @@ pub mod residency;
 pub mod rights;
 pub mod trail;
 pub mod version;
-#[doc(hidden)]
 pub mod zone;

@@ -19,10 +19,8 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// The highest limit that a rule may set on a customer's sum. A stored sum has 96 bits.
 pub const TOTAL_MAX: u128 = (1 << 96) - 2;
 /// The number of steps into which the window of a rolling sum is divided.
-#[doc(hidden)]
 pub const ROLLING_STEPS: u32 = 30;
 /// The shortest and the longest rolling sum in seconds, which are five minutes and ten years.
-#[doc(hidden)]
 pub const ROLLING_SECONDS: std::ops::RangeInclusive<u32> = 300..=3_653 * 86_400;
 
 /// The number of approvers who must sign a version of the rules.

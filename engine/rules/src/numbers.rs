@@ -29,7 +29,6 @@ impl Numbers {
 
     /// Returns whether the set has every number of another.
     #[must_use]
-    #[doc(hidden)]
     pub fn covers(&self, other: &Self) -> bool {
         let has = |(first, last): &(u32, u32)| {
             (self.0.iter()).any(|own| own.0 <= *first && *last <= own.1)
@@ -39,7 +38,6 @@ impl Numbers {
 
     /// Returns whether the two sets have a number in common.
     #[must_use]
-    #[doc(hidden)]
     pub fn overlaps(&self, other: &Self) -> bool {
         let starts_in =
             |one: &Self, other: &Self| one.0.iter().any(|(first, _)| other.contains(*first));

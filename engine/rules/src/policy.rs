@@ -161,7 +161,6 @@ impl Sum {
     /// owner.
     #[inline(always)]
     #[must_use]
-    #[doc(hidden)]
     pub const fn customer(&self, facts: &Facts) -> u128 {
         self.per.key(self.per.party(facts))
     }
@@ -194,10 +193,8 @@ pub enum Per {
     /// All debit accounts with the same `user_data_128` share a sum.
     Owner,
     /// Each credit account has its own sum.
-    #[doc(hidden)]
     CreditAccount,
     /// All credit accounts with the same `user_data_128` share a sum.
-    #[doc(hidden)]
     CreditOwner,
 }
 
@@ -216,7 +213,6 @@ impl Per {
     /// it adds to.
     #[inline(always)]
     #[must_use]
-    #[doc(hidden)]
     pub const fn party(self, facts: &Facts) -> &Party {
         match self.is_of_credit() {
             true => &facts.credit,
@@ -227,7 +223,6 @@ impl Per {
     /// Returns whether the accounts of one owner share a sum.
     #[inline(always)]
     #[must_use]
-    #[doc(hidden)]
     pub const fn is_of_owner(self) -> bool {
         matches!(self, Self::Owner | Self::CreditOwner)
     }
@@ -236,7 +231,6 @@ impl Per {
     /// account.
     #[inline(always)]
     #[must_use]
-    #[doc(hidden)]
     pub const fn is_of_credit(self) -> bool {
         matches!(self, Self::CreditAccount | Self::CreditOwner)
     }
@@ -317,7 +311,6 @@ impl Rule {
 
     /// Returns the rule's enforced limit on a customer's sum, and the threshold above which a sum is
     /// reported. Either may be absent.
-    #[doc(hidden)]
     pub fn totals(&self) -> impl Iterator<Item = &Total> {
         let reported = match &self.report {
             Some(Report::Above(total)) => Some(total),
@@ -337,7 +330,6 @@ impl Rule {
     /// Returns whether the rule's total takes over the sums accumulated under `earlier`, a rule of
     /// an earlier version.
     #[must_use]
-    #[doc(hidden)]
     pub fn continues(&self, earlier: &Self) -> bool {
         let both = self.total.as_ref().zip(earlier.total.as_ref());
         self.name == earlier.name && both.is_some_and(|(own, other)| own.sum.continues(&other.sum))
@@ -345,7 +337,6 @@ impl Rule {
 
     /// Returns the ledgers of the accounts whose transfers the rule's total sums.
     #[must_use]
-    #[doc(hidden)]
     pub fn customer_ledgers(&self) -> Numbers {
         let ledgers = match self.is_outgoing {
             true => &self.when.payer_ledgers,
@@ -429,7 +420,6 @@ impl Policy {
     /// Returns whether the policy uses a feature that nodes below format level 6 cannot read: a count
     /// of transfers, a sum by credit account, a weekly or rolling period, a time zone, or attachments that
     /// leave the region.
-    #[doc(hidden)]
     #[must_use]
     pub fn needs_level_6(&self) -> bool {
         self.sums().any(Sum::needs_level_6) || self.residency.attachments_to.is_some()

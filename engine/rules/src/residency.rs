@@ -48,7 +48,6 @@ impl Site {
 /// rules, they are shown to every client that may read the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct CopyDemands {
     /// The names of the permitted sites. `None` permits every site.
     pub sites: Option<Vec<String>>,

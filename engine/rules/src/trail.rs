@@ -96,14 +96,12 @@ pub enum Event {
         is_posted: bool,
     },
     /// The ledger was restored from a backup. Only group 0 records it.
-    #[doc(hidden)]
     Restore(Box<Restore>),
 }
 
 /// The clusters between which a ledger was restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Restore {
     /// The number of the cluster that made the backup.
     pub from: u64,
@@ -182,19 +180,14 @@ pub enum Subject {
     /// An addition to a customer's sum that a rule limits.
     Count,
     /// The setting of a mark on an owner.
-    #[doc(hidden)]
     MarkOwner,
     /// The removal of a mark from an owner.
-    #[doc(hidden)]
     UnmarkOwner,
     /// The post of a transfer that a rule has held for release.
-    #[doc(hidden)]
     Release,
     /// The replacement or the erasure of an account's attachment.
-    #[doc(hidden)]
     Attachment,
     /// The definition of a ledger's name, currency and scale.
-    #[doc(hidden)]
     Definition,
 }
 

@@ -85,7 +85,6 @@ pub enum Rejection {
     Signatures(usize),
     /// The approver with this index is new and has not signed, or has a key with which anybody can sign.
     #[error("a new approver must sign it, to prove that they have their key")]
-    #[doc(hidden)]
     Unproven(usize),
 }
 
@@ -104,7 +103,6 @@ const WEAK_KEYS: [&str; 7] = [
 
 /// Returns whether anybody can make signatures that are valid for this public key.
 #[must_use]
-#[doc(hidden)]
 pub fn is_weak(key: &[u8; 32]) -> bool {
     let mut unsigned = *key;
     unsigned[31] &= 0x7f;
@@ -220,7 +218,6 @@ impl Version {
     ///
     /// # Errors
     /// Fails as `follows` does, or for the first approver whose key is not proven.
-    #[doc(hidden)]
     pub fn follows_with_proofs(&self, newest: Option<&Policy>) -> Result<Vec<String>, Rejection> {
         let mut strong = self.clone();
         strong.signatures.retain(|one| !is_weak(&one.key));

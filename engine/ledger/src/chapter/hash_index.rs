@@ -268,16 +268,15 @@ mod tests {
                 shape,
                 bytes: &bytes,
             };
-            for n in 0..u64::from(rows) / 2 + 40 {
+            let mut positions = vec![Vec::new(); rows as usize / 2 + 40];
+            (0..rows).for_each(|position| positions[of(position) as usize].push(position));
+            for (n, mut expected) in (0_u64..).zip(positions) {
+                assert_eq!(index.has(key(n)), !expected.is_empty());
                 let (from, to) = (n as u32 / 3, rows - n as u32 / 5);
-                let expected: Vec<u32> = (from..to).filter(|position| of(*position) == n).collect();
+                expected.retain(|position| (from..to).contains(position));
                 let found = index.find(key(n), from..to);
                 let found: Vec<u32> = found.iter().map(|e| index.position(e.get())).collect();
                 assert_eq!(found, expected, "key {n} of {rows}");
-                assert_eq!(
-                    index.has(key(n)),
-                    (0..rows).any(|position| of(position) == n)
-                );
             }
             let (mut entries, mut is_sorted) = (0, true);
             for slice in 0..shape.slices() {

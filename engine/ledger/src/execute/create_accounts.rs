@@ -225,7 +225,6 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
 impl Account {
     /// Returns the status of the first rule that this account's own fields violate, regardless of
     /// the ledger's state.
-    #[doc(hidden)]
     #[must_use]
     pub fn flaw(&self) -> Option<CreateAccountStatus> {
         unusable(self).or_else(|| malformed(self))

@@ -89,7 +89,6 @@ pub(crate) fn judge(
 impl Transfer {
     /// Returns the status of the first rule that this transfer's own fields violate, regardless of
     /// the ledger's state.
-    #[doc(hidden)]
     #[must_use]
     pub fn flaw(&self) -> Option<CreateTransferStatus> {
         match self.flags() {

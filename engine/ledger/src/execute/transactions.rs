@@ -2,8 +2,8 @@
 //! or voids them.
 //!
 //! From format level 5 on, a group keeps the validated events unexecuted, as an *intent*
-//! ([`crate::execute::intents`]). Below that level, and for coordinators of older versions, it stores
-//! them as pending transfers, called *reservations* (`legacy::reservations`).
+//! ([`crate::execute::intents`]). Below that level, and for requests without a context, it stores
+//! them as pending transfers, called *reservations* (`replay::reservations`).
 //!
 //! Either way the group keeps a record under the transaction's number. A repeated or late request
 //! finds that record, and gets the current state.

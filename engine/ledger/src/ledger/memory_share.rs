@@ -9,7 +9,6 @@ impl Ledger {
     /// Makes the limits of [`Self::grow_to`] and on the rows in memory shrink as `groups` grows beyond
     /// the cluster's initial number of groups. Replicas may see different numbers, because no entry's
     /// result depends on those limits.
-    #[doc(hidden)]
     pub fn share_memory_among(&mut self, groups: Arc<AtomicU64>) {
         self.node_groups = Some(groups);
     }

@@ -42,7 +42,6 @@ impl Ledger {
 
     /// Returns the order of the chapter files. During a restore, the order is known once the horizon
     /// has been read, but the rows accepted as lost are known only at the end.
-    #[doc(hidden)]
     #[must_use]
     pub fn chapter_order(&self) -> ChapterOrder {
         let table = self.books.transfers.rows();

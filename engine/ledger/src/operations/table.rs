@@ -21,7 +21,6 @@
 /// Invokes a macro with the table of operations, after any further tokens that are given.
 ///
 /// The table's columns may change between versions. Other programs use [`operations!`].
-#[doc(hidden)]
 #[macro_export]
 macro_rules! operation_table {
     ($to:path $(, $first:tt)?) => {

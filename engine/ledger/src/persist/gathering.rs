@@ -11,9 +11,9 @@ use zerocopy::IntoBytes;
 
 use crate::chapter::balance_stream;
 use crate::chapter::{Chapter, Footer, Name};
-use crate::legacy::index_merge::IndexMerge;
 use crate::persist::chapter_writer::room::Room;
 use crate::records::row::TransferRow;
+use crate::replay::index_merge::IndexMerge;
 use crate::tables::event_rows::EventRows;
 
 /// The prefetch distance, in rows.

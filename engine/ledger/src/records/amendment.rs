@@ -76,7 +76,6 @@ impl Amendment {
 
     /// Returns whether the amendment removes a mark.
     #[must_use]
-    #[doc(hidden)]
     pub fn is_removal(&self) -> bool {
         matches!(
             self.parse(),
@@ -86,7 +85,6 @@ impl Amendment {
 
     /// Returns whether the amendment concerns an owner, so that every group needs it.
     #[must_use]
-    #[doc(hidden)]
     pub fn is_of_owner(&self) -> bool {
         matches!(
             self.parse(),

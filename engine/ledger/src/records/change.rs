@@ -155,7 +155,6 @@ impl ChangeEvent {
     /// Returns whether this change only keeps the sequence numbers free of gaps. It appears as the
     /// spent id 0, in place of an internal row such as the record of a cross-group transaction.
     #[must_use]
-    #[doc(hidden)]
     pub const fn is_placeholder(&self) -> bool {
         self.kind == ChangeKind::Spent as u8 && self.transfer_id.get() == 0
     }
@@ -223,23 +222,19 @@ const _: () = assert!(size_of::<ChangesFilter>() == 64);
 impl ChangesFilter {
     /// Set the first reserved byte to this value to skip the rows whose loss an operator has
     /// accepted, and their expiries. Without it, a read that reaches such rows gets no answer.
-    #[doc(hidden)]
     pub const WITHOUT_LOST_ROWS: u8 = 1;
 
     /// Set the first reserved byte to this value to include the changes that a group inherited when it
     /// was split off its parent.
-    #[doc(hidden)]
     pub const WITH_INHERITED_ROWS: u8 = 2;
 
     /// Set the first reserved byte to this value to skip all placeholders after the first change, and to get a
     /// [bookmark](Change::bookmark) after a long run of skipped rows. The reply ends with that bookmark, even if more
-    /// changes follow. A node of an earlier release answers such a filter with an empty reply.
-    #[doc(hidden)]
+    /// changes follow.
     pub const WITHOUT_PLACEHOLDERS: u8 = 3;
 
     /// Set the first reserved byte to this value to get only a bookmark near the end of the stream. The reply is empty if
-    /// none of the last rows can be one, or if the node runs an earlier release.
-    #[doc(hidden)]
+    /// none of the last rows can be one.
     pub const LAST_BOOKMARK: u8 = 4;
 
     pub(crate) const fn has_inherited_rows(&self) -> bool {
@@ -289,7 +284,6 @@ impl Change {
     /// not shown, and need not scan them at every poll. `time` is the row's own time, which no row with this number has
     /// after a restore.
     #[must_use]
-    #[doc(hidden)]
     pub fn bookmark(number: u64, time: u64) -> Self {
         let mut bookmark = Self::placeholder(number);
         let check = xxhash_rust::xxh3::xxh3_64_with_seed(&time.to_le_bytes(), number);
@@ -299,14 +293,12 @@ impl Change {
 
     /// Returns whether this is a [bookmark](Self::bookmark).
     #[must_use]
-    #[doc(hidden)]
     pub const fn is_bookmark(&self) -> bool {
         self.event.is_placeholder() && self.event.transfer_user_data_64.get() != 0
     }
 
     /// Returns the change that stands for an internal row.
     #[must_use]
-    #[doc(hidden)]
     pub fn placeholder(number: u64) -> Self {
         let mut placeholder = <Self as zerocopy::FromZeros>::new_zeroed();
         (placeholder.number, placeholder.event.kind) = (number.into(), ChangeKind::Spent as u8);

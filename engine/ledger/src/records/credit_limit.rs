@@ -83,8 +83,7 @@ const _: () = assert!(size_of::<CreditLimitFilter>() == 32);
 
 impl CreditLimitFilter {
     /// The value of `reserved` that requests only the limit in force, which needs no old history. The
-    /// reply is one result without an id and a timestamp. A node of an earlier release returns none.
-    #[doc(hidden)]
+    /// reply is one result without an id and a timestamp.
     pub const ONLY_AMOUNT: u32 = 1 << 31;
 
     /// Returns the filter's time range, or `None` if the filter is invalid.

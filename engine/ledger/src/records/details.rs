@@ -65,7 +65,6 @@ pub struct StoredDetails {
     /// The balances that the transfer has left in its debit account and in its credit account.
     pub balances: Option<[AccountBalance; 2]>,
     /// Upper bounds on the nanoseconds by which a near value date on this account lies before its booking, and after it.
-    #[doc(hidden)]
     pub value_date_spread: [u64; 2],
 }
 
@@ -171,7 +170,6 @@ impl LedgerDefinition {
     }
 
     /// Returns the number, the scale, the lengths of the currency and of the name, and those two texts.
-    #[doc(hidden)]
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let sizes = [self.scale, self.currency.len() as u8, self.name.len() as u8];
@@ -185,7 +183,6 @@ impl LedgerDefinition {
     }
 
     /// Takes one encoded definition from the front of `bytes`.
-    #[doc(hidden)]
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let [ledger @ .., scale, currency, name] = *bytes.split_off(..7)?.first_chunk::<7>()?;
         let mut text = |length: u8| str::from_utf8(bytes.split_off(..usize::from(length))?).ok();

@@ -121,7 +121,6 @@ impl QueryFilter {
     pub const REVERSED: u32 = 1 << 0;
     /// The flag with which a group that took part in a split returns the accounts that it has created, in
     /// place of those that it has now. Anywhere else it makes the filter invalid.
-    #[doc(hidden)]
     pub const CREATED_HERE: u32 = 1 << 31;
 
     /// Returns the filter's time range, or `None` if the filter is invalid.

@@ -68,7 +68,6 @@ pub struct LossReport {
 
 impl LossReport {
     /// Returns the accepted losses in a reply to `get_lost_rows`.
-    #[doc(hidden)]
     pub fn accepted_in(reply: &[u8]) -> impl Iterator<Item = &LostRows> {
         let (report, records) = Self::read_from_prefix(reply).unwrap_or_default();
         let records = <[LostRows]>::ref_from_bytes(records).unwrap_or_default();

@@ -33,7 +33,6 @@ impl Moment {
     /// The value of `reserved` that allows the result's field `changed` to be 0. The query then need
     /// not read old history if the account has not changed since the requested time. A node of format
     /// level 5 or below leaves such an element out of its reply.
-    #[doc(hidden)]
     pub const WITHOUT_CHANGED: u64 = 1;
 }
 

@@ -42,14 +42,11 @@ pub struct RulesState {
 impl RulesState {
     /// The body of `get_rules` that requests the policy in force and then the waiting one, each after its
     /// length in four bytes. They are in memory, whereas the records of their versions may be in old history.
-    /// A node of an earlier release returns only the state.
-    #[doc(hidden)]
     pub const ACTIVE_POLICIES: u64 = 1 << 63;
 }
 
 /// The whole reply to `get_rules` or `get_trail` if the requested record is among the rows whose loss an operator
-/// has accepted. A client of an earlier release rejects it as malformed, and so gives no false answer.
-#[doc(hidden)]
+/// has accepted.
 pub const RECORD_LOST: &[u8] = &[0];
 
 /// The body of `get_trail`, which returns records from the newest to the oldest.

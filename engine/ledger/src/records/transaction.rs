@@ -143,7 +143,7 @@ pub struct Reserve {
     pub reserved: [u8; 28],
 }
 
-/// The facts about a whole chain that each of its groups records. Older versions send zeros.
+/// The facts about a whole chain that each of its groups records. They are zero for a reservation.
 #[derive(
     Clone,
     Copy,
@@ -174,10 +174,8 @@ pub struct Context {
 }
 
 /// The answer of `check_account_ids` for an id that an open intent would create.
-#[doc(hidden)]
 pub const ID_INTENDED: u8 = 1;
 /// The answer of `check_account_ids` for the id of an account.
-#[doc(hidden)]
 pub const ID_EXISTS: u8 = 2;
 
 /// A chain states the start of its wait in ticks of 2^25 ns, or 34 ms. The count wraps after `TICKS`.
@@ -203,17 +201,14 @@ impl Context {
 
     /// All other groups have reserved, and this one decides. From format level 6 on, it may then post
     /// its events at once. The flag counts only together with [`Self::AT_HOME`].
-    #[doc(hidden)]
     pub const LAST_AGENT: u16 = 1 << 15;
 
     /// The bits of the flags that [`Self::waiting_since`] sets.
-    #[doc(hidden)]
     pub const WAITING: u16 = (TICKS as u16) << 5;
 
     /// Returns the context with a request to add the chain to its accounts' wait queues, as having
     /// waited since this timestamp. Bits 5 to 14 of the flags have that time, coarsely and modulo
     /// 34 s.
-    #[doc(hidden)]
     #[must_use]
     pub fn waiting_since(mut self, timestamp: u64) -> Self {
         self.flags |= (1 + ((timestamp >> TICK_BITS) % TICKS) as u16) << 5;
@@ -530,7 +525,6 @@ pub const HELD: u32 = 1101;
 pub const NUMBER_TAKEN: u32 = 1102;
 
 /// The status of a void after which the chain takes another attempt. Clients never see it.
-#[doc(hidden)]
 pub const RESTARTED: u32 = 1103;
 
 /// The status of a [`State::Busy`] answer if an earlier part must wait; see [`Context::FOLLOWS`].
@@ -543,7 +537,6 @@ pub const CONCEALED: u32 = 1106;
 
 /// The status of an intent whose events need a ledger that has moved to another group. The chain's next
 /// attempt is routed by a later version of the directory of ledgers.
-#[doc(hidden)]
 pub const MOVED: u32 = 1108;
 
 /// Parses the body of a `reserve` request into headers with the group's own events. Returns `None` if

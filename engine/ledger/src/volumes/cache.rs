@@ -28,7 +28,6 @@ impl PageCache {
     }
 
     /// Creates a cache without the minimum size, for ledgers with very small chapters.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_exactly(bytes_max: usize) -> Self {
         Self(Arc::new(Mutex::new(Cache {

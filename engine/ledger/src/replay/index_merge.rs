@@ -4,8 +4,8 @@
 use crate::chapter::hash_index::Shape;
 use crate::chapter::index_slice::IndexSlice;
 use crate::chapter::{Chapter, Name};
-use crate::legacy::collisions::{Collisions, RowChapters};
 use crate::records::limits::FANOUT_BITS;
+use crate::replay::collisions::{Collisions, RowChapters};
 use crate::tables::event_rows::EventRows;
 
 /// The input of a chapter above tier 0. It is empty for a tier-0 chapter.
