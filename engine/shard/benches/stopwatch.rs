@@ -5,7 +5,7 @@
 use std::hint::black_box;
 use std::io::Write;
 
-use shard::stopwatch::{STAGES, Stopwatch};
+use shard::metrics::stopwatch::{STAGES, Stopwatch};
 
 const REQUESTS: u64 = 5_000_000;
 /// The maximum number of times that a turn of the event loop reads the clock for one request.

@@ -26,9 +26,9 @@
 //! Throughout this crate, a group is identified by its *slot*, which is its index in the shard's
 //! list of replicas.
 
-pub mod bucket;
 pub mod clock;
 mod context;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod group;
 pub mod history;
@@ -50,33 +50,4 @@ pub mod snapshot;
 pub mod turn;
 
 pub use crate::shard::Shard;
-#[doc(hidden)]
 pub use crate::shard::status::document as status_document;
-
-// These re-exports keep the module paths of earlier releases working.
-#[doc(hidden)]
-pub use crate::group::{
-    entry, group_files, hard_state, manifest, packing, receipt, replica, sealed_segments, window,
-};
-#[doc(hidden)]
-pub use crate::history::{merge, offload};
-#[doc(hidden)]
-pub use crate::metrics::{notice, stopwatch};
-#[doc(hidden)]
-pub use crate::peers::{balance, catch_up, packet};
-#[doc(hidden)]
-pub use crate::recovery::{losses, open, recover};
-#[doc(hidden)]
-pub use crate::shard::memory;
-#[doc(hidden)]
-pub use crate::snapshot::{maintenance, restoring};
-#[doc(hidden)]
-pub use crate::turn::timers;
-
-// These aliases keep the module names of earlier releases working.
-#[doc(hidden)]
-pub use crate::{
-    fuzz as hostile, group::group_files as shelf, group::hard_state as promise,
-    group::sealed_segments as past, history::merge as weld, snapshot::maintenance as upkeep,
-    turn as stages,
-};

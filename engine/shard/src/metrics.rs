@@ -5,7 +5,6 @@ pub mod counts;
 pub(crate) mod health;
 pub mod incident;
 pub mod kinds;
-#[doc(hidden)]
 pub mod load;
 pub mod notice;
 pub(crate) mod outages;

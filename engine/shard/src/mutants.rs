@@ -47,8 +47,6 @@ pub enum Mutant {
     GivenUpUnsealed,
     /// Entries that are applied and durable are never evicted from memory.
     NothingTrimmed,
-    /// Nodes with an even id seal segments with a different codec.
-    SealedByTaste,
     /// Some entries are sealed with a wrong operation number.
     SealedOtherwise,
     /// A replica that has lost the end of its log counts as complete.
@@ -85,11 +83,6 @@ pub enum Mutant {
     RefusedTooEarly,
     /// At startup, a snapshot is deleted if one of its chapter files cannot be opened.
     StartRemovesSnapshot,
-    /// A group never reaches the format level that it was formatted with if one of its founding
-    /// nodes starts late.
-    LateNodeHoldsLevel,
-    /// A group raises its format level without an upgrade command once all disks were replaced.
-    NewDisksRaiseLevel,
     /// A replica that accepts a loss continues from its own log, although another replica has more
     /// entries.
     LossAcceptedBlindly,
@@ -101,7 +94,7 @@ pub enum Mutant {
     /// A group that commits nothing is not reported as long as it has a leader.
     StallUnnoticed,
     /// A link's usual stalls do not extend the election timeout, and a leader hands over even if
-    /// its links stall only one at a time. The released versions behave like this.
+    /// its links stall only one at a time.
     JitterIgnored,
     /// When a node asks which log positions a peer remembers for it, the reply leaves out those from
     /// before the node changed its number of cores.

@@ -36,6 +36,7 @@ use net::envelope::{EnvelopeBuilder, Fitness, Heartbeat};
 use net::placement::NodeCore;
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
 use raft::ids::{GroupId, NodeId, Time};
+use raft::levels::LEVEL_MIN;
 use raft::liveness::{Grace, Liveness};
 
 use crate::limits;
@@ -64,13 +65,9 @@ pub struct Peer {
     pub connection: Option<ConnectionId>,
     /// The incarnation of the peer's process, which changes with every restart.
     pub incarnation: u64,
-    /// The highest format level that the peer's version supports, or 0 until the peer has reported
-    /// it.
+    /// The highest format level that the peer's version supports. Until the peer has reported it, this
+    /// is the level that every handshake demands.
     pub level: u8,
-    /// The highest format level that the peer allows groups to reach without an upgrade command.
-    pub(crate) automatic_level: u8,
-    /// True if the peer still has the disk with which the cluster was founded.
-    pub(crate) is_founder: bool,
     round_trip: RoundTrip,
     pub(crate) stalls: Stalls,
     /// The time at which the last envelope from the peer arrived.
@@ -133,9 +130,7 @@ impl Peers {
                 grace: Grace::default(),
                 connection: None,
                 incarnation: 0,
-                level: 0,
-                automatic_level: 0,
-                is_founder: false,
+                level: LEVEL_MIN,
                 round_trip: RoundTrip::default(),
                 stalls: Stalls::default(),
                 heard: None,
@@ -313,7 +308,7 @@ impl Peer {
         if self.incarnation != incarnation {
             // The peer has restarted, so it may run another version and have another monotonic
             // clock.
-            (self.level, self.automatic_level, self.echo) = (0, 0, 0);
+            (self.level, self.echo) = (LEVEL_MIN, 0);
         }
         self.incarnation = incarnation;
         self.outbox.clear();

@@ -1,6 +1,5 @@
 //! Recovery, which builds a running shard from a core's log and files at startup.
 
-#[doc(hidden)]
 pub mod core_change;
 pub mod losses;
 pub mod open;

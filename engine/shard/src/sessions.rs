@@ -92,9 +92,6 @@ pub struct Verdict {
     pub outcome: U32,
 }
 
-/// The size of a `Verdict` in bytes.
-pub const VERDICT_BYTES: usize = size_of::<Verdict>();
-
 /// The outcome of a session's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -139,15 +136,14 @@ const NO_ROOM: u32 = 4;
 const MOVED: u32 = 5;
 
 /// Returns whether this reply to a [`Once`] says that the group will never execute the request.
-#[doc(hidden)]
 #[must_use]
 pub fn has_moved(reply: &[u8]) -> bool {
     Verdict::read_from_bytes(reply).is_ok_and(|verdict| verdict.outcome.get() == MOVED)
 }
 
 /// Returns whether this reply to a [`Once`] says that the request has to wait for unfinished work.
-/// Such a reply has session 0 and also satisfies [`lacks_room`], so that older clients retry the
-/// request too.
+/// Such a reply has session 0 and also satisfies [`lacks_room`], because the client retries
+/// the request in both cases.
 #[must_use]
 pub fn is_held(reply: &[u8]) -> bool {
     lacks_room(reply) && Verdict::read_from_bytes(reply).is_ok_and(|verdict| verdict.session == 0)
@@ -443,8 +439,6 @@ fn write_verdict(reply: &mut Vec<u8>, command: Command<'_>, session: u32, outcom
 // implementation.
 #[deny(clippy::missing_trait_methods)]
 impl<M: StateMachine> StateMachine for Sessions<M> {
-    raft::former_methods!();
-
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         let fits = |fits: bool, admission| fits.then_some(admission).ok_or(Refusal::MalformedBody);
         match operation {

@@ -57,7 +57,6 @@ pub use crate::shard::membership::orders;
 use crate::shard::replication::Replication;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::Sites;
-#[doc(hidden)]
 pub use crate::shard::splits::NodeSplits;
 use crate::shard::splits::Splits;
 pub use crate::shard::status::unfinished;
@@ -78,9 +77,6 @@ pub enum NextTurn {
     /// may be acknowledged, or a chapter can no longer be read ([`Shard::has_lost_file`]).
     Stop,
 }
-
-#[doc(hidden)]
-pub use self::NextTurn as Next;
 
 /// Everything that one core owns: its groups, its log and files, and its connections to peers and
 /// clients.
@@ -235,7 +231,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let wants = background.run(context, reads, began, is_busy, &|| clock.now());
         let (old, positions) = (&background.snapshots.old, &mut self.disk_loss.positions);
         if wants.is_some() && old.is_lacking {
-            positions.report_lacking(shared, &mut io.as_dyn(), old, self.members.own_levels());
+            positions.report_lacking(shared, &mut io.as_dyn(), old);
         }
         io.transport.flush();
         wants.unwrap_or(NextRun::Wait(None))

@@ -4,6 +4,9 @@
 //! levels. Log entries carry the level, so every replica changes its behaviour at the same entry
 //! ([`crate::state_machine::StateMachine::raise`]). Consensus itself does not depend on levels.
 //! They are listed in this crate because both the shard and the state machines build on it.
+//!
+//! A group runs at a level from [`LEVEL_MIN`] to [`LEVEL_MAX`]. The lower levels describe stored
+//! entries, which a state machine must replay exactly as the version that wrote them did.
 
 /// The first level at which log entries and chapters store their rows packed.
 pub const PACKING_LEVEL: u8 = 1;
@@ -12,10 +15,6 @@ pub const TRANSACTIONS_LEVEL: u8 = 1;
 /// The first level at which accounts may have credit limits.
 pub const CREDIT_LIMITS_LEVEL: u8 = 1;
 
-/// The first level that allows membership changes.
-pub const MEMBERS_LEVEL: u8 = 2;
-/// The first level whose nodes understand relayed packets.
-pub const RELAY_LEVEL: u8 = 2;
 /// The first level at which row numbers have 64 bits, limits can be raised, and top-tier indexes
 /// are written in parts.
 pub const LONG_BOOKS_LEVEL: u8 = 2;
@@ -30,15 +29,9 @@ pub const SPARSE_LEVEL: u8 = 4;
 /// (intents). From this level on, a retried event is also answered with what really happened to it,
 /// even after a restore.
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
-/// The first level at which a group's manifest (its list of files) in the object store may be split
-/// into pages.
-pub const MANIFEST_PAGES_LEVEL: u8 = 5;
 /// The first level at which a group accepts backup barriers, which are log entries up to which the log
 /// is uploaded at once.
 pub const BACKUP_LEVEL: u8 = 5;
-/// The first level whose nodes can compare their logs. An operator can accept a data loss only with
-/// that comparison.
-pub const COMPARISONS_LEVEL: u8 = 5;
 /// The first level at which a ledger client's session is bound to the client's certificate.
 pub const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
 
@@ -50,7 +43,6 @@ pub const RULES_LEVEL: u8 = 5;
 
 /// The first level at which a group records which fork (timeline) of the cluster its history belongs
 /// to, and an operator can accept the loss of old rows.
-#[doc(hidden)]
 pub const ORIGINS_LEVEL: u8 = 6;
 
 /// The highest level that this version supports.
@@ -58,8 +50,7 @@ pub const LEVEL_MAX: u8 = 6;
 /// The lowest level at which a group runs. Entries of lower levels are only replayed.
 pub const LEVEL_MIN: u8 = 6;
 
-/// What a group or a node can do at its level. Code tests these fields, and compares no levels.
-#[doc(hidden)]
+/// How a state machine executes the entries of a level. Only replay and codecs test these fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Features {
     /// The level, which is at most [`LEVEL_MAX`].
@@ -70,10 +61,6 @@ pub struct Features {
     pub transactions: bool,
     /// Accounts may have credit limits.
     pub credit_limits: bool,
-    /// Members can change, and every kind of log entry carries the level.
-    pub membership_changes: bool,
-    /// A node understands relayed packets.
-    pub relay: bool,
     /// The limits of tables can be raised, and requests wait at a full table.
     pub growing_tables: bool,
     /// Each of `n` groups assigns only every `n`-th nanosecond as a timestamp (its lane).
@@ -85,12 +72,8 @@ pub struct Features {
     pub intents: bool,
     /// A repeated event is answered with what really happened to it, also after an import or a restore.
     pub safe_retries: bool,
-    /// A group's manifest (its list of files) in the object store may be split into pages.
-    pub manifest_pages: bool,
     /// A group accepts backup barriers, which are log entries up to which the log is uploaded at once.
     pub backup: bool,
-    /// A node can compare its log and its encryption keys with those of a peer.
-    pub log_comparison: bool,
     /// A ledger client's session is bound to the client's certificate.
     pub certified_sessions: bool,
     /// A group has a horizon, below which its transfers are not memory-mapped.
@@ -100,10 +83,6 @@ pub struct Features {
     /// A group records which fork (timeline) of the cluster its history belongs to, and an operator can
     /// accept the loss of old rows.
     pub origins: bool,
-    /// A node may have another number of cores than the other nodes.
-    pub own_cores: bool,
-    /// A group may have its voters on only some of the nodes.
-    pub pools: bool,
     /// Ledgers can be reassigned to other groups, and groups can be split.
     pub directory: bool,
     /// Rules can use every kind of limit on a customer's running total, and no operation bypasses the
@@ -111,8 +90,6 @@ pub struct Features {
     pub strict_rules: bool,
     /// Events that wait for a transaction are served first come, first served.
     pub fair_waiting: bool,
-    /// A ledger client can run its chains outside of its session.
-    pub sessionless_chains: bool,
     /// The id of a new account is checked against all groups of the cluster.
     pub unique_account_ids: bool,
     /// The deciding group of a transaction can vote last, and post its events without preparing them
@@ -123,8 +100,6 @@ pub struct Features {
     pub ordered_restarts: bool,
     /// Transfers and accounts can have details, such as attachments, and ledgers can be defined.
     pub details: bool,
-    /// Transfers can be looked up without searching the old history.
-    pub local_lookups: bool,
 }
 
 impl Features {
@@ -138,30 +113,22 @@ impl Features {
             packed_rows: level >= PACKING_LEVEL,
             transactions: level >= TRANSACTIONS_LEVEL,
             credit_limits: level >= CREDIT_LIMITS_LEVEL,
-            membership_changes: level >= MEMBERS_LEVEL,
-            relay: level >= RELAY_LEVEL,
             growing_tables: level >= LONG_BOOKS_LEVEL,
             lanes: level >= LANES_LEVEL,
             sparse_indexes: level >= SPARSE_LEVEL,
             intents: level >= SAFE_RETRIES_LEVEL,
             safe_retries: level >= SAFE_RETRIES_LEVEL,
-            manifest_pages: level >= MANIFEST_PAGES_LEVEL,
             backup: level >= BACKUP_LEVEL,
-            log_comparison: level >= COMPARISONS_LEVEL,
             certified_sessions: level >= CERTIFIED_ORIGINS_LEVEL,
             horizon: level >= HORIZON_LEVEL,
             rules: level >= RULES_LEVEL,
             origins: level >= ORIGINS_LEVEL,
-            own_cores: level >= ORIGINS_LEVEL,
-            pools: level >= ORIGINS_LEVEL,
             directory: level >= ORIGINS_LEVEL,
             strict_rules: level >= ORIGINS_LEVEL,
             fair_waiting: level >= ORIGINS_LEVEL,
-            sessionless_chains: level >= ORIGINS_LEVEL,
             unique_account_ids: level >= ORIGINS_LEVEL,
             last_agent: level >= ORIGINS_LEVEL,
             ordered_restarts: level >= ORIGINS_LEVEL,
-            local_lookups: level >= ORIGINS_LEVEL,
             details: level >= ORIGINS_LEVEL,
         }
     }

@@ -55,7 +55,6 @@ pub(crate) struct Announced {
 
 impl<M> Replica<M> {
     /// Returns whether the replica has given up its data, because its group lives on other nodes.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_vacant(&self) -> bool {
         self.presence == Presence::Vacant
@@ -75,7 +74,6 @@ impl<M> Replica<M> {
 
     /// Returns whether this replica is a non-member or still a learner. The group does not rely on such
     /// a replica, so the replica's state says nothing about the health of the group or of the node.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_absent(&self) -> bool {
         self.is_outside() || self.announcement().is_some()
@@ -91,7 +89,6 @@ impl<M> Replica<M> {
     }
 
     /// Returns the newest committed configuration that this node knows, from its log or from the leader.
-    #[doc(hidden)]
     #[must_use]
     pub fn known_membership(&self) -> &Membership {
         self.announcement()

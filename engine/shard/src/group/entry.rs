@@ -18,8 +18,6 @@
 //! - The head and the payload have the same bytes in the log of every replica.
 //! - `payload_crc` is the checksum of the stored payload. It is the client's own checksum unless
 //!   the leader packed the payload.
-//! - Binaries that support only format level 1 ignore `level` but reject a non-zero `guard`, so they
-//!   cannot misread an entry of a higher level.
 
 use bytes::Bytes;
 use raft::ids::{Index, Term};
@@ -39,7 +37,7 @@ pub const LEVEL: u8 = raft::levels::LEVEL_MAX;
 
 // `net` does not depend on `raft`, so its handshake has its own copies of two format levels.
 const _: () = assert!(net::handshake::LEVEL_MAX == LEVEL);
-const _: () = assert!(net::handshake::LEVEL_OF_MEMBERS == raft::levels::MEMBERS_LEVEL);
+const _: () = assert!(net::handshake::LEVEL_MIN == raft::levels::LEVEL_MIN);
 
 /// The size of an entry's head in bytes.
 pub const HEAD_BYTES: usize = size_of::<EntryHead>();

@@ -310,19 +310,6 @@ pub fn chapter_name(group: u64, number: u64) -> Name {
     }
 }
 
-#[doc(hidden)]
-pub use self::snapshot_name as image_name;
-
-impl Manifest {
-    /// Former name of [`Manifest::snapshot_name`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.0", note = "renamed to `snapshot_name`")]
-    #[must_use]
-    pub fn image_name(&self) -> Name {
-        self.snapshot_name()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use raft::ids::NodeId;

@@ -15,6 +15,7 @@ use net::transport::ConnectionId;
 use raft::config::Damage;
 use raft::effects::HardState;
 use raft::ids::{EntryId, GroupId, Index, NodeId, ReadId, Term, Time};
+use raft::levels::LEVEL_MIN;
 use raft::membership::Membership;
 use raft::raft::Raft;
 use raft::state_machine::{StateMachine, TableFill};
@@ -103,9 +104,6 @@ pub struct Replica<M> {
     /// before following it. This is the term of the leader for which that comparison is done or
     /// unnecessary.
     pub(crate) compared_term: Term,
-    /// True if the group may be newly founded. A new group raises its format level by itself as
-    /// soon as all its nodes have connected.
-    pub(crate) may_be_new: bool,
     pub(crate) refetched: Refetched,
     /// The numbers of older chapters (immutable files of state) that stay in the page cache because the
     /// state machine will read them again.
@@ -115,10 +113,8 @@ pub struct Replica<M> {
     pub(crate) first_chapters: Vec<(u64, u64)>,
     /// The highest format level that was passed to the state machine.
     pub level: u8,
-    /// True if every node can read packed entries, because all nodes have confirmed it or the log
-    /// already has such entries.
-    pub packs: bool,
-    /// The group's format level as far as this replica knows it. New entries carry this level.
+    /// The group's format level as far as this replica knows it. New entries carry this level,
+    /// which is at least [`LEVEL_MIN`].
     pub writes: u8,
     /// True while the state machine has no valid state, because a snapshot is being restored or a
     /// chapter is missing.
@@ -311,13 +307,11 @@ impl<M> Replica<M> {
             filling: Filling::default(),
             stall: Stall::default(),
             compared_term: Term(0),
-            may_be_new: false,
             warm: Vec::new(),
             first_chapters: Vec::new(),
             prefetches: Prefetches::default(),
             level: 0,
-            packs: false,
-            writes: 0,
+            writes: LEVEL_MIN,
             is_void: false,
             restores: 0,
             handed_down_at: Index(0),
@@ -353,13 +347,16 @@ impl<M> Replica<M> {
             is_touched: self.is_touched,
             ..Self::new(self.group, raft, machine, window, Index(0))
         };
-        self.reach(self.writes);
     }
 
     /// Records that the group's format level is at least `level`.
     pub fn reach(&mut self, level: u8) {
         self.writes = self.writes.max(level);
-        self.packs |= raft::levels::Features::of(level).packed_rows;
+    }
+
+    /// Returns whether the state machine has yet to apply an entry of the group's format level.
+    pub(crate) const fn is_rising(&self) -> bool {
+        self.level < self.writes
     }
 
     /// Returns the newest configuration that is known to be committed.

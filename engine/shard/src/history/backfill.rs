@@ -342,8 +342,8 @@ impl ArchivedLogs {
         let bytes = self.backfill.largest;
         let window = (limits::BACKFILL_BYTES / bytes.max(limits::FETCH_PIECE_BYTES)).max(1);
         while self.backfill.requests.len() < window && index <= last {
-            if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes as u64, now) {
-                return Some(at);
+            if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes as u64, now.0) {
+                return Some(Time(at));
             }
             let id = context.request_part(from, slot, OLD_ENTRY, index, 0, bytes)?;
             if self.backfill.requests.is_empty() {

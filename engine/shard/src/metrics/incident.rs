@@ -45,7 +45,6 @@ pub enum Incident {
         peer: NodeId,
     },
     /// The replica has founded its group alone, although the group already existed on other nodes.
-    #[doc(hidden)]
     Refounded {
         /// The group.
         group: GroupId,

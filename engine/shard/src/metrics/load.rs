@@ -33,6 +33,7 @@ const LINK_ROWS_MAX: usize = 64;
 pub struct CoreLoad {
     /// The fraction of the time in which the core was working.
     pub busy_ratio: f64,
+    /// The rate at which the core applied transfers.
     pub transfers_per_second: f64,
     /// The busiest replicas, in descending order.
     pub replicas: Vec<ReplicaLoad>,
@@ -49,8 +50,11 @@ pub struct CoreLoad {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ReplicaLoad {
+    /// The id of the group.
     pub group: u64,
+    /// True if this node leads the group.
     pub is_leader: bool,
+    /// The rate at which the replica applied transfers.
     pub transfers_per_second: f64,
     /// The fraction of the core's time that was spent on applying entries, which every replica does.
     pub apply_ratio: f64,
@@ -63,8 +67,11 @@ pub struct ReplicaLoad {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct LedgerLoad {
+    /// The number of the ledger.
     pub ledger: u32,
+    /// The group that keeps the ledger.
     pub group: u64,
+    /// The rate of the ledger's transfers.
     pub transfers_per_second: f64,
 }
 

@@ -64,7 +64,6 @@ pub struct CoreReport {
     /// The core's current problems, up to `TROUBLES_MAX` of them.
     pub troubles: Vec<Trouble>,
     /// The core's load, which is `None` until the first interval has been measured.
-    #[doc(hidden)]
     pub load: Option<CoreLoad>,
     pub(crate) load_meter: LoadMeter,
     /// The slot of the next group whose report is refreshed.
@@ -107,7 +106,6 @@ pub struct GroupReport {
     /// True if the replica has lost entries that it had acknowledged, or its votes.
     pub is_damaged: bool,
     /// True if the group's voters are on other nodes. The report then repeats what its leader has announced.
-    #[doc(hidden)]
     pub is_elsewhere: bool,
     /// True if for some seconds the replica has had no leader that can write, or has applied
     /// nothing although entries or requests were waiting.

@@ -104,14 +104,15 @@ fn empty_histogram(longest: u64, digits: u8) -> Histogram<u32> {
 }
 
 /// The coarse and the precise histogram of an interval that is measured outside the cores.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Durations {
+    /// The coarse histogram, which the metrics show.
     pub buckets: Buckets,
     precise: Option<Histogram<u32>>,
 }
 
 impl Durations {
+    /// Adds a duration to both histograms.
     pub fn record(&mut self, nanos: u64) {
         let precise = (self.precise).get_or_insert_with(|| empty_histogram(LONGEST_NS, 3));
         precise.saturating_record(nanos.max(1));

@@ -163,10 +163,7 @@ impl Balance {
         let (raft, ranks) = (&replica.raft, replica.preferred_leaders(setup));
         let may_lead = |node: &NodeId| {
             *node == setup.node
-                || (raft
-                    .membership()
-                    .member(*node)
-                    .is_some_and(Member::may_lead)
+                || (raft.membership().member(*node).is_some_and(Member::votes)
                     && is_well(*node, replica.group, peers, standing, now))
         };
         let candidates: Vec<NodeId> = ranks.filter(may_lead).collect();
@@ -243,7 +240,7 @@ pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -
             peer.live && !peer.damaged && !matches!(peer.flow, Flow::Snapshot(_))
         };
         progress.as_ref().is_some_and(is_whole)
-            && members.member(*node).is_some_and(Member::may_lead)
+            && members.member(*node).is_some_and(Member::votes)
             && peers
                 .of_group(replica.group, *node)
                 .is_some_and(Peer::is_reachable)

@@ -72,8 +72,6 @@ impl Cluster {
         };
         let head = FetchHead {
             id: self.peer_fetch.next_id(),
-            // The request names no valid group, so an older version replies that it has no such
-            // file.
             group: u64::MAX,
             number: 0,
             offset: 0,

@@ -142,20 +142,15 @@ impl Distances {
         members: &Membership,
     ) -> Option<NodeId> {
         let time = |node: &NodeId| self.commit_ns(*node, members);
-        // A node with an older version reports no round-trip times, and always hands a group to its
-        // most preferred node. So if the most preferred node has reported no times, choose it
-        // regardless of latency.
-        let first = candidates
-            .first()
-            .filter(|first| !self.trips.contains_key(first));
         let best = candidates.iter().filter_map(time).min()?;
         let margin = margin_ns(best);
         let is_good = |node: &&NodeId| {
             let margin = if **node == leader { margin } else { margin / 2 };
             time(node).is_some_and(|time| time <= best + margin)
         };
-        first
-            .or(candidates.iter().find(is_good))
+        candidates
+            .iter()
+            .find(is_good)
             .copied()
             .filter(|node| *node != leader)
     }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::ids::{Index, NodeId, Time};
-use raft::levels::Features;
 use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
@@ -29,19 +28,16 @@ impl Cluster {
     /// Announces to the peers on a node what this node encrypts, if it encrypts anything.
     pub(crate) fn announce_encryption(&mut self, transport: &mut dyn Transport, node: NodeId) {
         let peers = self.peers.on(node).filter(|_| self.encryption.flags() != 0);
-        for (connection, level) in
-            Vec::from_iter(peers.filter_map(|peer| Some((peer.connection?, peer.level))))
-        {
-            self.announce_on(transport, connection, level);
+        for connection in Vec::from_iter(peers.filter_map(|peer| peer.connection)) {
+            self.announce_on(transport, connection);
         }
     }
 
-    fn announce_on(&mut self, transport: &mut dyn Transport, connection: ConnectionId, level: u8) {
+    fn announce_on(&mut self, transport: &mut dyn Transport, connection: ConnectionId) {
         let flags = self.encryption.flags();
         let mut frame = frames::request(ENCRYPTION, self.peer_fetch.next_id(), flags);
         let sample = &self.encryption.sample;
-        // Older versions do not expect a request to have a body.
-        if Features::of(level).log_comparison && !sample.is_empty() {
+        if !sample.is_empty() {
             frame = Outgoing {
                 bulk_crc: crc32fast::hash(sample),
                 bulk: vec![Bytes::copy_from_slice(sample)],

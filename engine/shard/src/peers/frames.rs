@@ -6,8 +6,7 @@ use net::frame::Kind;
 use net::transport::Outgoing;
 use raft::ids::NodeId;
 
-/// Builds a request of the given kind. It names no valid group, so an older version replies that it
-/// has no such file.
+/// Builds a request of the given kind, which concerns no group.
 pub(crate) fn request(kind: u8, id: u64, number: u64) -> Outgoing {
     let head = FetchHead {
         id,

@@ -4,7 +4,6 @@
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
 use raft::ids::{NodeId, Time};
-use raft::levels::Features;
 
 use crate::peers::cluster::Cluster;
 use crate::peers::distances::{self, Trips};
@@ -27,9 +26,10 @@ impl Cluster {
                 transport.compress(connection, is_long);
             }
         }
-        let able = self.peers.nodes().filter(|peer| {
-            Features::of(peer.level).relay && peer.is_reachable() && !peer.is_unsteady(now)
-        });
+        let able = self
+            .peers
+            .nodes()
+            .filter(|peer| peer.is_reachable() && !peer.is_unsteady(now));
         self.balance
             .distances
             .choose_relays(able.map(|peer| peer.node));

@@ -36,7 +36,6 @@ pub struct Placement {
 
 /// Returns the number of different sites among those that nodes state. A node that states none may be at
 /// any other node's site, so it counts only if no node states one.
-#[doc(hidden)]
 pub fn count_sites<'a>(stated: impl Iterator<Item = &'a str>) -> usize {
     let sites = BTreeSet::from_iter(stated);
     sites.len() - usize::from(sites.len() > 1 && sites.contains(""))

@@ -15,13 +15,11 @@ use std::collections::BTreeMap;
 
 use net::placement::{self, NodeCore};
 use raft::ids::NodeId;
-use raft::levels::Features;
 use thiserror::Error;
 use wal::marks::{PeerMark, Trust};
 use wal::offline::{NewLog, StoppedLog};
 use wal::{Device, DeviceError, Kind, Lost, Options, Recovered, Visit, WalError};
 
-use crate::group::entry::EntryHead;
 use crate::mutants::{Mutant, is_planted};
 use crate::shard::disk_loss::peer_positions::FoundLog;
 use crate::shard::disk_loss::peer_positions::position_marks::{self, Owner, Position};
@@ -30,11 +28,6 @@ use crate::shard::disk_loss::peer_positions::position_marks::{self, Owner, Posit
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CoreChangeError {
-    /// The cluster is at this format level, which is too low for nodes to differ in their cores.
-    #[error(
-        "the cluster is at level {0}, but nodes may differ in their cores only from level 6 on"
-    )]
-    Level(u8),
     /// The log of this core is damaged or missing.
     #[error("the log of core {0} is damaged or missing")]
     Damaged(u16),
@@ -58,9 +51,6 @@ pub struct CoreChange {
     pub node: NodeId,
     /// The number of groups in the cluster.
     pub groups: u64,
-    /// The number of cores with which the cluster was founded. A node may return to this number at any
-    /// format level.
-    pub founding: u16,
     /// The present number of cores.
     pub from: u16,
     /// The new number of cores.
@@ -96,12 +86,6 @@ impl CoreChange {
                 Trust::Copied => return Err(CoreChangeError::Copied(core)),
                 Trust::Proven | Trust::Likely => found.push(log),
             }
-        }
-        if let Some(level) = examiner
-            .level
-            .filter(|level| !Features::of(*level).own_cores && self.to != self.founding)
-        {
-            return Err(CoreChangeError::Level(level));
         }
         let birth_min = found.iter().map(|log| log.birth + 1).max().unwrap_or(0);
         let create = |core| {
@@ -192,8 +176,6 @@ fn read<D: Device>(
 /// The visitor of the first pass.
 #[derive(Default)]
 struct Examiner {
-    /// The highest format level of any entry, or `None` if the logs have no entries.
-    level: Option<u8>,
     /// One more than the highest group number in the logs. After splits, it can exceed the cluster's
     /// initial number of groups.
     groups: u64,
@@ -203,10 +185,6 @@ struct Examiner {
 impl Visit for Examiner {
     fn shown(&mut self, recovered: &Recovered<'_>) {
         self.groups = self.groups.max(recovered.record.group + 1);
-        if recovered.record.kind == Kind::Entry {
-            let head = EntryHead::parse(recovered.record.head);
-            self.level = self.level.max(head.ok().map(|head| head.level));
-        }
     }
 
     fn lost(&mut self, _lost: Lost) {

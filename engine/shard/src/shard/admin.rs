@@ -85,7 +85,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     ///
     /// # Errors
     /// The same as for [`Shard::order`].
-    #[doc(hidden)]
     pub fn assign(
         &mut self,
         group: GroupId,
@@ -105,7 +104,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Works like [`Self::leave`] for a core that may not exit yet, and returns the latest time for
     /// the next turn. From now on the core refuses every write that is not one of `operations`.
-    #[doc(hidden)]
     pub fn linger(&mut self, now: Time, operations: &'static [u8]) -> Time {
         self.shutdown.linger(&mut self.shared, now, operations)
     }

@@ -228,7 +228,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Returns the number of nodes that store each group, if that is fewer than all. It changes only
     /// when [`Shard::take_nodes`] reports a change.
-    #[doc(hidden)]
     #[must_use]
     pub const fn copies(&self) -> Option<u8> {
         self.shared.cluster.copies

@@ -5,14 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use foundation::token_bucket::TokenBucket;
 use net::transport::Transport;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::state_machine::StateMachine;
 use wal::Device;
 use wal::archive::ArchiveError;
 
-use crate::bucket::Bucket;
-use crate::group::entry::LEVEL;
 use crate::group::sealed_segments::History;
 use crate::history::offload::StoreClient;
 use crate::metrics::StatusExtension;
@@ -38,7 +37,6 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
 
     /// Sets the callback that encodes further histograms, which follow the core's own in the reply to a
     /// request for histograms.
-    #[doc(hidden)]
     pub fn set_other_histograms(&mut self, encode: crate::metrics::StatusAnnex) {
         self.shared.metrics.other_histograms = Some(encode);
     }
@@ -54,14 +52,6 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
 
     /// Makes the shard keep truncated entries in sealed segments, and opens the existing segments.
     /// Call it before the first turn.
-    ///
-    /// This method ignores segments that cannot be opened. Prefer [`Shard::open_history`].
-    pub fn keep_history(&mut self, options: History) {
-        let _ = self.open_history(options);
-    }
-
-    /// Does the same as [`Shard::keep_history`], but fails if the process lacks a resource to open
-    /// the segments.
     ///
     /// # Errors
     /// If the segments cannot be listed, or one cannot be opened for lack of a resource such as
@@ -92,9 +82,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             retention.snapshot_bytes = before;
         }
         self.shared.turn.write_queue.snapshot_bytes = retention.snapshot_bytes;
-        self.shared.cluster.peer_fetch.bucket = Bucket::new(retention.fetch_bytes_per_second, now);
+        self.shared.cluster.peer_fetch.bucket =
+            TokenBucket::of_bytes(retention.fetch_bytes_per_second, now.0);
         self.background.snapshots.serves.bucket =
-            Bucket::new(retention.serve_bytes_per_second, now);
+            TokenBucket::of_bytes(retention.serve_bytes_per_second, now.0);
         self.shared.setup.retention = retention;
         self.shared.turn.look_at_log = true;
     }
@@ -125,7 +116,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Sets the function that creates an empty state machine, which a replica needs when its group
     /// moves to other nodes or is new. Pass a clone of the same `splits` to all cores of a node.
-    #[doc(hidden)]
     pub fn make_machines_with(
         &mut self,
         make: impl FnMut(GroupId) -> M + 'static,
@@ -140,7 +130,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// group. Call it before the first turn. A founding node with a new disk would otherwise act as a
     /// voter of the initial configuration, and no leader would correct that in the groups that the node
     /// has left.
-    #[doc(hidden)]
     pub fn await_announcements(&mut self, now: Time) {
         vacating::vacate_empty(&mut self.shared.context(&mut self.io), now);
     }
@@ -168,10 +157,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Sets the highest format level that groups may reach without an upgrade command. Call it
-    /// before the first turn.
-    pub fn hold_level(&mut self, level: u8) {
-        self.members.automatic_level = level.min(LEVEL);
+    /// Makes the shard write entries of an old format level, so that a test gets a log whose group
+    /// must rise at the next start. Call it before the first turn.
+    #[cfg(feature = "testing")]
+    pub fn imitate_level(&mut self, level: u8) {
+        for replica in &mut self.shared.groups.replicas {
+            replica.writes = level;
+        }
     }
 
     /// Sets this node's site and the address of its object store. Call it before the first turn.

@@ -35,7 +35,6 @@ pub(super) fn receive(
     peer.hear(envelope.heartbeat, now);
     let incarnation = peer.incarnation;
     shared.cluster.liveness.heard(from, incarnation, now);
-    (shared.cluster.liveness).acknowledged(from, Time(envelope.heartbeat.echo));
     shared.metrics.counts.envelopes_in += 1;
     shared.turn.activity.has_news |= envelope.count > 0;
     for received in envelope.messages() {

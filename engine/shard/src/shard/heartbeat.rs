@@ -58,7 +58,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (archived_log, old) = (&background.archived_log, &mut background.snapshots.old);
         let dyn_io = &mut io.as_dyn();
         members.tend(shared, positions, archived_log, dyn_io, is_leaving, now);
-        positions.exchange(shared, dyn_io, old, members.own_levels(), now);
+        positions.exchange(shared, dyn_io, old, now);
         (shared.cluster).tend_encryption(&mut shared.metrics, &mut io.transport, now);
         self.sites.tend(shared, &mut io.transport, now);
         if shared.cluster.groups_held.is_some() {

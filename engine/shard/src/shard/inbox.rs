@@ -17,6 +17,7 @@ use crate::peers::request_kinds::{
     SITE, STANDINGS, STORE,
 };
 use crate::shard::copies::{announcements, vacating};
+use crate::shard::disk_loss::peer_positions;
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
 use crate::shard::shared_state::SharedState;
@@ -129,9 +130,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let offloading = &mut self.background.archived_log.offloading;
         match head.kind {
             POSITION => {
+                if let Some(peer) = cluster.peers.by_connection(connection) {
+                    peer.level = peer_positions::reported_level(&head);
+                }
                 let positions = &mut disk_loss.positions;
                 let reply = positions.record_report(shared, io.wal, node, core, &head);
-                (self.members).receive_levels(shared, positions, io, connection, head.group);
                 // If the reply cannot be sent, the peer repeats its request.
                 let _ = io.transport.send(connection, reply);
             }
@@ -200,13 +203,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         {
             return true;
         }
-        if positions.record_reply(shared, comparisons, &mut io.wal, head, bulk, now) {
-            // A founding node learns here that it has its original disk, in time to set the format
-            // level of its groups' first entries.
-            if !positions.is_sure() {
-                (self.members).look_at_levels(shared, positions, &mut io.as_dyn());
-            }
-        } else if !log_space.gap_entry_came(&mut shared.context(io), head, bulk, now) {
+        if !positions.record_reply(shared, comparisons, &mut io.wal, head, bulk, now)
+            && !log_space.gap_entry_came(&mut shared.context(io), head, bulk, now)
+        {
             snapshots.part_came(&mut shared.context(io), head, bulk, now);
         }
         true
@@ -241,9 +240,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         disk_loss.comparisons.forget_answers_of(node);
         (self.sites).locate_peer(&mut shared.cluster, io.transport, connection, node);
         shared.cluster.announce_encryption(io.transport, node);
-        let (positions, levels) = (&mut disk_loss.positions, members.own_levels());
+        let positions = &mut disk_loss.positions;
         let index = positions.index_of(node, core);
-        positions.send_report(shared, io, &snapshots.old, levels, index);
+        positions.send_report(shared, io, &snapshots.old, index);
         shared.cluster.request_clock(io.transport, node, now);
         for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
             if core.runs(replica.group.0) {

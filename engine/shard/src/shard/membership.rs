@@ -20,13 +20,13 @@ use std::net::SocketAddr;
 
 use net::transport::{PeerChange, Transport};
 use raft::ids::{NodeId, Time};
+use raft::levels::LEVEL_MIN;
 use raft::membership::Membership;
 use raft::pool::Pool;
 use raft::state_machine::StateMachine;
 use raft::target::Target;
 
 use crate::group::Groups;
-use crate::group::entry::LEVEL;
 use crate::group::replica::Replica;
 use crate::history::ArchivedLogs;
 use crate::io::DynIo;
@@ -63,10 +63,8 @@ pub(crate) struct Members {
     /// The nodes that the transport refuses, each with the last time at which all groups were known to
     /// have removed it.
     refused: BTreeMap<NodeId, Time>,
-    pub(super) automatic_level: u8,
+    /// The format level that the transport demands of peers.
     level_required: u8,
-    /// True if this node still has the disk with which the cluster was founded.
-    is_founder: bool,
     /// The configured election timeout in nanoseconds, before it is adapted to the round-trip
     /// times.
     timeout: u64,
@@ -83,9 +81,7 @@ impl Members {
             met: BTreeMap::new(),
             needless: BTreeMap::new(),
             refused: BTreeMap::new(),
-            automatic_level: LEVEL,
-            level_required: 0,
-            is_founder: false,
+            level_required: LEVEL_MIN,
             timeout: setup.election_timeout,
             unsteady_at: Time(0),
             look_at: Time(0),
@@ -106,7 +102,7 @@ impl Members {
         if now < self.look_at {
             return;
         }
-        self.look_at_levels(shared, positions, io);
+        self.follow_levels(&mut shared.groups, io.transport);
         levels::announce_levels(&mut shared.groups, &mut shared.turn, now);
         self.follow_round_trips(shared, io.transport, now);
         let has_target = configurations(&shared.groups.replicas).any(|one| one.target().is_some());

@@ -35,8 +35,7 @@ pub const IN_PROGRESS: &[u8] = &[1];
 /// Returns the head of a request that probes or cancels the request `read` on the same connection.
 /// `group` is [`PROBE`] or [`CANCEL`], and `id` is the new request's id. The request has no body.
 ///
-/// The request repeats the read's operation, so it needs the same rights. Older versions refuse it as
-/// addressed to an unknown group.
+/// The request repeats the read's operation, so it needs the same rights.
 #[must_use]
 pub const fn about(read: &RequestHead, group: u64, id: u64) -> RequestHead {
     RequestHead {

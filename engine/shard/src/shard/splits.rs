@@ -63,7 +63,6 @@ struct Report {
 }
 
 /// The knowledge about splits that the cores of a node share. Clones share their content.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct NodeSplits {
     pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,

@@ -2,7 +2,6 @@
 //! of current problems (troubles).
 
 pub(super) mod condition;
-#[doc(hidden)]
 pub mod document;
 mod file_troubles;
 pub(crate) mod inspect;

@@ -21,13 +21,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foundation::token_bucket::TokenBucket;
 use net::fetch::{PartHead, PartStatus};
 use raft::ids::{NodeId, Time};
 use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, Contents, Name};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::bucket::Bucket;
 use crate::context::{Context, Interfaces};
 use crate::group::chapter_list::ChapterList;
 use crate::group::fault::{Fault, FaultKind};
@@ -63,7 +63,7 @@ impl Refetch {
 
 /// The progress of one shard's chapter scrub.
 pub(crate) struct ChapterScrub {
-    bucket: Option<Bucket>,
+    bucket: Option<TokenBucket>,
     slot: u32,
     chapter: usize,
     /// The chapter's length and hash when its first piece was requested.
@@ -79,7 +79,7 @@ impl ChapterScrub {
     /// turns it off.
     pub(crate) fn new(bytes_per_second: u64, slot: u32, chapter: usize, now: Time) -> Self {
         Self {
-            bucket: (bytes_per_second > 0).then(|| Bucket::new(bytes_per_second, now)),
+            bucket: (bytes_per_second > 0).then(|| TokenBucket::of_bytes(bytes_per_second, now.0)),
             slot,
             chapter,
             file: None,
@@ -124,7 +124,7 @@ impl Snapshots {
         let left = file.length - chapter_scrub.offset;
         let bytes = left.min(limits::FETCH_PIECE_BYTES as u64);
         let bucket = chapter_scrub.bucket.as_mut().expect("just seen");
-        if bucket.take(bytes, now).is_err() {
+        if bucket.take(bytes, now.0).is_err() {
             return;
         }
         let name = name_of(context, self.chapter_scrub.slot, self.chapter_scrub.chapter);

@@ -15,7 +15,7 @@ use net::fetch::{PartHead, PartStatus};
 use raft::effects::Role;
 use raft::ids::GroupId;
 use raft::ids::Time;
-use raft::levels::Features;
+use raft::levels::LEVEL_MIN;
 use raft::old_history::{Conditions, FileAnswer, FileError, FileOrder, PEER_READ_BYTES, Source};
 use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, FileKind, Name};
@@ -88,7 +88,7 @@ pub(crate) fn lacks_rows<M: StateMachine>(replica: &Replica<M>) -> bool {
 /// Returns the cluster's number if this replica must record when and in which cluster the timeline (the
 /// cluster's line of descent) began. Only group 0 records this *origin*.
 fn origin_in<M>(offloading: &Offloading, replica: &Replica<M>) -> Option<u64> {
-    (offloading.cluster).filter(|_| replica.group.0 == 0 && Features::of(replica.level).origins)
+    (offloading.cluster).filter(|_| replica.group.0 == 0 && replica.level >= LEVEL_MIN)
 }
 
 /// Returns the number of the first chapter that one of the replica's snapshots needs.

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use foundation::token_bucket::TokenBucket;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
@@ -18,7 +19,6 @@ use raft::old_history::INDEX_FILES;
 use rustc_hash::FxHashMap;
 use wal::archive::{ArchiveError, FileKind, Name};
 
-use crate::bucket::Bucket;
 use crate::context::{Context, Interfaces, NextRun};
 use crate::group::chapter_list::ChapterList;
 use crate::group::lone_entry::lone_head;
@@ -58,7 +58,7 @@ pub(crate) struct Serves {
     pub(crate) reading: FxHashMap<u64, PeerRequest>,
     ready: VecDeque<(ConnectionId, NodeId, Outgoing)>,
     pub(crate) next_token: u64,
-    pub(crate) bucket: Bucket,
+    pub(crate) bucket: TokenBucket,
     pins: Vec<Pin>,
 }
 
@@ -69,7 +69,7 @@ impl Serves {
             reading: FxHashMap::default(),
             ready: VecDeque::new(),
             next_token: 0,
-            bucket: Bucket::new(bytes_per_second, now),
+            bucket: TokenBucket::of_bytes(bytes_per_second, now.0),
             pins: Vec::new(),
         }
     }
@@ -265,8 +265,8 @@ impl Snapshots {
         let mut later = None;
         while let Some(request) = self.serves.waiting.front().copied() {
             let bytes = u64::from(request.head.bytes).min(limits::FETCH_PIECE_BYTES as u64);
-            if let Err(at) = self.serves.bucket.take(bytes, now) {
-                later = Some(at);
+            if let Err(at) = self.serves.bucket.take(bytes, now.0) {
+                later = Some(Time(at));
                 break;
             }
             if !self.begin_to_answer(context, request, now) {

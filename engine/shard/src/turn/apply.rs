@@ -9,14 +9,14 @@
 
 use net::demand::Demand;
 use raft::caller;
-use raft::ids::{Index, Time};
+use raft::ids::Index;
 use raft::ownership::Ownership;
 use raft::state_machine::StateMachine;
 
 use crate::clock::Clock;
 use crate::group::entry::EntryKind;
 use crate::group::receipt::Receipt;
-use crate::group::replica::{Asked, Replica, Request, Stamps};
+use crate::group::replica::{Asked, Replica, Request};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 use crate::turn::reply::{HeldReply, Position, Replies, Status};
@@ -66,24 +66,6 @@ impl Default for Budget {
             spare_bytes: SPARE_BYTES,
         }
     }
-}
-
-/// Applies the replica's committed entries within the budget, and answers each read that waited for
-/// them in one piece. Returns true if more entries are left to apply.
-#[deprecated(since = "0.1.0", note = "`Shard::turn` answers reads in slices")]
-#[expect(deprecated, reason = "both answer in one piece")]
-pub fn apply<M: StateMachine>(
-    replica: &mut Replica<M>,
-    replies: &mut Replies,
-    budget: &mut Budget,
-    buffers: (&mut Vec<u8>, &mut Vec<u8>),
-    clock: &impl Clock,
-) -> bool {
-    let has_more = apply_entries(replica, replies, budget, buffers.0, buffers.1, clock);
-    for request in take_reads(replica) {
-        read(replica, replies, &request, clock.now());
-    }
-    has_more
 }
 
 /// Applies the replica's committed entries, as far as the budget allows and they are in memory.
@@ -229,26 +211,6 @@ pub(crate) fn take_reads<M>(replica: &mut Replica<M>) -> Vec<Request> {
         |(index, _): &mut (Index, Request)| *index <= applied || is_planted(Mutant::ReadsTooEarly);
     let due = replica.confirmed.extract_if(.., is_due);
     due.map(|(_, request)| request).collect()
-}
-
-/// Answers one read from the replica's current state, in one piece.
-#[deprecated(since = "0.1.0", note = "`Shard::turn` answers reads in slices")]
-pub fn read<M: StateMachine>(
-    replica: &Replica<M>,
-    replies: &mut Replies,
-    request: &Request,
-    now: Time,
-) {
-    let mut body = Vec::new();
-    replica
-        .machine
-        .query(request.head.operation, &request.payload, &mut body);
-    let stamps = Stamps {
-        applied: now,
-        ..request.stamps
-    };
-    let position = Position::applied(replica);
-    replies.answer(request.connection, &request.head, position, body, stamps);
 }
 
 /// Evicts applied and durable entries from the replica's in-memory window of the log until at most

@@ -67,7 +67,8 @@ pub fn propose_receipt<M>(
     turn.stash.push_back(Entry {
         index: *range.start(),
         term: replica.raft.term(),
-        head: EntryHead::made(replica.raft.commit(), 0, EntryKind::Receipt),
+        head: EntryHead::made(replica.raft.commit(), 0, EntryKind::Receipt)
+            .at_level(replica.writes),
         payload_crc: crc32fast::hash(&payload),
         payload,
     });
@@ -114,10 +115,8 @@ fn proposed<M>(
     for (index, request) in (first.0..).map(Index).zip(requests) {
         let head = &request.head;
         let mut entry_head =
-            EntryHead::command(commit, wall, head.client, head.number, head.operation);
-        if replica.packs {
-            entry_head = entry_head.at_level(replica.writes);
-        }
+            EntryHead::command(commit, wall, head.client, head.number, head.operation)
+                .at_level(replica.writes);
         if request.is_packed {
             entry_head = entry_head.packed();
         }
@@ -310,9 +309,6 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
     };
     let target = replica.raft.membership().target();
     let level = target.map_or(0, |target| target.level).max(replica.writes);
-    // Format level 1 is not written here, because versions that support only that level read the
-    // level only from command entries.
-    let level = level * u8::from(raft::levels::Features::of(level).membership_changes);
     Entry {
         index,
         term: replica.raft.term(),

@@ -335,7 +335,7 @@ pub(crate) fn record_of(group: GroupId, entry: &Entry) -> Record<'_> {
 }
 
 /// Wraps an encoded hard state in a record for the log. If the log has lost entries, the record's index
-/// and term name its former last entry. Older versions ignore these two fields.
+/// and term name its former last entry.
 fn hard_state_record<'a, M>(replica: &Replica<M>, head: &'a [u8]) -> Record<'a> {
     let (index, term) = match replica.raft.lost_end() {
         Some(end) if !is_planted(Mutant::LostEndUnwritten) => (end.index, end.term),

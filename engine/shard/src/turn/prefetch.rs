@@ -136,9 +136,7 @@ pub(crate) fn advance<M: StateMachine>(
                 if entries.into_iter().all(|(operation, body)| {
                     propose_own(replica, slot, operation, body, turn, now, time)
                 }) {
-                    replica
-                        .waiting
-                        .push_back(receive::prepared(replica, parked.request));
+                    replica.waiting.push_back(receive::packed(parked.request));
                     decide::propose(replica, slot, turn, now, time);
                     continue;
                 }
@@ -228,7 +226,8 @@ pub(crate) fn propose_own<M>(
         turn.stash.push_back(Entry {
             index: *range.start(),
             term: replica.raft.term(),
-            head: EntryHead::command(replica.raft.commit(), time, 0, 0, operation),
+            head: EntryHead::command(replica.raft.commit(), time, 0, 0, operation)
+                .at_level(replica.writes),
             payload_crc: crc32fast::hash(&body),
             payload: Bytes::from(body),
         });

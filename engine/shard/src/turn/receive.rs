@@ -20,7 +20,6 @@ use crate::group::packing;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
-use crate::turn::apply;
 use crate::turn::prefetch;
 use crate::turn::reply::{Replies, Status};
 
@@ -62,27 +61,6 @@ pub enum Received {
 #[must_use]
 pub fn parse(frame: &Frame) -> Option<RequestHead> {
     RequestHead::decode(RequestHead::split_name(&frame.head).0).ok()
-}
-
-/// Validates one request for `replica`, and then refuses or queues it. A local read is answered in
-/// one piece.
-#[deprecated(since = "0.1.0", note = "`Shard::turn` answers reads in slices")]
-#[expect(deprecated, reason = "both answer in one piece")]
-pub fn receive<M: StateMachine>(
-    replica: &mut Replica<M>,
-    replies: &mut Replies,
-    waiting: &mut Waiting,
-    connection: ConnectionId,
-    head: RequestHead,
-    frame: Frame,
-    now: Time,
-) -> Received {
-    let received = accept(replica, replies, waiting, connection, head, frame, now);
-    let Some(read) = take_local(replica) else {
-        return received;
-    };
-    apply::read(replica, replies, &read, now);
-    Received::Done
 }
 
 /// Removes and returns the request that was just accepted, if it is a local read. Such a read needs
@@ -193,7 +171,7 @@ fn queue<M: StateMachine>(
         return Err(Status::Busy);
     }
     if let Some(request) = prefetch::begin(replica, request, is_full)? {
-        let request = prepared(replica, request);
+        let request = packed(request);
         waiting.requests += 1;
         waiting.bytes += request.payload.len();
         replica.waiting.push_back(request);
@@ -203,15 +181,6 @@ fn queue<M: StateMachine>(
 
 fn has_horizon<M: StateMachine>(replica: &Replica<M>) -> bool {
     (replica.machine.old_history()).is_some_and(|old| old.report().horizon > 0)
-}
-
-/// Returns a write in the form in which it enters the group's log.
-pub(crate) fn prepared<M>(replica: &Replica<M>, request: Request) -> Request {
-    if replica.packs {
-        packed(request)
-    } else {
-        request
-    }
 }
 
 /// Lets the state machine validate a request, and records a refusal for a full table so that the
@@ -234,7 +203,7 @@ fn admit<M: StateMachine>(
 }
 
 /// Packs the request's payload if that makes it sufficiently smaller.
-fn packed(mut request: Request) -> Request {
+pub(crate) fn packed(mut request: Request) -> Request {
     if let Some(packed) = packing::pack(&request.payload, request.payload_crc) {
         request.payload_crc = crc32fast::hash(&packed);
         request.payload = packed;
@@ -248,14 +217,13 @@ fn packed(mut request: Request) -> Request {
 /// The operations that a state machine knows depend on its state, and clients treat "unknown operation"
 /// as final. So only a leader that has applied all entries of earlier terms may return that status,
 /// unless the client explicitly addressed this replica. A group whose format level is about to rise
-/// does not return it either, because a duplicate of the request could succeed a moment later.
-fn refused<M>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Status {
+/// returns neither that status nor "full", because a duplicate of the request could succeed a moment later.
+fn refused<M: StateMachine>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Status {
     let raft = &replica.raft;
     let needs_leader =
         head.consistency != Consistency::Local && !is_planted(Mutant::AnyReplicaRefuses);
     let is_caught_up = raft.term_at(replica.applied) == Some(raft.term());
-    let is_rising =
-        replica.may_be_new && replica.writes == 0 || replica.writes > replica.level.max(1);
+    let is_rising = replica.is_rising();
     match refusal {
         Refusal::UnknownOperation if needs_leader && raft.role() != Role::Leader => {
             Status::NotLeader
@@ -265,6 +233,7 @@ fn refused<M>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Sta
         }
         Refusal::UnknownOperation => Status::UnknownOperation,
         Refusal::MalformedBody => Status::Malformed,
+        Refusal::Full if is_rising && replica.machine.level() < replica.writes => Status::Busy,
         Refusal::Full => Status::StateFull,
         Refusal::Busy => Status::Busy,
     }

@@ -114,7 +114,7 @@ fn a_late_replica_joins_the_acceptance_although_every_commit_needs_it() {
     let mut world = filled(3, 6);
     let target = Target {
         number: 1,
-        level: 2,
+        level: raft::levels::LEVEL_MIN,
         voters: (1..=3).map(NodeId).collect(),
         sizes: Sizes::Fixed {
             election: 2,

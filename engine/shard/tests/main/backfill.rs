@@ -2,7 +2,7 @@
 //! its peers.
 
 use raft::ids::GroupId;
-use shard::sealed_segments::History;
+use shard::group::sealed_segments::History;
 use wal::device::memory::Crash;
 
 use crate::sealed_segments::{TINY, is_without_gap, whole_archived_log};

@@ -3,8 +3,8 @@
 
 use net::request::Status;
 use raft::ids::{GroupId, Index};
+use shard::group::manifest::snapshot_name;
 use shard::history::orders::Mismatch;
-use shard::manifest::snapshot_name;
 use shard::setup::RetentionOptions;
 use wal::device::memory::Crash;
 

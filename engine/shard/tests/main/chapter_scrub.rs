@@ -2,7 +2,7 @@
 //! from a peer.
 
 use shard::group::manifest::chapter_name;
-use shard::restoring::FaultKind;
+use shard::snapshot::restoring::FaultKind;
 use wal::device::memory::Crash;
 
 use crate::backup::ROOMY;

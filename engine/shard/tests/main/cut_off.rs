@@ -5,10 +5,9 @@
 
 use net::request::Status;
 use raft::ids::Time;
-use raft::levels::MANIFEST_PAGES_LEVEL;
 use sealed::Codec;
+use shard::group::sealed_segments::History;
 use shard::metrics::report::CoreReport;
-use shard::sealed_segments::History;
 use wal::device::memory::Crash;
 
 use crate::sealed_segments::{TINY, whole_archived_log};
@@ -107,19 +106,6 @@ impl Cut {
         for node in 1..=self.nodes {
             assert!(found.starts_with(&whole_archived_log(&self.world, node, 0)));
         }
-    }
-}
-
-#[test]
-fn the_manifest_may_have_pages_only_from_their_level_on() {
-    for level in [MANIFEST_PAGES_LEVEL - 1, MANIFEST_PAGES_LEVEL] {
-        let mut cut = Cut::new(3, Vault::default());
-        (1..=3).for_each(|node| cut.world.shard_mut(node).hold_level(level));
-        while cut.vault.steps() < 2 {
-            cut.goes_on(1, 100);
-            assert!(cut.sent < 600, "nothing is uploaded");
-        }
-        assert_eq!(cut.vault.allows_pages(), level == MANIFEST_PAGES_LEVEL);
     }
 }
 

@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use shard::sealed_segments::History;
+use shard::group::sealed_segments::History;
 use shard::setup::RetentionOptions;
 use wal::device::memory::{Crash, MemoryDisk};
 

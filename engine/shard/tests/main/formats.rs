@@ -7,11 +7,11 @@ use raft::effects::HardState;
 use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::Membership;
 use raft::message::{Append, Body, Message, Runs};
-use shard::entry::{Entry, EntryHead};
-use shard::hard_state::{Base, HardStateRecord};
-use shard::manifest::{FileId, Manifest};
-use shard::packet;
-use shard::receipt::Receipt;
+use shard::group::entry::{Entry, EntryHead};
+use shard::group::hard_state::{Base, HardStateRecord};
+use shard::group::manifest::{FileId, Manifest};
+use shard::group::receipt::Receipt;
+use shard::peers::packet;
 use zerocopy::IntoBytes;
 
 const VECTORS: &str = include_str!("../vectors.txt");
@@ -25,10 +25,7 @@ pub(crate) fn example(heading: &str) -> Vec<u8> {
         .expect("an example follows it");
     let text = block.split("```").next().expect("the block ends");
     let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
-    (0..digits.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hex"))
-        .collect()
+    hex::decode(digits).expect("whole bytes")
 }
 
 #[test]

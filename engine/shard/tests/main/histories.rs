@@ -3,9 +3,9 @@
 
 use net::request::Status;
 use raft::ids::GroupId;
+use shard::group::sealed_segments::History;
 use shard::history::{ENTRIES, PieceHead, parse};
 use shard::limits;
-use shard::sealed_segments::History;
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 

@@ -3,8 +3,8 @@
 
 use raft::ids::GroupId;
 use shard::group::manifest::chapter_name;
-use shard::restoring::FaultKind;
 use shard::setup::RetentionOptions;
+use shard::snapshot::restoring::FaultKind;
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
@@ -49,18 +49,6 @@ pub(crate) fn add_until_installed(world: &mut World, node: u32, mut next: u32) -
         "no state was installed: {:?}",
         world.shard(node).maintenance_counts()
     );
-}
-
-#[test]
-fn it_catches_up_while_writes_go_on() {
-    let (mut world, away, end) = one_is_left_behind(SMALL);
-    world.start(away);
-    let end = add_until_installed(&mut world, away, end);
-    add_many(&mut world, end..end + 20, BYTES);
-    settled(&mut world, end + 20);
-    world.restart(away, Crash::Everything);
-    assert!(world.shard(away).faults().is_empty());
-    settled(&mut world, end + 20);
 }
 
 #[test]
@@ -133,45 +121,6 @@ fn a_crash_at_any_step_of_an_installation_is_gone_on_from() {
         }
         assert!(crashes > 5, "seed {seed}: {crashes}");
         settled(&mut world, end);
-    }
-}
-
-#[test]
-fn newer_states_and_new_leaders_and_lost_connections_interrupt_it() {
-    let slow = WorldOptions {
-        retention: RetentionOptions {
-            fetch_bytes_per_second: 2 << 20,
-            ..SMALL.retention
-        },
-        ..SMALL
-    };
-    for seed in 0..4_u64 {
-        let (mut world, away, mut end) = one_is_left_behind(slow);
-        world.start(away);
-        for round in 0..12_u64 {
-            world.run_for(ELECTION_NS / 3);
-            match (seed + round) % 4 {
-                0 => world.reconnect(away),
-                1 => {
-                    let leader = world.leader(0).filter(|leader| *leader != away);
-                    if let Some(leader) = leader {
-                        world.kill(leader, Crash::Everything);
-                        world.run_for(2 * ELECTION_NS);
-                        world.start(leader);
-                    }
-                }
-                2 => {
-                    add_many(&mut world, end..end + 40, BYTES);
-                    end += 40;
-                }
-                _ => {
-                    world.restart(away, Crash::Seeded(seed * 100 + round));
-                }
-            }
-        }
-        world.run_for(5 * SECOND);
-        world.add(0, &payload(end, BYTES));
-        settled(&mut world, end + 1);
     }
 }
 

@@ -4,7 +4,7 @@ use net::request::Status;
 use raft::effects::Role;
 use wal::device::memory::Crash;
 
-use shard::notice::Notice;
+use shard::metrics::notice::Notice;
 
 use crate::tally::{ADD, SITES};
 use crate::world::{ELECTION_NS, SECOND, World};

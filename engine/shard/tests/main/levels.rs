@@ -1,124 +1,119 @@
-//! Tests that a group reaches the format level with which it was formatted, and no higher one
-//! without an upgrade command.
+//! Tests that every group runs at least at the lowest supported format level, whatever level its log has.
 
-use raft::config::Damage;
+use net::request::Status;
 use raft::ids::{GroupId, NodeId, Time};
+use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::target::Target;
-use shard::entry::LEVEL;
-use shard::mutants::{Mutant, plant};
+use shard::shard::orders::OrderError;
 use wal::device::memory::Crash;
 
+use crate::tally::ADD;
 use crate::world::{SECOND, World};
 
-/// Returns, for each node, the group's format level and the level that was passed to its state machine.
-fn levels(world: &World) -> [(u8, u8); 3] {
-    [1, 2, 3].map(|node| {
-        let replica = &world.shard(node).replicas()[0];
-        (replica.writes, replica.level)
-    })
+/// Returns the level at which a node's state machine has applied each payload.
+fn levels(world: &World, node: u32) -> &[u8] {
+    let machine = world.shard(node).machine_of(GroupId(0));
+    &machine.expect("the group is there").levels
 }
 
-/// Starts the third node of a new cluster after the election. No client writes afterwards.
-fn with_late_node(writes_before: bool) -> World {
+/// Returns a cluster that has applied one payload at an old level.
+fn old_cluster(level: u8) -> World {
+    let mut world = World::new(3, 1);
+    (1..=3).for_each(|node| world.shard_mut(node).imitate_level(level));
+    world.add(0, b"old");
+    world.settle(0);
+    world
+}
+
+#[test]
+fn a_new_group_has_its_level_from_its_first_entry_although_a_node_is_missing() {
     let mut world = World::new(3, 1);
     world.kill(3, Crash::Everything);
-    world.elect();
-    if writes_before {
-        world.add(0, b"early");
-    }
-    world.run_for(SECOND);
-    assert_eq!(
-        world.shard(1).replicas()[0].writes,
-        0,
-        "node 3 may be older"
-    );
-    world.start(3);
-    world.run_for(2 * SECOND);
-    world
+    let leader = world.elect();
+    let is_applied = |world: &World| world.shard(leader).replicas()[0].applied.0 == 1;
+    world.run_until(SECOND, "the first entry is applied", is_applied);
+    assert_eq!(world.shard(leader).replicas()[0].level, LEVEL_MIN);
 }
 
 #[test]
-fn a_late_founder_brings_an_idle_group_to_its_level() {
-    for writes_before in [false, true] {
-        let mut world = with_late_node(writes_before);
-        assert_eq!(levels(&world), [(LEVEL, LEVEL); 3]);
+fn an_old_group_rises_without_a_client_and_then_writes_nothing() {
+    for level in [0, 4, 5] {
+        let mut world = old_cluster(level);
+        world.kill_all(Crash::Everything);
+        world.start_all();
+        world.elect();
+        world.run_for(SECOND);
         let last = world.shard(1).replicas()[0].raft.last_index();
         world.run_for(2 * SECOND);
-        assert_eq!(world.shard(1).replicas()[0].raft.last_index(), last);
+        for node in 1..=3 {
+            let replica = &world.shard(node).replicas()[0];
+            assert_eq!((replica.level, replica.applied), (LEVEL_MIN, last));
+            assert_eq!(
+                levels(&world, node),
+                [level],
+                "old entries keep their level"
+            );
+        }
     }
 }
 
 #[test]
-fn the_mutant_that_waits_for_a_command_leaves_the_machines_behind() {
-    plant(Some(Mutant::LateNodeHoldsLevel));
-    assert!(levels(&with_late_node(false)).iter().all(|one| one.1 == 0));
-}
-
-fn restart_all(world: &mut World, formatted_at: u8) {
-    world.kill_all(Crash::Everything);
-    for node in 1..=3 {
-        world.start(node);
-        world.shard_mut(node).hold_level(formatted_at);
+fn no_write_runs_at_an_old_level_whenever_all_nodes_die_during_the_rise() {
+    let leads = |world: &World, node| world.shard(node).leader_of(GroupId(0)) == Some(NodeId(node));
+    for steps in 0.. {
+        let mut world = old_cluster(4);
+        world.kill_all(Crash::Everything);
+        world.start_all();
+        world.run_until(10 * SECOND, "a node leads", |world| {
+            (1..=3).any(|node| leads(world, node))
+        });
+        let leader = (1..=3)
+            .find(|node| leads(&world, *node))
+            .expect("just seen");
+        assert!(world.shard(leader).replicas()[0].level < LEVEL_MIN);
+        let early = world.request(leader, 0, ADD, b"early", false);
+        (0..steps).for_each(|_| world.step());
+        let is_acknowledged = world.status(early) == Some(Status::Ok);
+        world.kill_all(Crash::Seeded(steps));
+        world.start_all();
+        world.add(0, b"late");
+        let payloads = world.settle(0);
+        assert!(payloads.len() == 3 || payloads.len() == 2 && !is_acknowledged);
+        for node in 1..=3 {
+            let (old, new) = levels(&world, node).split_at(1);
+            assert_eq!(
+                (old, new),
+                (&[4][..], &[LEVEL_MIN; 2][..payloads.len() - 1])
+            );
+        }
+        if is_acknowledged {
+            return;
+        }
+        assert!(steps < 200, "the write is never acknowledged");
     }
-    world.add(0, b"after the restart");
-    world.run_for(2 * SECOND);
-}
-
-/// Founds a cluster at an older format level, and replaces its disks one by one with newly formatted
-/// ones.
-fn with_new_disks(level: u8, declares_loss: bool) -> World {
-    let mut world = World::new(3, 1);
-    (1..=3).for_each(|node| world.shard_mut(node).hold_level(level));
-    world.add(0, b"first");
-    world.run_for(2 * SECOND);
-    assert_eq!(levels(&world), [(level, level); 3]);
-    for node in 1..=3 {
-        world.kill(node, Crash::Everything);
-        world.replace_disk(node);
-        world.rejoining = declares_loss.then_some(node);
-        world.start(node);
-        world.rejoining = None;
-        world.run_for(3 * SECOND);
-        world.add(0, b"more");
-        world.run_for(2 * SECOND);
-        assert_eq!(world.shard(node).replicas()[0].raft.damage(), Damage::None);
-    }
-    world
 }
 
 #[test]
-fn new_disks_keep_the_level_until_it_is_ordered_to_rise() {
-    for (level, declares_loss) in [(0, false), (0, true), (4, false), (4, true)] {
-        let mut world = with_new_disks(level, declares_loss);
-        assert_eq!(levels(&world), [(level, level); 3]);
-        restart_all(&mut world, LEVEL);
-        assert_eq!(levels(&world), [(level, level); 3]);
+fn an_order_raises_a_running_group_and_names_no_level_that_does_not_run() {
+    let mut world = old_cluster(LEVEL_MAX - 1);
+    let (leader, now) = (world.elect(), Time(world.now()));
+    let mut order = |level| {
         let target = Target {
             number: 1,
-            level: LEVEL,
+            level,
             voters: [1, 2, 3].map(NodeId).into(),
             ..Target::default()
         };
-        let (leader, now) = (world.elect(), Time(world.now()));
-        let ordered = world.shard_mut(leader).order(GroupId(0), &target, now);
-        ordered.expect("the order is valid");
-        world.run_for(2 * SECOND);
-        assert_eq!(levels(&world), [(LEVEL, LEVEL); 3]);
+        world.shard_mut(leader).order(GroupId(0), &target, now)
+    };
+    for level in [LEVEL_MIN - 1, LEVEL_MAX + 1] {
+        assert_eq!(order(level), Err(OrderError::Level(level)));
     }
-}
-
-#[test]
-fn a_group_that_has_a_level_keeps_it_even_if_its_founders_allow_more() {
-    let mut world = World::new(3, 1);
-    restart_all(&mut world, 4);
-    restart_all(&mut world, LEVEL);
-    assert_eq!(levels(&world), [(4, 4); 3]);
-}
-
-#[test]
-fn the_mutant_that_trusts_new_disks_raises_the_level() {
-    plant(Some(Mutant::NewDisksRaiseLevel));
-    for level in [0, 4] {
-        assert_eq!(levels(&with_new_disks(level, true)), [(LEVEL, LEVEL); 3]);
+    assert_eq!(order(LEVEL_MAX), Ok(()));
+    world.run_for(2 * SECOND);
+    world.add(0, b"new");
+    world.settle(0);
+    for node in 1..=3 {
+        assert_eq!(levels(&world, node), [LEVEL_MAX - 1, LEVEL_MAX]);
     }
 }

@@ -6,10 +6,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use sealed::SegmentReader;
+use shard::group::manifest::{FileId, Manifest};
+use shard::group::receipt::Receipt;
+use shard::history::offload::{
+    LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult,
+};
 use shard::history::orders::{Event, Fingerprint, Mismatch, Order, Standing, StoredLog};
-use shard::manifest::{FileId, Manifest};
-use shard::offload::{LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
-use shard::receipt::Receipt;
 
 #[derive(Default)]
 struct Inner {
@@ -31,8 +33,6 @@ struct Inner {
     is_down: bool,
     /// The number of times that store maintenance was requested for each group.
     tended: BTreeMap<u64, u64>,
-    /// True once a shard has allowed a group's manifest in the store to be split into pages.
-    allows_pages: bool,
     /// The indexes of group 0's stored snapshots.
     states: Vec<u64>,
     /// True while uploads of snapshots are stalled, so that their files are not read.
@@ -148,10 +148,6 @@ impl Vault {
         self.0.borrow().mismatches.clone()
     }
 
-    pub(crate) fn allows_pages(&self) -> bool {
-        self.0.borrow().allows_pages
-    }
-
     pub(crate) fn steps(&self) -> u64 {
         self.0.borrow().steps
     }
@@ -256,10 +252,6 @@ impl StoreClient for VaultClient {
         }
         waiting.push((self.number, upload));
         Ok(())
-    }
-
-    fn allow_pages(&mut self, _group: u64) {
-        self.vault.0.borrow_mut().allows_pages = true;
     }
 
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {

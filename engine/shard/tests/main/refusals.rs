@@ -195,16 +195,3 @@ fn a_client_that_does_not_read_is_disconnected() {
         "its command was durable all the same"
     );
 }
-
-#[test]
-fn no_operation_is_unknown_to_a_new_group_before_it_has_its_level() {
-    let mut world = World::new(3, 1);
-    world.kill(3, wal::device::memory::Crash::Everything);
-    let leader = world.elect();
-    world.add(0, b"x");
-    check(&mut world, leader, 0, 77, b"x", Status::Unavailable);
-    world.start(3);
-    world.run_for(2 * SECOND);
-    let leader = world.elect();
-    check(&mut world, leader, 0, 77, b"x", Status::UnknownOperation);
-}

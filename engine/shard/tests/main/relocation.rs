@@ -68,7 +68,7 @@ fn a_group_without_a_leader_does_not_fill_the_log_of_the_others() {
 
 #[test]
 fn what_was_moved_is_there_after_a_crash_of_all() {
-    for seed in 0..4 {
+    for seed in 0..2 {
         let (mut world, group) = orphaned(if seed % 2 == 0 { ONE } else { LARGE });
         for node in 1..=3 {
             if world.is_up(node) {

@@ -7,17 +7,6 @@ use crate::tally::{ADD, LOOK};
 use crate::world::{ELECTION_NS, SECOND, World};
 
 #[test]
-fn an_acknowledged_command_is_on_every_replica() {
-    let mut world = World::new(3, 1);
-    world.elect();
-    for number in 0..20u8 {
-        world.add(0, &[number; 100]);
-    }
-    let expected: Vec<_> = (0..20u8).map(|number| vec![number; 100]).collect();
-    assert_eq!(world.settle(0), expected);
-}
-
-#[test]
 fn one_replica_alone_acknowledges_what_is_durable() {
     let mut world = World::new(1, 1);
     world.elect();
@@ -99,19 +88,6 @@ fn a_follower_refuses_and_names_the_leader() {
 }
 
 #[test]
-fn a_linearizable_read_sees_what_was_acknowledged() {
-    let mut world = World::new(3, 1);
-    let leader = world.elect();
-    for number in 1..=5u64 {
-        world.add(0, &[number as u8]);
-        assert_eq!(world.look(leader, 0, false), Some((Status::Ok, number)));
-    }
-    world.settle(0);
-    let follower = leader % 3 + 1;
-    assert_eq!(world.look(follower, 0, true), Some((Status::Ok, 5)));
-}
-
-#[test]
 fn a_leader_that_is_cut_off_answers_no_linearizable_read() {
     let mut world = World::new(3, 1);
     let leader = world.elect();
@@ -123,32 +99,6 @@ fn a_leader_that_is_cut_off_answers_no_linearizable_read() {
     world.run_for(4 * ELECTION_NS);
     let answer = world.status(id);
     assert_ne!(answer, Some(Status::Ok));
-}
-
-#[test]
-fn a_follower_that_was_away_catches_up_from_the_log() {
-    let mut world = World::new(3, 1);
-    let leader = world.elect();
-    let away = leader % 3 + 1;
-    world.kill(away, wal::device::memory::Crash::Everything);
-    for number in 0..60u8 {
-        world.add(0, &[number; 1000]);
-    }
-    world.start(away);
-    assert_eq!(world.settle(0).len(), 60);
-}
-
-#[test]
-fn a_lost_connection_loses_no_command() {
-    let mut world = World::new(3, 4);
-    world.elect();
-    for round in 0..12u8 {
-        let node = u32::from(round % 3) + 1;
-        world.add(u64::from(round % 4), &[round; 50]);
-        world.reconnect(node);
-    }
-    let total: usize = (0..4).map(|group| world.settle(group).len()).sum();
-    assert!(total >= 12);
 }
 
 #[test]

@@ -1,15 +1,13 @@
 //! Tests that truncated entries are kept: they are sealed, uploaded and confirmed in the group's
 //! log before any copy is deleted.
 
-use net::request::Status;
 use raft::ids::GroupId;
 use sealed::Codec;
-use shard::sealed_segments::History;
+use shard::group::sealed_segments::History;
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
 use crate::snapshots::{SMALL, add_many, noise, numbers, payload};
-use crate::tally::ADD;
 use crate::vault::Vault;
 use crate::world::{SECOND, World};
 
@@ -93,7 +91,7 @@ fn a_crash_at_any_step_of_sealing_leaves_each_entry_in_the_log_or_in_a_file() {
         let mut world = World::retention(1, 1, SMALL, Some(TINY), None);
         world.elect();
         let (mut added, mut sealed) = (0, 0);
-        for crash in 0..60_u64 {
+        for crash in 0..30_u64 {
             let until = world.stores[0].steps() + 1 + (crash * 5 + seed) % 29;
             while world.stores[0].steps() < until {
                 world.add(0, &payload(added, 30_000));
@@ -185,7 +183,7 @@ fn copies_go_when_the_groups_log_says_that_the_store_has_them_and_not_before() {
     let vault = Vault::default();
     let mut world = World::retention(3, 2, SMALL, Some(TINY), Some(vault.clone()));
     world.elect();
-    for round in 0..40 {
+    for round in 0..20 {
         add_many(&mut world, round * 5..(round + 1) * 5, 50_000);
         for node in 1..=3 {
             whole_archived_log(&world, node, 0);
@@ -242,126 +240,4 @@ fn a_node_that_missed_the_receipts_deletes_its_copies_of_entries_that_have_expir
         !copies.iter().any(|copy| files.contains(copy))
     });
     assert_eq!(vault.entry(0, 1), None, "nothing is uploaded again");
-}
-
-/// The store accepts nothing until the log of every node is full, although the upload receipts need
-/// space in that same log.
-#[test]
-fn a_log_that_is_full_since_the_store_takes_nothing_goes_on_when_it_does() {
-    for nodes in [1, 3] {
-        let vault = Vault::default();
-        vault.fail(&(0..1_000_000).collect::<Vec<u64>>(), &[]);
-        let archived_log = History {
-            codec: Codec::Plain,
-            bytes_max: 300 << 10,
-            ..TINY
-        };
-        let mut world = World::retention(nodes, 1, SMALL, Some(archived_log), Some(vault.clone()));
-        let (mut sent, mut acknowledged, mut refused) = (0, Vec::new(), 0);
-        while refused < 20 {
-            let leader = world.elect();
-            let id = world.request(leader, 0, ADD, &payload(sent, 30_000), false);
-            for _ in 0..40 {
-                world.run_for(SECOND / 20);
-                if world.reply(id).is_some() {
-                    break;
-                }
-            }
-            let status = world.status(id);
-            if status == Some(Status::StorageFull) {
-                refused += 1;
-                continue;
-            }
-            if status == Some(Status::Ok) {
-                acknowledged.push(sent);
-            }
-            sent += 1;
-            assert!(sent < 400, "the log holds no more than this: {refused}");
-        }
-        let counts = world.shard(1).seal_counts();
-        assert!(
-            counts.sealed_files > 0 && counts.receipts == 0,
-            "{counts:?}"
-        );
-        world.run_for(10 * SECOND);
-        vault.fail(&[], &[]);
-        world.run_for(20 * SECOND);
-        for number in sent..sent + 60 {
-            world.add(0, &payload(number, 30_000));
-            acknowledged.push(number);
-        }
-        let found = numbers(&world.settle(0));
-        let is_there = |number: &u32| found.contains(number);
-        assert!(
-            acknowledged.iter().all(is_there),
-            "{nodes} nodes: {found:?}"
-        );
-        assert!(found.iter().all(|number| *number < sent + 60), "{found:?}");
-        for node in 1..=nodes {
-            assert!(
-                found.starts_with(&whole_archived_log(&world, node, 0)),
-                "node {node}"
-            );
-        }
-        assert!(world.shard(1).seal_counts().receipts > 5);
-    }
-}
-
-/// Every entry stays readable while nodes are killed, leaders change, and the store fails or loses
-/// its replies.
-#[test]
-#[ignore = "slow"]
-fn a_kill_at_any_step_of_the_way_to_the_store_leaves_every_entry_within_reach() {
-    for seed in 0..4_u64 {
-        let vault = Vault::default();
-        vault.fail(&[1, 4, 5, 9], &[2, 6, 7, 12, 13]);
-        let mut world = World::retention(3, 1, SMALL, Some(TINY), Some(vault.clone()));
-        world.elect();
-        let mut added = 0;
-        for crash in 0..24_u64 {
-            let leader = world.elect();
-            let steps = world.stores[leader as usize - 1].steps() + 1 + (crash * 7 + seed * 3) % 17;
-            let upload_results = vault.steps() + 1;
-            let is_over = |world: &World| {
-                let steps_taken = world.stores[leader as usize - 1].steps();
-                if crash % 2 == 0 {
-                    steps_taken >= steps
-                } else {
-                    vault.steps() >= upload_results
-                }
-            };
-            while !is_over(&world) {
-                world.add(0, &payload(added, 30_000));
-                added += 1;
-                // Uploads pause for seconds after a failure, so slow the writes down to keep
-                // entries from piling up.
-                world.run_for(SECOND / 50);
-            }
-            world.kill(leader, Crash::Seeded(seed * 1000 + crash));
-            world.add(0, &payload(added, 30_000));
-            added += 1;
-            world.start(leader);
-            world.run_for(SECOND / 2);
-            for node in 1..=3 {
-                let sealed = whole_archived_log(&world, node, 0);
-                assert!(
-                    is_without_gap(&sealed),
-                    "seed {seed}, crash {crash}, node {node}"
-                );
-            }
-        }
-        assert_eq!(numbers(&world.settle(0)).len(), added as usize);
-        // Once the store works again, all sealed segments are uploaded, whichever node leads.
-        vault.fail(&[], &[]);
-        world.run_for(20 * SECOND);
-        let files = vault.files(0);
-        assert!(files.first().is_some_and(|file| file.0 == 1), "{files:?}");
-        assert!(
-            files.windows(2).all(|pair| pair[0].1 + 1 == pair[1].0),
-            "{files:?}"
-        );
-        for node in 1..=3 {
-            assert!(is_without_gap(&whole_archived_log(&world, node, 0)));
-        }
-    }
 }

@@ -4,9 +4,9 @@
 use raft::state_machine::RestoreError;
 use shard::group::manifest::chapter_name;
 use shard::limits::STRAYS_NS;
-use shard::open::OpenError;
-use shard::restoring::{Fault, FaultKind};
+use shard::recovery::open::OpenError;
 use shard::setup::RetentionOptions;
+use shard::snapshot::restoring::{Fault, FaultKind};
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
@@ -39,7 +39,8 @@ pub(crate) fn payload(number: u32, bytes: usize) -> Vec<u8> {
     // The pattern compresses well, but its period of 131 bytes defeats the packing that shrinks the
     // payloads of log entries.
     let pattern = noise(u64::from(number) + 1, 131);
-    let mut payload: Vec<u8> = pattern.into_iter().cycle().take(bytes).collect();
+    let mut payload = pattern.repeat(bytes.div_ceil(pattern.len()));
+    payload.truncate(bytes);
     payload[..4].copy_from_slice(&number.to_le_bytes());
     payload
 }

@@ -171,7 +171,7 @@ fn address(node: u32) -> (NodeId, String) {
 fn order_voters(world: &mut World, voters: &[u32]) {
     let target = Target {
         number: 1,
-        level: 2,
+        level: raft::levels::LEVEL_MIN,
         voters: voters.iter().copied().map(NodeId).collect(),
         addresses: voters.iter().copied().map(address).collect(),
         ..Target::default()
@@ -262,7 +262,7 @@ fn automatic(sites: [&str; 5], remoteness_ns: u64) -> World {
     world.run_for(3 * SECOND);
     let target = Target {
         number: 1,
-        level: 2,
+        level: raft::levels::LEVEL_MIN,
         voters: (1..=5).map(NodeId).collect(),
         sizes: Sizes::Auto,
         ..Target::default()

@@ -2,7 +2,7 @@
 
 use raft::config::Damage;
 use raft::ids::{GroupId, Index};
-use shard::entry::EntryHead;
+use shard::group::entry::EntryHead;
 use wal::device::memory::Crash;
 use wal::{Kind, Record, Wal};
 use zerocopy::IntoBytes;

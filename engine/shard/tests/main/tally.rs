@@ -74,6 +74,9 @@ pub(crate) struct Tally {
     /// The bytes of the snapshot that is being restored, as far as they were received.
     taken: Option<Vec<u8>>,
     barrier: Option<BackupMark>,
+    level: u8,
+    /// The format level at which each payload was applied since the start.
+    pub(crate) levels: Vec<u8>,
 }
 
 impl Tally {
@@ -210,9 +213,9 @@ impl StateMachine for Tally {
             return;
         }
         self.count += 1;
-        for byte in command.payload {
-            self.chain = self.chain.wrapping_mul(0x0100_0000_01b3) ^ u128::from(*byte);
-        }
+        self.levels.push(self.level);
+        let checksum = u128::from(crc32fast::hash(command.payload));
+        self.chain = self.chain.wrapping_mul(0x0100_0000_01b3) ^ checksum;
         self.chain = self.chain.wrapping_add(u128::from(command.index.0) << 64);
         self.payloads.push(command.payload.to_vec());
         reply.extend_from_slice(&self.count.to_le_bytes());
@@ -245,6 +248,10 @@ impl StateMachine for Tally {
         padded[..8].copy_from_slice(slice.reply);
         *slice.reply = padded;
         began.downcast_ref().copied()
+    }
+
+    fn raise(&mut self, level: u8) {
+        self.level = level;
     }
 
     fn digest(&self) -> u128 {

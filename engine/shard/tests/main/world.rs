@@ -10,8 +10,8 @@ use raft::change::Change;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::requests::MembershipChange;
 use shard::clock::Clock;
-use shard::open::OpenError;
-use shard::sealed_segments::History;
+use shard::group::sealed_segments::History;
+use shard::recovery::open::OpenError;
 use shard::setup::{Accepted, RetentionOptions, Setup};
 use shard::shard::{NextTurn, Shard};
 use wal::archive::memory::MemoryStore;
@@ -248,7 +248,9 @@ impl World {
         )?;
         self.found[at] = opening.damage;
         if let Some(archived_log) = self.archived_log {
-            shard.keep_history(archived_log);
+            shard
+                .open_history(archived_log)
+                .expect("the sealed segments open");
         }
         if let Some(vault) = &self.vault {
             shard.set_store_client(Box::new(vault.store_client()));

@@ -3,7 +3,6 @@
 
 use raft::config::Damage;
 use raft::ids::{GroupId, Time};
-use raft::levels::ORIGINS_LEVEL;
 use raft::membership::Membership;
 use raft::ownership::SPLITS_MAX;
 use raft::state_machine::StateMachine;
@@ -89,7 +88,6 @@ pub(super) fn replica<M: StateMachine>(
     let replica = restore(setup, founding, group, recovering, None, again_room, now);
     let mut replica = replica.expect("an empty log is valid");
     (replica.led_since, replica.damaged_since) = (now, now);
-    replica.reach(ORIGINS_LEVEL);
     if let Some(manifest) = manifest {
         replica.files.strays.extend(manifest.files());
         replica.files.adopt_incomplete(manifest);

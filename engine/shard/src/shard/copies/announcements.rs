@@ -16,7 +16,6 @@ use bytes::Bytes;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
 use raft::ids::{GroupId, Index, NodeId, Term, Time};
-use raft::levels::Features;
 use raft::membership::Membership;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashSet;
@@ -122,8 +121,7 @@ impl Announcer {
             self.next_at = now.plus(EVERY_NS);
         }
         for peer in shared.cluster.peers.iter() {
-            let reads = Features::of(peer.level).pools && peer.alive;
-            if let Some(connection) = peer.connection.filter(|_| reads) {
+            if let Some(connection) = peer.connection.filter(|_| peer.alive) {
                 let bodies =
                     self.bodies(shared, connection, &|group| peer.runs(group), is_due, now);
                 if !bodies

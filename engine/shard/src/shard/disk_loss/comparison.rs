@@ -23,7 +23,6 @@ use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::config::Damage;
 use raft::effects::Role;
 use raft::ids::{EntryId, Index, NodeId, Term, Time};
-use raft::levels::Features;
 use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 
@@ -47,11 +46,6 @@ const SET_ASIDE_PAUSE_NS: u64 = 10_000_000_000;
 /// A callback that makes a durable copy of the core's log and files, or returns the reason why it
 /// cannot. The core blocks until it returns.
 pub type SetAside = Box<dyn FnMut() -> Result<(), String> + Send>;
-
-/// Returns whether the peer's version can compare logs.
-pub(crate) fn can_compare(peer: &Peer) -> bool {
-    Features::of(peer.level).log_comparison
-}
 
 /// The state of one replica's comparison of its log with those of its peers.
 #[derive(Debug, Default)]
@@ -186,7 +180,7 @@ impl Comparisons {
             {
                 acceptance.accepted = Some((decision.floor, term));
             }
-            continue_confirmation(&mut shared.groups, &shared.cluster, slot, &mut one, now);
+            continue_confirmation(&mut shared.groups, slot, &mut one, now);
             self.continue_with_new_leader(shared, io.wal, slot, &mut one, now);
             let replica = &mut shared.groups[slot];
             decide::carry(replica, slot, &mut shared.turn, now);
@@ -216,8 +210,7 @@ impl Comparisons {
             bulk: vec![own],
             ..frames::request(STANDINGS, id, 0)
         };
-        let peers = cluster.peers.iter().filter(|peer| can_compare(peer));
-        for connection in peers.filter_map(|peer| peer.connection) {
+        for connection in cluster.peers.iter().filter_map(|peer| peer.connection) {
             // A request that cannot be sent is repeated with the next heartbeat.
             let _ = transport.send(connection, request.clone());
         }
@@ -307,8 +300,7 @@ impl Comparisons {
         }
         let is_empty =
             replica.raft.last_index() == Index(0) && !stores_more_than_log(shared, wal, slot);
-        let peer = shared.cluster.peers.of_group(replica.group, from);
-        if is_empty || peer.is_some_and(|peer| !can_compare(peer)) {
+        if is_empty {
             shared.groups[slot].compared_term = message.term;
             return true;
         }
@@ -417,25 +409,22 @@ fn standing<M>(groups: &Groups<M>, slot: u32, comparison: Option<&Comparison>) -
 /// still have entries that this node acknowledged after the copy was made.
 fn continue_confirmation(
     groups: &mut Groups<impl StateMachine>,
-    cluster: &Cluster,
     slot: u32,
     comparison: &mut Comparison,
     now: Time,
 ) {
-    let (group, raft) = (groups[slot].group, &mut groups[slot].raft);
+    let raft = &mut groups[slot].raft;
     comparison.is_copy &= raft.is_unconfirmed();
     if !comparison.is_copy {
         return;
     }
     let (mut term, mut floor) = (raft.term(), raft.last_id());
     for member in raft.membership().members() {
-        let peer = cluster.peers.of_group(group, member.node);
-        let is_older = peer.is_some_and(|peer| peer.is_up() && !can_compare(peer));
         match comparison.answers.get(&member.node) {
-            Some(theirs) if member.may_lead() => {
+            Some(theirs) if member.votes() => {
                 (term, floor) = (term.max(theirs.term), floor.max(theirs.last));
             }
-            None if member.node != raft.id() && !is_older => return,
+            None if member.node != raft.id() => return,
             _ => {}
         }
     }

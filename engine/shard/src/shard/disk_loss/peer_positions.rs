@@ -39,6 +39,7 @@ use net::placement::NodeCore;
 use net::transport::Outgoing;
 use raft::config::Damage;
 use raft::ids::{GroupId, NodeId, Time};
+use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::membership::Membership;
 use raft::state_machine::StateMachine;
 use wal::marks::{PeerMark, Trust};
@@ -53,7 +54,7 @@ use crate::io::{DynIo, DynWal};
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::request_kinds::POSITION;
 use crate::setup::Setup;
-use crate::shard::disk_loss::comparison::{Comparisons, can_compare};
+use crate::shard::disk_loss::comparison::Comparisons;
 use crate::shard::shared_state::SharedState;
 use crate::snapshot::old_history::{self, OldHistories};
 use crate::turn::{Turn, decide};
@@ -69,8 +70,16 @@ const IS_SURE: u64 = 2;
 /// The flag in a position report that says that the sender is still fetching files of old transfers
 /// (old history) from its peers.
 const LACKS_HISTORY: u64 = 8;
+/// Bytes 1 and 2 of the flags in a position report: the highest format level that the sender supports, and
+/// the level that its groups reach without an upgrade command.
+const LEVELS: u64 = u32::from_le_bytes([0, LEVEL_MAX, LEVEL_MIN, 0]) as u64;
 /// The flag in a reply that says that the sender's disk is newer than the cluster.
 const IS_YOUNG: u64 = 2;
+
+/// Returns the highest format level that the sender of a position report supports.
+pub(crate) const fn reported_level(head: &FetchHead) -> u8 {
+    head.group.to_le_bytes()[1]
+}
 
 /// The state of the exchange of log positions with one core of a node.
 #[derive(Clone, Copy, Debug)]
@@ -292,7 +301,7 @@ impl PeerPositions {
     /// Returns whether this node's disk is newer than the cluster, and records that in the
     /// watermarks. That is the case if the node lost its votes before its log was ever known to be
     /// complete.
-    pub(crate) fn note_newer_disk(
+    fn note_newer_disk(
         &mut self,
         shared: &SharedState<impl StateMachine>,
         wal: &mut dyn DynWal,
@@ -360,11 +369,7 @@ impl PeerPositions {
         peer.has_answered = true;
         peer.is_original = head.group & IS_COPY == 0;
         peer.abstains = head.group & IS_YOUNG > 0 && !found.was_settled;
-        // An older version cannot compare logs, so a copy cannot find out whether that peer has
-        // more entries.
-        let is_older = (shared.cluster.peers.on(peer.node))
-            .any(|one| one.core == Some(peer.core) && !can_compare(one));
-        if saw_more || self.trust == Trust::Copied && peer.is_original && is_older {
+        if saw_more {
             lose_votes_everywhere(&mut shared.groups, &mut shared.turn, now);
         } else {
             self.confirm_replicas(shared, comparisons, now);
@@ -413,9 +418,9 @@ impl PeerPositions {
         shared: &mut SharedState<M>,
         io: &mut DynIo<'_>,
         old: &mut OldHistories,
-        levels: u64,
         now: Time,
     ) {
+        self.note_newer_disk(shared, io.wal);
         if now < self.next_at {
             return;
         }
@@ -432,12 +437,12 @@ impl PeerPositions {
         let was_lacking = old.is_lacking;
         let lacks = |one: &Replica<M>| one.is_void && was_lacking || old_history::lacks_rows(one);
         old.is_lacking = (shared.groups.replicas.iter()).any(|one| !one.is_outside() && lacks(one));
-        self.report_lacking(shared, io, old, levels);
+        self.report_lacking(shared, io, old);
         for at in 0..self.peers.len() {
             let peer = self.peers[at];
             let is_news = peer.sent_position < io.wal.durable().0;
             if peer.node != shared.setup.node && (is_news || !self.is_sure) {
-                self.send_report(shared, io, old, levels, at);
+                self.send_report(shared, io, old, at);
             }
         }
     }
@@ -449,24 +454,21 @@ impl PeerPositions {
         shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
         old: &OldHistories,
-        levels: u64,
     ) {
         for at in 0..self.peers.len() {
             let peer = self.peers[at];
             if peer.node != shared.setup.node && peer.sent_lacking != old.is_lacking {
-                self.send_report(shared, io, old, levels, at);
+                self.send_report(shared, io, old, at);
             }
         }
     }
 
-    /// Sends this log's position to the peer whose record has this index. `levels` has the flags that
-    /// announce this node's format levels.
+    /// Sends this log's position to the peer whose record has this index.
     pub(crate) fn send_report(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
         old: &OldHistories,
-        levels: u64,
         index: usize,
     ) {
         let peer = &mut self.peers[index];
@@ -492,7 +494,7 @@ impl PeerPositions {
             group: (u64::from(is_copy) * IS_COPY)
                 | (u64::from(is_sure) * IS_SURE)
                 | (u64::from(is_lacking) * LACKS_HISTORY)
-                | levels,
+                | LEVELS,
             number: upto,
             offset: found.birth,
             bytes: 0,

@@ -14,29 +14,25 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use net::handshake::LEVEL_OF_MEMBERS;
 pub use net::request::CORE;
 use raft::config::Damage;
 use raft::effects::Role;
 use raft::ids::{GroupId, NodeId, Time};
-use raft::levels::Features;
+use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::pool::Assignment;
 use raft::state_machine::StateMachine;
 use raft::steering::Step;
 use raft::target::{Target, TargetError};
 use serde::{Deserialize, Serialize};
 
-use crate::group::entry::LEVEL;
 use crate::group::replica::Replica;
 use crate::history::ArchivedLogs;
 use crate::io::DynWal;
 pub use crate::operations::{NODES, ORDER};
 use crate::peers::placement::{Placement, count_sites};
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-#[doc(hidden)]
 pub use crate::shard::membership::assignments::{GroupVoters, assignment_body};
 use crate::shard::membership::assignments::{MARKER, group_voters};
-#[doc(hidden)]
 pub use crate::shard::membership::dry_run::DryRun;
 use crate::shard::membership::{Members, cluster_target, newest_pool, newest_target};
 use crate::shard::shared_state::SharedState;
@@ -54,7 +50,6 @@ pub struct Nodes {
 }
 
 /// The whole reply to [`NODES`].
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Listing {
     /// The nodes of the cluster.
@@ -121,29 +116,23 @@ pub struct Placed {
     /// The progress of the core's groups.
     #[serde(flatten)]
     pub progress: Progress,
-    /// The facts about the node that data residency rules depend on. An older version reports none.
-    #[serde(default)]
+    /// The facts about the node that data residency rules depend on.
     pub placement: Placement,
     /// The newest committed pool (the nodes over which the groups are spread) in encoded form. It is
     /// empty if there is none.
-    #[doc(hidden)]
     #[serde(default)]
     pub pool: Vec<u8>,
     /// Each distinct set of voters with the groups that have it, for the groups that have a copy on
     /// this core or have no leader.
-    #[doc(hidden)]
     #[serde(default)]
     pub group_voters: Vec<(GroupVoters, Vec<u64>)>,
     /// The site that each peer last reported, even if it is down now.
-    #[doc(hidden)]
     #[serde(default)]
     pub peer_sites: Vec<(u32, String)>,
     /// True if this core leads group 0, and is therefore the one that checks a dry run.
-    #[doc(hidden)]
     #[serde(default)]
     pub checks_dry_runs: bool,
     /// True if the node has a map of regions.
-    #[doc(hidden)]
     #[serde(default)]
     pub is_in_region: bool,
 }
@@ -155,8 +144,8 @@ pub enum OrderError {
     /// The target configuration is invalid, either in general or for this group.
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// The target's format level is too low for membership changes, or too high for this version.
-    #[error("the format level must be between {LEVEL_OF_MEMBERS} and {LEVEL}, but is {0}")]
+    /// The target's format level is not one at which this version runs.
+    #[error("the format level must be between {LEVEL_MIN} and {LEVEL_MAX}, but is {0}")]
     Level(u8),
     /// The rules forbid the site of the node with this id.
     #[error(
@@ -172,7 +161,6 @@ pub enum OrderError {
     #[error(
         "the groups live on different nodes, which this command does not know; use the version that the nodes run"
     )]
-    #[doc(hidden)]
     HasPool,
 }
 
@@ -195,11 +183,7 @@ impl Members {
         assignment: Option<&Assignment>,
         now: Time,
     ) -> Result<(), OrderError> {
-        let features = Features::of(target.level);
-        if !features.membership_changes
-            || target.level > LEVEL
-            || assignment.is_some() && !features.pools
-        {
+        if !(LEVEL_MIN..=LEVEL_MAX).contains(&target.level) {
             return Err(OrderError::Level(target.level));
         }
         let replica = shared.groups.replica(group);
@@ -305,8 +289,8 @@ impl Members {
             lacks_history: archived_log.has_gaps(&shared.groups, wal),
             nodes: nodes(shared),
             founding: self.founding.clone(),
-            program_level: LEVEL,
-            level: LEVEL,
+            program_level: LEVEL_MAX,
+            level: LEVEL_MAX,
             refused: refused.map(|error| error.to_string()),
             ..Progress::default()
         };
@@ -364,7 +348,7 @@ impl Members {
         progress.leads += u64::from(raft.role() == Role::Leader);
         // A vacant replica, whose group lives on other nodes, has no log. Skip it until the leader has
         // announced the group's format level.
-        if !replica.is_vacant() || replica.writes > 0 {
+        if !replica.is_vacant() || replica.announced.is_some() {
             progress.level = progress.level.min(replica.writes);
         }
 

@@ -1,8 +1,8 @@
 //! Handles requests with a consistency option ([`net::demand`]): reads that bypass the leader, and
 //! writes that wait for more copies.
 //!
-//! A read that no quorum confirms, for example because the peers run older versions, falls back to
-//! a linearizable read through the leader. That satisfies every option.
+//! A read that no quorum confirms falls back to a linearizable read through the leader.
+//! That satisfies every option.
 
 use bytes::Bytes;
 use net::demand::{Demand, Freshness};

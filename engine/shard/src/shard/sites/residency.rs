@@ -11,7 +11,6 @@ use bytes::Bytes;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
 use raft::ids::{NodeId, Time};
-use raft::levels::Features;
 use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 
@@ -140,9 +139,7 @@ impl Sites {
     }
 
     fn send_site(&mut self, cluster: &Cluster, transport: &mut dyn Transport) {
-        // Older versions do not expect a request to have a body.
-        let peers = cluster.peers.iter();
-        for peer in peers.filter(|peer| Features::of(peer.level).rules) {
+        for peer in cluster.peers.iter() {
             if let Some(connection) = peer.connection
                 && !self.informed.contains(&(peer.node, peer.core))
             {

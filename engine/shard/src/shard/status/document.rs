@@ -18,6 +18,7 @@ use crate::turn::reply::ReplyCounts;
 /// types for a reported problem and for the object store's counters.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct StatusDocument<Trouble, Store> {
+    /// The version of this format. A field is never removed within a version.
     #[serde(skip_deserializing)]
     pub schema_version: u32,
     /// The version of the running binary.
@@ -28,19 +29,27 @@ pub struct StatusDocument<Trouble, Store> {
     pub wall_ns: u64,
     /// The time since the core started, in nanoseconds.
     pub running_ns: Option<u64>,
+    /// The id of the node.
     pub node: u32,
+    /// The core that wrote the page.
     #[serde(skip_deserializing)]
     pub core: u16,
+    /// The number of cores of the node.
     pub cores: u16,
+    /// The number of groups of the cluster.
     pub groups_total: u64,
     /// The method by which a record is made durable before it is acknowledged.
     #[serde(skip_deserializing)]
     pub durability: &'static str,
+    /// The state of the core's log, such as whether it is full.
     pub storage: String,
+    /// The number of writes that wait to be proposed.
     #[serde(skip_deserializing)]
     pub waiting_requests: usize,
+    /// The counters of the core since it started.
     #[serde(skip_deserializing)]
     pub counters: Counters,
+    /// The counters of the core's connections.
     #[serde(skip_deserializing)]
     pub network: Network,
     /// The node's object store counters and errors. They are absent if no store is configured.
@@ -53,10 +62,12 @@ pub struct StatusDocument<Trouble, Store> {
     /// Statistics on where the past transfers of this core's groups are stored, and on reads of them.
     #[serde(default)]
     pub history: Places,
+    /// The connections to the other nodes.
     pub peers: Vec<PeerStatus>,
     /// The current problems, up to `TROUBLES_MAX` of them. `troubles_total` counts all of them.
     #[serde(default)]
     pub troubles: Vec<Trouble>,
+    /// The number of current problems, including those that are not listed.
     #[serde(default)]
     pub troubles_total: u64,
     /// The first findings of damage in the log.
@@ -71,6 +82,7 @@ pub struct StatusDocument<Trouble, Store> {
     /// The number of snapshots that are kept for fetching peers.
     #[serde(skip_deserializing)]
     pub pinned: usize,
+    /// The replicas on this page, in the order of their groups.
     pub groups: Vec<ReplicaStatus>,
     /// The group with which the next page begins. It is null on the last page.
     pub next: Option<u64>,
@@ -160,7 +172,9 @@ impl From<net::counters::Counters> for Network {
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct PeerStatus {
+    /// The id of the other node.
     pub node: u32,
+    /// True while a connection is open.
     pub connected: bool,
     /// True if the peer's heartbeats arrive.
     pub alive: bool,
@@ -173,8 +187,11 @@ pub struct PeerStatus {
 /// The state of one group's replica.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct ReplicaStatus {
+    /// The id of the group.
     pub group: u64,
+    /// The replica's role in Raft, such as `leader`.
     pub role: String,
+    /// The replica's current term.
     pub term: u64,
     /// The leader's node id as far as this core knows, or 0 if it knows none.
     #[serde(default)]
@@ -182,13 +199,17 @@ pub struct ReplicaStatus {
     /// The time for which no leader has been known, in nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaderless_ns: Option<u64>,
+    /// The index of the last entry in the log.
     #[serde(default)]
     pub last: u64,
     /// The term of the last entry.
     pub last_term: Option<u64>,
+    /// The commit index.
     pub commit: u64,
+    /// The index of the last applied entry.
     #[serde(skip_deserializing)]
     pub applied: u64,
+    /// The digest of the state at `applied`.
     #[serde(skip_deserializing)]
     pub digest: String,
     /// The index of the latest snapshot, or 0 if there is none.
@@ -220,6 +241,7 @@ pub struct ReplicaStatus {
     /// The group's format level, which determines the formats and operations that it may use.
     #[serde(skip_deserializing)]
     pub level: u8,
+    /// The ids of the group's voters.
     pub voters: Option<Vec<u32>>,
     /// The number of voters that are needed both to elect a leader and to commit. Older versions omit
     /// it and `voters`, which means a majority of all nodes.
@@ -268,7 +290,9 @@ impl From<&Damage> for DamageStatus {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct SealedTotals {
+    /// The number of sealed segments on the disk.
     pub files: u64,
+    /// Their total size.
     pub bytes: u64,
     /// The bytes of the sealed segments with entries that are not yet confirmed to be in the object
     /// store.

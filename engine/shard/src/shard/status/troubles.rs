@@ -16,7 +16,6 @@ use crate::metrics::notice::{Notice, Severity};
 use crate::metrics::report::Trouble;
 use crate::peers::cluster_time::ClusterTime;
 use crate::peers::encryption::{DISK, OBJECTS};
-use crate::shard::disk_loss::comparison::can_compare;
 use crate::shard::status::{ShardView, condition};
 
 const FREE_SPACE: &str = "free disk space, or raise the log's limit: quorate start --log-max";
@@ -36,13 +35,12 @@ const JOIN_AGAIN: &str = "stop this node, move its folder aside, format a new on
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
 /// The time that a new leader gets to apply or repeat a split, before its lack is reported.
 const REPEAT_SPLIT_NS: u64 = 2_000_000_000;
-const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and the format level 6, and all other regions answer. \
+const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and all other regions answer. \
     If that does not happen, the group has lost old history that it shares with the other one; restore the backup";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
 const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
     To try out copies, give each of them the addresses of all copies";
 const MAKE_ROOM_ASIDE: &str = "free disk space, or make set-aside in the data folder a link to a folder on another disk; the node tries again";
-const UPGRADE_PEER: &str = "upgrade that node to the version of this one, or stop it";
 const GIVE_KEYS: &str = "restart this node with the --keys or --cold-keys of its peers";
 const SHARE_KEYS: &str = "give all nodes the same key file or key service. If their files have different keys, \
     put all of these keys into one file, and copy it to every node";
@@ -272,16 +270,6 @@ fn of_progress<M: StateMachine>(
             since(at),
             fix,
         ));
-    }
-    let mut peers = shard.cluster.peers.iter();
-    if shard.disk_loss.comparisons.is_accepting(slot)
-        && let Some(older) = peers.find(|peer| peer.is_up() && !can_compare(peer))
-    {
-        let text = format!(
-            "group {group}: an accepted loss waits, because the version on node {} cannot compare logs",
-            older.node
-        );
-        return Some(failure(kinds::LOSS_WAITS, text, None, UPGRADE_PEER));
     }
     // A full log also stalls writes, but is reported as a separate trouble.
     let has_room = shard.metrics.condition.room == SpaceLeft::Enough;

@@ -356,8 +356,8 @@ fn request_pieces<'a, I: Interfaces>(
     {
         let left = inward.file.length - inward.requested_upto;
         let bytes = left.min(limits::FETCH_PIECE_BYTES as u64);
-        if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes, now) {
-            return Some(at);
+        if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes, now.0) {
+            return Some(Time(at));
         }
         let bytes = usize::try_from(bytes).expect("a piece is small");
         let Some(id) = request(context, inward.requested_upto, bytes) else {
