@@ -1,7 +1,6 @@
 //! Everything that turns replicated groups into a ledger service: the gateway for clients, the
 //! typed client, payments between regions, the transaction resolver, and the ledger's memory.
 
-#[doc(hidden)]
 pub mod background;
 pub mod changes;
 pub mod gateway;

@@ -99,7 +99,6 @@ pub trait Source {
 
     /// Returns a directory with all reassignments of ledgers that concern this group, or `None` if
     /// there are none. The directory of group 0 has the reassignments of all groups.
-    #[doc(hidden)]
     fn reassignments(&mut self, group: GroupId) -> Result<Option<Directory>, ClientError> {
         match self.query(group, GET_DIRECTORY, &[]) {
             Err(ClientError::Refused(_)) => Ok(None),
@@ -124,8 +123,7 @@ pub trait Source {
         records.map_err(|_| ClientError::Refused(Status::Malformed))
     }
 
-    /// Looks up details in one group. A group of an earlier release has none.
-    #[doc(hidden)]
+    /// Looks up details in one group. A copy from a backup below format level 6 has none.
     fn details(
         &mut self,
         group: GroupId,
@@ -188,14 +186,8 @@ fn read_reply(
 ) -> Result<Vec<Change>, ClientError> {
     let mut filter = ChangesFilter::new_zeroed();
     (filter.number_min, filter.limit) = (number.into(), (limit as u32).into());
-    let mut quick = filter;
-    quick.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
-    match source.records::<Change>(group, GET_CHANGES, quick.as_bytes())? {
-        // A node of an earlier release does not know `WITHOUT_PLACEHOLDERS` and returns nothing, so an empty
-        // reply is checked by asking again without that option.
-        none if none.is_empty() => source.records(group, GET_CHANGES, filter.as_bytes()),
-        page => Ok(page),
-    }
+    filter.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
+    source.records(group, GET_CHANGES, filter.as_bytes())
 }
 
 /// Changes with their cursors, and the cursor of the last bookmark if one follows them.

@@ -27,7 +27,6 @@ mod call;
 pub mod choices;
 mod demands;
 mod details;
-#[doc(hidden)]
 pub mod dispatcher;
 mod gateways;
 mod layout_check;
@@ -132,7 +131,6 @@ impl LedgerClient {
 
     /// Returns an upper bound on the number of groups that splits have added, as of this client's last
     /// read.
-    #[doc(hidden)]
     #[must_use]
     pub fn splits_max(&self) -> usize {
         self.reader.directory_version() as usize
@@ -140,7 +138,6 @@ impl LedgerClient {
 
     /// Returns the directory (the assignment of ledgers to groups) by which recent writes were routed,
     /// if any ledger was reassigned.
-    #[doc(hidden)]
     #[must_use]
     pub fn known_directory(&self) -> Option<Arc<ledger::directory::Directory>> {
         self.worker.directory()
@@ -217,8 +214,8 @@ impl LedgerClient {
 
     /// Returns a client with the same connections whose lookups return one row from each group that has
     /// the requested id, in the order of the groups. Ordinary lookups return only the first row. The
-    /// further rows are left out if a gateway runs an earlier release, or if the reply has no room for
-    /// them, which happens only with thousands of ids in one call.
+    /// further rows are left out if the reply has no room for them, which happens only with thousands of
+    /// ids in one call.
     #[must_use]
     pub fn with_duplicates(self) -> Self {
         Self {
@@ -287,7 +284,6 @@ impl LedgerClient {
     ///
     /// # Errors
     /// Fails if a lookup does.
-    #[doc(hidden)]
     pub async fn lookup_holds(&self, ids: &[u128]) -> Result<Vec<Transfer>, LedgerClientError> {
         let client = self.clone().with_duplicates();
         let mut found: Vec<Transfer> = client
@@ -438,7 +434,6 @@ impl LedgerClient {
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
-    #[doc(hidden)]
     pub fn submit_events<R>(
         &self,
         operation: u8,
@@ -492,9 +487,11 @@ fn explain(reason: Reason) -> &'static str {
     match reason {
         Reason::NoSession => "the session is unknown",
         Reason::ReleaseTooLow => "this client is too old for the cluster",
-        Reason::ReleaseTooHigh => "this client is too new for the cluster",
+        Reason::ReleaseTooHigh => {
+            "this client is too new for the cluster; run `quorate cluster upgrade`"
+        }
         Reason::InvalidOperation => {
-            "the operation is unknown; run `quorate cluster upgrade`, or if the cluster runs a state machine of your own, put `engine::gateway::with_sessions` \
+            "the operation is unknown; if the cluster runs a state machine of your own, put `engine::gateway::with_sessions` \
              around its ledger"
         }
         Reason::InvalidBody => "the request is invalid for its operation",

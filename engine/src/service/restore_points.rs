@@ -29,11 +29,8 @@ use cold::location::Location;
 use cold::offload::Policy;
 use cold::store::remote::Remote;
 use ledger::instruction::operation::GET_MARKS;
-use ledger::mark::Marks;
 use raft::ids::{NodeId, Time};
-use raft::levels::Features;
 use transaction::Ask;
-use zerocopy::FromBytes;
 
 use self::comparison::Comparison;
 pub(crate) use self::last::FinalRestorePoint;
@@ -148,16 +145,12 @@ impl RestorePoints {
         self.tls.iter().cloned().fold(client, Client::with_tls)
     }
 
-    /// Returns the leader of group 0 as this node knows it, if its format level supports backups.
+    /// Returns the leader of group 0 as this node knows it.
     fn leader(&self, client: &mut Client) -> Result<NodeId, Obstacle> {
-        let (reply, leader) = client
-            .read_with_leader(self.node, &BARRIERS)
-            .ok_or(Obstacle::Silent(0))?;
-        let leader = leader.ok_or(Obstacle::Silent(0))?;
-        match Marks::read_from_bytes(&reply) {
-            Ok(barriers) if Features::of(barriers.level).backup => Ok(leader),
-            _ => Err(Obstacle::Level(0)),
-        }
+        let answer = client.read_with_leader(self.node, &BARRIERS);
+        answer
+            .and_then(|(_, leader)| leader)
+            .ok_or(Obstacle::Silent(0))
     }
 
     /// Fails unless this node may write into its store.

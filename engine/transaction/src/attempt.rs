@@ -12,10 +12,10 @@
 //!
 //! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
 //! the *gate*. On the *shortcut*, the payee's region sends its vote straight to the deciding group.
-//! From format level 5 on, each group prepares its part as an *intent*, whose events are validated but
-//! not executed. A chain with intents goes through the step `HomeGroup` if another cluster decides, or
-//! if the chain is aborted before the home group has reserved. Such a chain starts another attempt if,
-//! and only if, the home group's record says [`RESTARTED`], or that a resolver has voided the attempt.
+//! Each group prepares its part as an *intent*, whose events are validated but not executed. A chain
+//! goes through the step `HomeGroup` if another cluster decides, or if the chain is aborted before the
+//! home group has reserved. A chain starts another attempt if, and only if, the home group's record says
+//! [`RESTARTED`], or that a resolver has voided the attempt.
 //! All coordinators of a request therefore agree on whether the chain has ended.
 
 mod account_ids;
@@ -31,10 +31,9 @@ use ledger::transfer::Transfer;
 
 pub(crate) use self::intents::IntentState;
 pub(crate) use self::sub_requests::SubRequest;
-use crate::carrier::Across;
-use crate::legacy::reservations;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
+use crate::sequence::Across;
 use crate::{Garbled, address};
 
 /// The number of "busy" answers from local groups after which a chain fails. With the pauses
@@ -133,13 +132,11 @@ pub(crate) struct CommitAttempt {
     abort_reason: Option<Reason>,
     busy: u32,
     held_rounds: u32,
-    /// The state of a chain that runs in a [`crate::sequence::IntentCoordinator`]. Without it, the chain has
-    /// reservations instead of intents, and a single attempt.
-    intents: Option<IntentState>,
+    intents: IntentState,
 }
 
 impl CommitAttempt {
-    /// Creates the first attempt of a chain. `groups` has the group of each event. If the chain is not
+    /// Creates an attempt of a chain. `groups` has the group of each event. If the chain is not
     /// closed (its last event is flagged `linked`), `groups` omits that event, which no group needs to
     /// see.
     pub(crate) fn new(
@@ -147,6 +144,7 @@ impl CommitAttempt {
         events: Vec<Transfer>,
         groups: &[u64],
         across: Option<Across>,
+        intents: IntentState,
     ) -> Self {
         let mut parts: Vec<Part> = Vec::new();
         for (position, &group) in groups.iter().enumerate() {
@@ -171,12 +169,12 @@ impl CommitAttempt {
             abort_reason: None,
             busy: 0,
             held_rounds: 0,
-            intents: None,
+            intents,
         };
         if let Some(decider) = across.and_then(|across| across.decider) {
             attempt.decides(decider);
         }
-        attempt
+        attempt.with_outgoing()
     }
 
     /// Makes this group the decider. If it has no events in the chain, it is added as a part that
@@ -219,9 +217,8 @@ impl CommitAttempt {
             .answer
             .map(|answer| answer.timestamp.get());
         let part = self.parts.get_mut(at).ok_or(Garbled)?;
-        if let Some(intents) = self.intents.as_mut().filter(|_| is_reserving)
-            && state == State::Busy
-        {
+        if is_reserving && state == State::Busy {
+            let intents = &mut self.intents;
             intents.is_blocked = true;
             // The chain may only be waiting for earlier chains of its own request.
             if !intents.is_first {
@@ -237,8 +234,7 @@ impl CommitAttempt {
             }
         }
         if is_reserving {
-            let is_held = state == State::Busy && answer.status.get() == HELD;
-            part.is_held = is_held && self.intents.is_some();
+            part.is_held = state == State::Busy && answer.status.get() == HELD;
             part.is_queued = part.is_held && answer.event > 0;
         }
         if state == State::Busy {
@@ -344,7 +340,6 @@ impl CommitAttempt {
             CommitStep::Decide => self.outcome_at(self.decider).or_else(|| {
                 // This coordinator may be unable to reach the decider, while a resolver has reached it
                 // and has already applied the outcome at the home group.
-                self.intents?;
                 self.outcome_at(self.home_part)
             }),
             CommitStep::Screen | CommitStep::CheckIds | CommitStep::Follow | CommitStep::Done => {
@@ -388,13 +383,13 @@ impl CommitAttempt {
             self.abort_reason
                 .get_or_insert((part.first_position(), status));
         }
-        if self.intents.is_some_and(|intents| intents.is_last) {
+        if self.intents.is_last {
             let remote = self.parts.iter().find(|part| part.is_remote);
             self.abort_reason
                 .get_or_insert((remote.map_or(0, Part::first_position), GIVEN_UP));
         }
         let is_valid = self.abort_reason.is_none() && self.local_parts().all(Part::is_reserved);
-        if is_valid && self.intents.is_some_and(|intents| intents.checks_ids) {
+        if is_valid && self.intents.checks_ids {
             self.held_rounds = 0;
             return Some(CommitStep::CheckIds);
         } else if is_valid && self.across.is_some() {
@@ -414,7 +409,7 @@ impl CommitAttempt {
     fn gives_way(&mut self) -> Option<usize> {
         let held = self.local_parts().filter(|part| part.is_held);
         let (group, position) = held.map(|part| (part.group, part.first_position())).min()?;
-        if self.is_combined() {
+        if self.intents.is_combined {
             self.held_rounds += HELD_ROUNDS_MAX / 2;
             return (self.held_rounds > HELD_ROUNDS_MAX).then_some(position);
         }
@@ -465,17 +460,12 @@ impl CommitAttempt {
     fn after_reserving(&mut self) -> CommitStep {
         // A remote group's outcome is trusted only if that group is the decider.
         let counts = |at: usize, part: &Part| !part.is_remote || at == self.decider;
-        let parts = self.parts.iter().enumerate();
-        let ended = parts.filter(|(at, part)| counts(*at, part) && part.has_outcome());
-        let ended: Vec<Option<State>> = ended.map(|(_, part)| part.state()).collect();
-        if ended.contains(&Some(State::Posted)) {
+        let mut parts = self.parts.iter().enumerate();
+        if parts.any(|(at, part)| counts(at, part) && part.state() == Some(State::Posted)) {
             self.abort_reason = None;
         }
-        let (home_part, decider) = (&self.parts[self.home_part], &self.parts[self.decider]);
+        let home_part = &self.parts[self.home_part];
         let step = match home_part.state() {
-            _ if self.intents.is_none() => {
-                reservations::step_after_reserving(decider, !ended.is_empty(), self.is_redirected)
-            }
             // The home group's record belongs to a different chain with the same number, so it says
             // nothing about the other parts.
             Some(State::Refused) if home_part.status() == RESTARTED => CommitStep::Done,
@@ -507,19 +497,16 @@ impl CommitAttempt {
             self.decides(decider);
             self.is_redirected = true;
         }
-        let has_intents = self.intents.is_some();
         let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
         for part in &mut self.parts {
             if part.is_reserved() && part.decider() != Some(recorded) {
-                // Below format level 5, no local group can withdraw the transaction, so this part is
-                // left to the deciding group that it recorded.
-                part.is_left = !has_intents;
+                // The home group withdraws the transaction, and this part must learn of that.
+                part.is_left = false;
                 differs = true;
             }
         }
         if differs {
-            let status = if has_intents { RESTARTED } else { GIVEN_UP };
-            self.abort_reason.get_or_insert((0, status));
+            self.abort_reason.get_or_insert((0, RESTARTED));
         }
     }
 
@@ -538,17 +525,17 @@ impl CommitAttempt {
         // An attempt that restarts to avoid a deadlock lacks the answers of some groups, so its
         // first failed event is unknown.
         let restart = self.abort_reason.filter(|(_, status)| *status == RESTARTED);
-        let first_failed_event = self.first_failed_event().map(|found| match self.intents {
-            // With an outdated routing, any failure counts as `MOVED`. A post that names no ledger may
-            // have failed in the ledger's former group because only the new group has the pending
-            // transfer.
-            _ if found.1 == MOVED || self.is_outdated() => (0, MOVED),
-            Some(intents) if intents.splits_from.is_some_and(|first| found.0 >= first) => {
-                (found.0, SPLIT)
-            }
-            _ if self.is_combined() => (0, RESTARTED),
-            _ => found,
-        });
+        let first_failed_event =
+            self.first_failed_event()
+                .map(|found| match self.intents.splits_from {
+                    // With an outdated routing, any failure counts as `MOVED`. A post that names no ledger may
+                    // have failed in the ledger's former group because only the new group has the pending
+                    // transfer.
+                    _ if found.1 == MOVED || self.is_outdated() => (0, MOVED),
+                    Some(first) if found.0 >= first => (found.0, SPLIT),
+                    _ if self.intents.is_combined => (0, RESTARTED),
+                    _ => found,
+                });
         self.reason()
             .or(restart)
             .or(first_failed_event)
@@ -557,11 +544,8 @@ impl CommitAttempt {
 
     /// Returns the earliest event that has failed in an intent, with its status.
     fn first_failed_event(&self) -> Option<Reason> {
-        let intents = self.parts.iter().filter(|_| self.intents.is_some());
-        intents
-            .filter_map(Part::failed_event)
-            .chain(self.open_end())
-            .min()
+        let failed = self.parts.iter().filter_map(Part::failed_event);
+        failed.chain(self.open_end()).min()
     }
 
     /// Returns the earliest event that a group reported as the cause of a refusal or a void, with

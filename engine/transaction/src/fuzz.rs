@@ -7,9 +7,9 @@ use ledger::transfer::Transfer;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::border::{Border, passed, reply};
-use crate::carrier::{Across, Chain, ReservationCoordinator};
 use crate::regions::Regions;
 use crate::resolver::{Home, Resolver};
+use crate::sequence::{Across, Chain, IntentCoordinator};
 use crate::votes::{self, BallotBox};
 use crate::{Ask, address};
 
@@ -29,7 +29,7 @@ const MAP: &str = r#"region = [
 /// Panics if the policy allows a transfer that the map forbids.
 #[must_use]
 pub fn check(bytes: &[u8]) -> usize {
-    carry(bytes);
+    coordinate(bytes);
     resolve(bytes);
     vote(bytes);
     let regions = &Regions::parse(MAP.as_bytes()).expect("the map is valid");
@@ -72,7 +72,7 @@ fn answers<'a>(requests: &[Ask], bytes: &mut &'a [u8]) -> Option<Vec<&'a [u8]>> 
         .filter(|all| !all.is_empty())
 }
 
-fn carry(bytes: &[u8]) {
+fn coordinate(bytes: &[u8]) {
     for decider in [None, Some(address::of(3, 0))] {
         let event = |cluster: u32| {
             let id = u128::from(cluster).into();
@@ -89,15 +89,16 @@ fn carry(bytes: &[u8]) {
             events: vec![event(1), event(2)],
             across: Some(Across { home: 1, decider }),
         };
-        let (mut carrier, mut rest) = (ReservationCoordinator::new(vec![chain], 0), bytes);
+        let mut coordinator = IntentCoordinator::new(vec![chain.into()], 0, decider.as_slice());
+        let mut rest = bytes;
         loop {
-            let requests = carrier.asks();
+            let requests = coordinator.asks();
             if requests.is_empty() {
-                let _ = carrier.news();
-                assert_eq!(carrier.results()[0].len(), 2, "a result for each event");
+                let _ = coordinator.take_news();
+                assert_eq!(coordinator.results()[0].len(), 2, "a result for each event");
                 break;
             }
-            if answers(&requests, &mut rest).is_none_or(|all| carrier.answered(&all).is_err()) {
+            if answers(&requests, &mut rest).is_none_or(|all| coordinator.answered(&all).is_err()) {
                 break;
             }
         }
@@ -131,9 +132,14 @@ fn resolve(mut bytes: &[u8]) {
         first_group: address::of(2, 0).into(),
         ..OpenTransaction::new_zeroed()
     };
-    let mut requests = resolver
-        .answered(&[open.as_bytes()])
-        .expect("its own group's answer");
+    // The group lists the transaction by its decider, and then by its home group.
+    let mut list = || {
+        resolver
+            .answered(&[open.as_bytes()])
+            .expect("its own group's answer")
+    };
+    list();
+    let mut requests = list();
     while let Some(all) = answers(&requests, &mut bytes) {
         requests = resolver.answered(&all).unwrap_or_default();
     }

@@ -20,28 +20,24 @@
 //!   reports straight to the decision cluster ([`votes`]).
 //! - [`resolver::Resolver`] ends the reservations of a coordinator that has failed. It queries the
 //!   deciding group, which voids the transaction if it is still undecided.
-//! - From format level 5 on, [`sequence::IntentCoordinator`] gives a request's chains the results that
-//!   they would have in a single group. A chain may take several attempts, each of which is a
-//!   transaction with its own number ([`numbers`]). Below that level,
-//!   [`carrier::ReservationCoordinator`] runs the chains.
+//! - [`sequence::IntentCoordinator`] gives a request's chains the results that they would have in a
+//!   single group. A chain may take several attempts, each of which is a transaction with its own
+//!   number ([`numbers`]).
 //! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
 //! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
 
 pub mod address;
 mod attempt;
 pub mod border;
-pub mod carrier;
 pub mod decisions;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod history_check;
-mod legacy;
-#[doc(hidden)]
 pub mod mutants;
 pub mod numbers;
 mod part;
 pub mod reconcile;
 pub mod regions;
-#[doc(hidden)]
 pub mod request_chains;
 pub mod resolver;
 mod round;
@@ -51,10 +47,6 @@ mod successors;
 pub mod syntax;
 pub mod versions;
 pub mod votes;
-
-#[doc(hidden)]
-pub use crate::legacy::ChainCoordinator;
-pub use crate::legacy::waves;
 
 use ledger::transaction::{Answer, Resolve, State};
 use zerocopy::{FromBytes, IntoBytes};

@@ -1,7 +1,7 @@
 //! Deliberate bugs (mutants) that tests can enable in the transaction protocol, to prove that the
 //! checks detect them.
 //!
-//! - Without the `mutants` feature, `is_planted` is the constant false, so a production build
+//! - Without the feature `testing`, `is_planted` is the constant false, so a production build
 //!   contains none of these branches.
 //! - The gateway's coordinator uses this list too, because it drives the transactions.
 
@@ -37,8 +37,6 @@ pub enum Mutant {
     /// A reader of changes continues after its cursor although the ledger's timeline has forked, as it
     /// does in a restore.
     CursorUnchecked,
-    /// The gateway takes "unknown operation" from any replica as the end of all chains.
-    AnyRefusalIsFinal,
     /// A chain fails when another request holds its ids, and does not wait for that request.
     HolderNotAwaited,
     /// A chain does not fail over when its decision cluster does not respond.

@@ -1,5 +1,4 @@
-//! Transaction numbers from format level 5 on, which are the idempotency keys of cross-group
-//! transactions.
+//! Transaction numbers, which are the idempotency keys of cross-group transactions.
 //!
 //! ```text
 //!  127        96 95  94          19 18    0
@@ -24,8 +23,8 @@ use zerocopy::IntoBytes;
 use crate::address;
 use crate::mutants::{Mutant, is_planted};
 
-/// The bit that marks a hashed number. A number derived from a session counter below 2^31 never has
-/// it.
+/// The bit that marks a hashed number. The transactions in data below format level 5 have numbers
+/// from a session counter, which never have it.
 const HASHED: u128 = 1 << 95;
 /// The bits of a number that come from the hash.
 const HASH_BITS: u128 = (HASHED - 1) >> 19 << 19;

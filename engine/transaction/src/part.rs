@@ -6,7 +6,7 @@ use ledger::transaction::{Answer, CONCEALED, NUMBER_TAKEN, State};
 
 use crate::address;
 use crate::attempt::{EXPIRED_PENDING, GIVEN_UP, RESTARTED};
-use crate::carrier::Across;
+use crate::sequence::Across;
 
 /// The lowest status number that is not one of TigerBeetle's errors. Statuses from here on are
 /// Quorate's own, or mean success.

@@ -42,7 +42,6 @@ pub struct Options {
     pub is_dry_run: bool,
     /// The time before which a region has accepted the loss of old rows, or 0. The earlier posts are
     /// not checked, because a part that lies in lost rows would look like one that a restore has removed.
-    #[doc(hidden)]
     pub lost_before: u64,
 }
 

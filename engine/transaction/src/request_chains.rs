@@ -11,8 +11,8 @@ use ledger::transaction::Context;
 use ledger::transfer::{Transfer, TransferFlags};
 
 use crate::attempt::{CommitAttempt, IntentState};
-use crate::carrier::Across;
 use crate::numbers;
+use crate::sequence::Across;
 
 /// The smallest number of chains for which it pays to first try them all as one transaction.
 const COMBINED_CHAINS_MIN: usize = 8;
@@ -34,14 +34,18 @@ pub struct RequestEvents {
     pub origin: (u64, u128, u64),
 }
 
-/// One chain of a request. The fields mean what they do in [`crate::sequence::Member`].
+/// One chain of a request.
 #[derive(Clone, Debug, Default)]
 pub struct ChainSpan {
+    /// The positions of its events in the request.
     pub events: Range<usize>,
     /// The number of the first attempt, or `None` if it follows from the request's origin.
     pub number: Option<u128>,
+    /// The routing of a chain that spans several regions, or `None` within one cluster.
     pub across: Option<Across>,
+    /// True if the events are accounts, which have the size of transfers.
     pub has_accounts: bool,
+    /// True if the first event of the chain's batch has the flag `imported`.
     pub imports: bool,
 }
 
@@ -103,8 +107,12 @@ impl RequestEvents {
             let groups =
                 &self.groups_in(self.routing)[start..end - usize::from(intents.is_open_ended)];
             let events = self.events[start..end].to_vec();
-            let mut attempt = CommitAttempt::new(self.number(chain), events, groups, chain.across)
-                .with_intents(intents);
+            let intents = IntentState {
+                fingerprint: numbers::fingerprint_of(&events),
+                ..intents
+            };
+            let mut attempt =
+                CommitAttempt::new(self.number(chain), events, groups, chain.across, intents);
             self.route(&mut attempt, slice::from_ref(chain));
             attempt
         };
@@ -133,11 +141,12 @@ impl RequestEvents {
         let intents = IntentState {
             flags,
             is_combined: true,
+            fingerprint: numbers::fingerprint_of(&events),
             routing: self.routing,
             ..IntentState::default()
         };
-        let attempt = CommitAttempt::new(self.number(first), events, &groups, None);
-        let mut attempt = attempt.with_intents(intents).renumbered();
+        let attempt = CommitAttempt::new(self.number(first), events, &groups, None, intents);
+        let mut attempt = attempt.renumbered();
         self.route(&mut attempt, chains);
         Some(attempt)
     }

@@ -9,10 +9,10 @@
 //! A transaction that spans regions has a longer timeout. Only the region that began it, or its
 //! decision cluster, knows the outcome. The reservation stays until one of them answers.
 //!
-//! From format level 5 on, the resolver queries both the decision cluster and the transaction's *home
-//! group*, its first group in the client's region ([`Resolver::asking_gates`]). The home group knows if
-//! the transaction was withdrawn before it reached the decider, and knows about a post that the decider
-//! has lost in a restore.
+//! The resolver queries both the decision cluster and the transaction's *home group*, its first group in
+//! the client's region. The home group knows if the transaction was withdrawn before it reached the
+//! decider, and knows about a post that the decider has lost in a restore. A reservation that is open in
+//! data below format level 5 names no home group, and ends as its decider says.
 //!
 //! A *successor*, which is a cluster restored from another's backup, may have lost a decision to post.
 //! The resolver therefore follows an outcome that the successor has recorded, but never requests a void
@@ -72,7 +72,6 @@ pub struct Resolver {
     /// The transaction number from which the next round continues.
     next: u128,
     filter: OpenFilter,
-    queries_home_groups: bool,
     successors: Successors,
     phase: Phase,
     /// For each request of [`Phase::Decide`]: the number of transactions in it.
@@ -103,21 +102,12 @@ impl Resolver {
             local_region,
             next: 0,
             filter,
-            queries_home_groups: false,
             successors: Successors::NONE,
             phase: Phase::List,
             request_sizes: Vec::new(),
         };
         let request = resolver.list();
         (resolver, request)
-    }
-
-    /// Makes the round also query each transaction's home group (gate), which is its first group in the
-    /// client's region. The resolver's group must run a version that supports format level 5.
-    #[must_use]
-    pub const fn asking_gates(mut self) -> Self {
-        self.queries_home_groups = true;
-        self
     }
 
     /// Makes the round send its requests for a cluster to that cluster's successor in this map.
@@ -198,7 +188,7 @@ impl Resolver {
                     self.next = last.number.get() + 1;
                 }
                 let open = self.abandoned(listed);
-                if self.queries_home_groups && open.iter().any(is_across) {
+                if open.iter().any(is_across) {
                     self.phase = Phase::ListHomeGroups(open);
                     self.filter.reserved.set(BY_GATE);
                     return Ok(vec![self.list()]);

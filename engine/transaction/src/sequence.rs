@@ -1,9 +1,9 @@
-//! The coordinator from format level 5 on, which gives a request's chains the results that they would
+//! The coordinator, which gives a request's chains the results that they would
 //! have if one group executed them in order. An *intent* is a group's prepared part of a transaction.
 //!
 //! 1. **Combined attempt.** All events first run as one transaction, as if they were a single chain. If
 //!    none fails, that takes three round trips, however the chains depend on each other.
-//! 2. **Splitting.** From format level 6 on, a large request is split if an event fails. The chains
+//! 2. **Splitting.** A large request is split if an event fails. The chains
 //!    before the failed chain get one combined attempt, and those after it get another.
 //! 3. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the
 //!    order of the request, and stops at the first one whose result depends on an open intent. The
@@ -17,14 +17,12 @@
 //!   results of all requests on those accounts uncertain.
 //! - Every choice follows from the groups' records, so several coordinators can run one request.
 
-use std::cell::Cell;
-
 use ledger::instruction::operation::CHECK_ACCOUNT_IDS;
 use ledger::status::CreateResult;
 use ledger::transaction::ID_EXISTS;
+use ledger::transfer::Transfer;
 
 use crate::attempt::{Backoff, CommitAttempt, CommitStep};
-use crate::carrier::Chain;
 use crate::mutants::{Mutant, is_planted};
 use crate::regions::Regions;
 use crate::request_chains::{ChainSpan, RequestEvents};
@@ -34,13 +32,9 @@ use crate::routes::Routes;
 use crate::successors::Successors;
 use crate::{Ask, Garbled, address};
 
-pub use self::IntentCoordinator as Sequence;
-
 /// The smallest number of events that are worth the round trips of splitting a request. All
 /// coordinators of a request must agree on it, so it does not depend on the build.
 const SPLIT_EVENTS_MIN: usize = 256;
-/// The number that replaces `SPLIT_EVENTS_MIN` after [`split_small_requests`].
-const SMALL_SPLIT_EVENTS_MIN: usize = 12;
 /// The number of times that a request may be split. Each split sends the rest of the request again.
 const SPLITS_MAX: usize = 3;
 /// The smallest window (the number of chains that a round may send) after some chains had to wait.
@@ -55,15 +49,47 @@ const STALLS_MAX: u32 = 2;
 /// otherwise take for abandoned.
 const RENEWAL_NS: u64 = PATIENCE_NS / 3;
 
+#[cfg(feature = "testing")]
 thread_local! {
-    static SPLITS_SMALL_REQUESTS: Cell<bool> = const { Cell::new(false) };
+    static SPLITS_SMALL_REQUESTS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// Sets whether this thread's coordinators split even small requests. It is for tests that run all
 /// coordinators on one thread, and whose requests would otherwise never be split.
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub fn split_small_requests(is_on: bool) {
     SPLITS_SMALL_REQUESTS.set(is_on);
+}
+
+fn split_events_min() -> usize {
+    #[cfg(feature = "testing")]
+    if SPLITS_SMALL_REQUESTS.get() {
+        return 12;
+    }
+    SPLIT_EVENTS_MIN
+}
+
+/// A linked chain of transfers that spans several groups.
+#[derive(Clone, Debug)]
+pub struct Chain {
+    /// The number of the chain's first attempt, from [`crate::numbers::first`].
+    pub number: u128,
+    /// The chain's events, each with the address of its group.
+    pub events: Vec<(u64, Transfer)>,
+    /// The routing of a chain that spans several regions, or `None` within one cluster. If it is
+    /// set, every group's address includes its cluster ([`crate::address`]), and at least one group
+    /// is in the local region.
+    pub across: Option<Across>,
+}
+
+/// The local region and the decider of a chain that spans several regions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Across {
+    /// The client's region, as the lower 32 bits of its cluster's number.
+    pub home: u32,
+    /// The group in a decision cluster that records the outcome. If it is `None`, the chain's first
+    /// group in the local region decides.
+    pub decider: Option<u64>,
 }
 
 /// A chain of a request, with what a group must know about its events.
@@ -88,7 +114,7 @@ impl From<Chain> for Member {
     }
 }
 
-/// The two-phase commit coordinator for the chains of one request, from level 5 on. It does no I/O:
+/// The two-phase commit coordinator for the chains of one request. It does no I/O:
 /// the caller sends the requests from `asks` and passes the replies to `answered`.
 pub struct IntentCoordinator {
     request: RequestEvents,
@@ -122,8 +148,8 @@ pub struct IntentCoordinator {
     checking: Vec<usize>,
     /// True if no other coordinator can be running the same request.
     is_alone: bool,
-    /// The number of times that the request was split, or `None` below format level 6.
-    splits: Option<usize>,
+    /// The number of times that the request was split.
+    splits: usize,
     /// The runs of chains that follow `members`, last run first. Each is executed like a request of
     /// its own.
     postponed: Vec<Vec<ChainSpan>>,
@@ -162,7 +188,6 @@ impl IntentCoordinator {
     }
 
     /// Acts as [`Self::new`] for chains that are ranges of a request's events.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_request(
         request: RequestEvents,
@@ -195,18 +220,18 @@ impl IntentCoordinator {
             groups: 0,
             checking: Vec::new(),
             is_alone: false,
-            splits: None,
+            splits: 0,
             postponed: Vec::new(),
             earlier: Vec::new(),
             earlier_results: Vec::new(),
             round,
             news: Vec::new(),
         }
+        .after_splits(0)
     }
 
     /// Makes a chain of accounts fail if any of the cluster's `groups` has one of its ids. `is_alone` says
     /// that no other coordinator can be running the same request.
-    #[doc(hidden)]
     #[must_use]
     pub fn unique_among(mut self, groups: u64, is_alone: bool) -> Self {
         (self.groups, self.is_alone) = (groups, is_alone);
@@ -215,20 +240,11 @@ impl IntentCoordinator {
     }
 
     /// Lets the deciding group of a combined attempt vote last and post at once, and lets a failed event
-    /// split the request. No coordinator of an earlier release may be running the same request.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_last_agent(self) -> Self {
-        self.after_splits(0)
-    }
-
+    /// split the request, which has been split this many times before.
     fn after_splits(mut self, splits: usize) -> Self {
-        self.splits = Some(splits);
+        self.splits = splits;
         if self.is_combined {
-            let events_min = match SPLITS_SMALL_REQUESTS.get() {
-                true => SMALL_SPLIT_EVENTS_MIN,
-                false => SPLIT_EVENTS_MIN,
-            };
+            let events_min = split_events_min();
             let is_worth_it = splits < SPLITS_MAX && self.chains[0].ids().count() >= events_min;
             // A failure of the first event suggests a repeated request, and a failure soon after the
             // last split suggests many failures. Neither splits the request, because both are served
@@ -263,7 +279,6 @@ impl IntentCoordinator {
     ///
     /// A chain may wait for a transaction that only a reconciliation ends. If it then named the old
     /// cluster, it would stay open until another reconciliation.
-    #[doc(hidden)]
     pub fn follow_successors(&mut self, map: &Regions) {
         self.round.successors = Successors::of(map);
         for decider in &mut self.round.deciders {
@@ -351,10 +366,7 @@ impl IntentCoordinator {
         if self.groups > 0 {
             next = next.unique_among(self.groups, false);
         }
-        *self = match self.splits {
-            Some(splits) => next.after_splits(splits),
-            None => next,
-        };
+        *self = next.after_splits(self.splits);
     }
 
     /// Returns the requests that query every group for the ids of these chains' accounts.
@@ -569,7 +581,6 @@ impl IntentCoordinator {
     }
 
     /// Returns whether [`Self::asks`] has returned no request only because a ledger has moved to an unknown group.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unrouted(&self) -> bool {
         self.chains
@@ -581,7 +592,6 @@ impl IntentCoordinator {
     /// may also be called during a round that only checks whether account ids are free, and that round is then
     /// abandoned. `groups` is the current number of groups, and `is_settled` says that no further change of the
     /// directory is in progress.
-    #[doc(hidden)]
     pub fn reroute(&mut self, later_groups: Vec<Vec<u64>>, groups: u64, is_settled: bool) {
         self.request.later_groups = later_groups;
         if self.groups > 0 {
@@ -606,7 +616,7 @@ impl IntentCoordinator {
         let culprit = Vec::from_iter(self.members.pop());
         let runs = [after, culprit, std::mem::take(&mut self.members)];
         (self.postponed).extend(runs.into_iter().filter(|run| !run.is_empty()));
-        self.splits = self.splits.map(|splits| splits + 1);
+        self.splits += 1;
         self.end_combined_attempt();
     }
 
@@ -682,7 +692,8 @@ impl IntentCoordinator {
     }
 
     /// Returns the results of all chains' events, in one list.
-    pub(crate) fn event_results(&self) -> Vec<CreateResult> {
+    #[must_use]
+    pub fn event_results(&self) -> Vec<CreateResult> {
         let mut all = self.earlier_results.clone();
         self.chains
             .iter()

@@ -62,7 +62,6 @@ fn get_rules(group: u64, version: u64) -> Ask {
 }
 
 /// Returns the encoded version in a reply to `get_rules`, after the time at which the group accepted it.
-#[doc(hidden)]
 #[must_use]
 pub fn version_in(reply: &[u8]) -> Option<(u64, Vec<u8>)> {
     let record = Record::take(&mut reply.get(size_of::<RulesState>()..)?)?;

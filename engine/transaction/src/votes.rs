@@ -81,8 +81,8 @@ fn subject(message: &Resolve) -> Subject {
     Subject::new(message.number.get(), fingerprint, message.after.get())
 }
 
-/// Returns the coordinator's request to decide by a vote. It has the form of a void, and a peering
-/// port of an older version treats it as one.
+/// Returns the coordinator's request to decide by a vote. It has the form of a void, which is the
+/// decision if no vote arrives.
 pub(crate) fn awaiting(number: u128, fingerprint: u64, voter: u64) -> Resolve {
     let subject = Subject::new(number, fingerprint, voter);
     message(subject, 0, RESTARTED, AWAITS_VOTE)
@@ -95,7 +95,6 @@ fn flagged(operation: u8, body: &[u8], flag: u8) -> Option<&[Resolve]> {
 }
 
 /// Returns whether a decision cluster's port holds this request until its votes have come.
-#[doc(hidden)]
 #[must_use]
 pub fn awaits_votes(operation: u8, body: &[u8]) -> bool {
     flagged(operation, body, AWAITS_VOTE).is_some()

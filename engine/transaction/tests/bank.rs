@@ -195,3 +195,9 @@ impl<S> DerefMut for Bank<S> {
 pub(crate) fn transfer_statuses(results: &[CreateResult]) -> Vec<CreateTransferStatus> {
     Vec::from_iter(results.iter().filter_map(CreateResult::transfer_status))
 }
+
+/// Returns the seeds of a randomized test, which are `usual` times `QUORATE_SEEDS_FACTOR`.
+pub(crate) fn seeds(usual: u64) -> Range<u64> {
+    let factor = std::env::var("QUORATE_SEEDS_FACTOR").ok();
+    0..usual * factor.map_or(1, |factor| factor.parse().expect("a number"))
+}

@@ -4,14 +4,11 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ledger::limits::LANES_LEVEL;
-use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::status::CreateResult;
 use ledger::transaction::number;
 use ledger::transfer::Transfer;
-use raft::state_machine::StateMachine;
-use transaction::carrier::{Across, Chain, ReservationCoordinator};
-use transaction::sequence::IntentCoordinator;
-use transaction::{Ask, ChainCoordinator, address, numbers};
+use transaction::sequence::{Across, Chain, IntentCoordinator};
+use transaction::{Ask, address, numbers};
 
 use crate::judges::{check_results, judge};
 use crate::world::World;
@@ -21,19 +18,11 @@ const SECOND: u64 = 1_000_000_000;
 /// A chain's events, each with its group.
 type Events = Vec<(u64, Transfer)>;
 
-/// Returns the coordinator for the format level of the simulated groups.
-fn coordinator(chain: Chain, world: &World) -> ChainCoordinator {
-    if !world.has_intents() {
-        return ChainCoordinator::Reservations(ReservationCoordinator::new(vec![chain], 0));
-    }
+fn coordinator(chain: Chain, world: &World) -> IntentCoordinator {
     let own = chain.across.and_then(|across| across.decider);
     let others = world.deciders().into_iter().filter(|_| own.is_some());
     let deciders = Vec::from_iter(own.into_iter().chain(others));
-    ChainCoordinator::Intents(Box::new(IntentCoordinator::new(
-        vec![chain.into()],
-        0,
-        &deciders,
-    )))
+    IntentCoordinator::new(vec![chain.into()], 0, &deciders)
 }
 
 /// A simulated process that coordinates one chain.
@@ -42,7 +31,7 @@ struct Carrying {
     local_cluster: u32,
     chain: usize,
     number: u128,
-    carrier: ChainCoordinator,
+    carrier: IntentCoordinator,
     requests: Vec<Ask>,
     answers: Vec<Option<Vec<u8>>>,
 }
@@ -130,16 +119,8 @@ impl Carriers {
                 local_cluster.max(7 * u32::from(local_cluster == 0)).into(),
                 self.next as u32,
             );
-            let number = match world.has_intents() {
-                true => numbers::first(
-                    cluster,
-                    session.into(),
-                    request.into(),
-                    0,
-                    events.iter().map(|one| &one.1),
-                ),
-                false => number(cluster, session, request, 0),
-            };
+            let transfers = events.iter().map(|one| &one.1);
+            let number = numbers::first(cluster, session.into(), request.into(), 0, transfers);
             for _ in 0..copies {
                 let events = events.clone();
                 let across = across(&events, local_cluster, world);
@@ -149,7 +130,7 @@ impl Carriers {
                     across,
                 };
                 let mut carrier = coordinator(chain, world);
-                let (requests, _) = carrier.next_round();
+                let requests = carrier.asks();
                 self.all.push(Carrying {
                     local_cluster,
                     chain: self.next,
@@ -185,8 +166,6 @@ impl Carriers {
         if world.below(40) == 0 {
             let group = world.below(groups) as usize;
             world.restart(group);
-            // Raise the format level while chains are in progress, as an upgrade would.
-            world.groups[group].raise(LANES_LEVEL);
         }
     }
 
@@ -224,12 +203,14 @@ impl Carriers {
         }
         let answers: Vec<Vec<u8>> = carrying.answers.drain(..).flatten().collect();
         let answered = carrying.carrier.answered(&answers);
-        let (pause_ns, _) = answered.map_err(|_| "a garbled answer")?;
-        if pause_ns > 0 {
+        answered.map_err(|_| "a garbled answer")?;
+        if carrying.carrier.pause_ns() > 0 {
             world.now += SECOND / 10;
         }
-        let (local_cluster, (requests, news)) =
-            (carrying.local_cluster, carrying.carrier.next_round());
+        let (local_cluster, (requests, news)) = (
+            carrying.local_cluster,
+            (carrying.carrier.asks(), carrying.carrier.take_news()),
+        );
         (carrying.answers, carrying.requests) = (vec![None; requests.len()], requests);
         let done = carrying
             .requests
@@ -246,26 +227,14 @@ impl Carriers {
     }
 
     fn record_results(&mut self, done: &Carrying, world: &World) -> Result<(), String> {
-        let results = done.carrier.results();
+        let results = done.carrier.event_results();
         check_results(world, &self.chains[done.chain], &results)?;
         let reported = self.reported.entry(done.number);
         let (chain, reported) = reported.or_insert((done.chain, results.clone()));
         // Coordinators may blame different events, depending on which regions responded and which
-        // groups held the ids. With regions or intents, only success and failure are compared.
-        let is_across = world.map.is_some() || world.has_intents();
-        let created = CreateTransferStatus::Created.number();
-        let statuses = |results: &[CreateResult]| -> Vec<u32> {
-            let statuses = results.iter().map(|result| result.status.get());
-            statuses
-                .map(|status| {
-                    if is_across {
-                        u32::from(status == created)
-                    } else {
-                        status
-                    }
-                })
-                .collect()
-        };
+        // groups held the ids. Only success and failure are compared.
+        let statuses =
+            |all: &[CreateResult]| Vec::from_iter(all.iter().map(CreateResult::is_created));
         if statuses(reported) == statuses(&results) {
             return Ok(());
         }

@@ -1,12 +1,15 @@
-//! Tests that a third region cannot disturb a payment even if it knows the transaction's number.
+//! Tests that a third region cannot disturb a payment even if it can guess the transaction's number, as it
+//! can for the transactions that are open in old data.
 //!
 //! Region 1 pays region 2, a decision cluster decides, and region 3 interferes.
 
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::transaction::{Reserve, Resolve, number};
-use transaction::carrier::{Across, Chain, ReservationCoordinator};
+use ledger::transfer::TransferFlags;
+use raft::state_machine::StateMachine;
 use transaction::mutants::{Mutant, plant};
 use transaction::regions::{PATIENCE_NS_DEFAULT, Regions};
+use transaction::sequence::{Across, Chain, IntentCoordinator};
 use transaction::{Ask, address};
 use zerocopy::IntoBytes;
 
@@ -16,7 +19,7 @@ const PAYER: u64 = address::of(1, 0);
 const PAYEE: u64 = address::of(2, 0);
 const DECIDER: u64 = address::of(8, 0);
 
-fn begin() -> (World, ReservationCoordinator) {
+fn begin() -> (World, IntentCoordinator) {
     let has = |world: &World, group| world.sites.iter().any(|site| site.address == group);
     let fits = |world: &World| has(world, DECIDER) && has(world, address::of(3, 0));
     let world = (0..100)
@@ -26,7 +29,10 @@ fn begin() -> (World, ReservationCoordinator) {
     let chain = Chain {
         number: number(1, 1, 1, 0),
         events: vec![
-            (PAYER, transfer(7, (1, 2), 5, 1000)),
+            (
+                PAYER,
+                transfer(7, (1, 2), 5, 1000).with_flags(TransferFlags::LINKED),
+            ),
             (PAYEE, transfer(7, (1, 2), 5, 2000)),
         ],
         across: Some(Across {
@@ -34,7 +40,10 @@ fn begin() -> (World, ReservationCoordinator) {
             decider: Some(DECIDER),
         }),
     };
-    (world, ReservationCoordinator::new(vec![chain], 0))
+    (
+        world,
+        IntentCoordinator::new(vec![chain.into()], 0, &[DECIDER]),
+    )
 }
 
 /// Runs the payment, calling `meanwhile` before each of its requests. Returns whether the payer and
@@ -83,32 +92,33 @@ fn a_third_region_cannot_void_a_payment_before_or_while_it_runs() {
     assert_eq!(pay(Some(Mutant::AnybodyVoids), voids), [false, false]);
 }
 
+/// Returns whether the third region can create a transfer with this id at the payee.
+fn takes_id(id: u128) -> bool {
+    let (mut world, _) = begin();
+    let own = number(3, 1, 1, 0);
+    let head = Reserve {
+        number: own.into(),
+        first_group: DECIDER.into(),
+        events: 1.into(),
+        ..Reserve::default()
+    };
+    let event = transfer(id, (1, 2), 1, 2000);
+    let request = Ask {
+        group: PAYEE,
+        operation: RESERVE,
+        body: [head.as_bytes(), event.as_bytes()].concat(),
+    };
+    world.execute_from(3, &request);
+    resolve_as_third(&mut world, PAYEE, own, 1);
+    world.has_transfer(&(PAYEE, event))
+}
+
 #[test]
 fn a_third_region_cannot_take_the_ids_of_a_payments_rows() {
-    for row in [0, 16, 32] {
-        let takes = |world: &mut World, _: &Ask| {
-            let own = number(3, 1, 1, 0);
-            let head = Reserve {
-                number: own.into(),
-                first_group: DECIDER.into(),
-                events: 1.into(),
-                ..Reserve::default()
-            };
-            let event = transfer(number(1, 1, 1, 0) + row, (1, 2), 1, 2000);
-            let body = [head.as_bytes(), event.as_bytes()].concat();
-            world.execute_from(
-                3,
-                &Ask {
-                    group: PAYEE,
-                    operation: RESERVE,
-                    body,
-                },
-            );
-            resolve_as_third(world, PAYEE, own, 1);
-        };
-        assert_eq!(pay(None, takes), [true, true]);
-        assert_eq!(pay(Some(Mutant::AnyIdPasses), takes), [false, false]);
-    }
+    let ids = [0, 16, 32].map(|row| number(1, 1, 1, 0) + row);
+    assert_eq!(ids.map(takes_id), [false; 3]);
+    plant(Some(Mutant::AnyIdPasses));
+    assert_eq!(ids.map(takes_id), [true; 3]);
 }
 
 /// Advances the clock past the timeout, and runs the payee's resolver.
@@ -134,13 +144,12 @@ fn what_a_lost_region_never_told_the_decider_ends_when_the_map_loses_it() {
     let local_answer = world.execute_from(1, &carrier.asks()[0]);
     carrier.answered(&[local_answer]).expect("an answer");
     world.execute_from(1, &carrier.asks()[0]);
-    let reserved = |world: &mut World| {
+    let is_open = |world: &mut World| {
         run_payee_resolver(world);
-        let account = world.groups[world.at(PAYEE)].account(1);
-        account.expect("it was created").debits_pending.get()
+        world.groups[world.at(PAYEE)].is_unfinished()
     };
-    assert_eq!(reserved(&mut world), 5);
+    assert!(is_open(&mut world));
     let map = world.map.as_ref().expect("a map").to_toml();
     world.map = Regions::parse(map.replace("cluster = 1\n", "cluster = 11\n").as_bytes()).ok();
-    assert_eq!(reserved(&mut world), 0);
+    assert!(!is_open(&mut world));
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ledger::status::{CreateResult, CreateTransferStatus};
-use ledger::transfer::{Transfer, TransferFlags};
+use ledger::transfer::Transfer;
 use raft::state_machine::StateMachine;
 use transaction::address;
 
@@ -18,10 +18,7 @@ impl World {
                 && stored.user_data_128 == event.user_data_128
                 && stored.debit_account_id == event.debit_account_id
                 && stored.credit_account_id == event.credit_account_id
-                && match self.has_intents() {
-                    true => stored.flags == event.flags,
-                    false => stored.flags().has(TransferFlags::POST_PENDING_TRANSFER),
-                }
+                && stored.flags == event.flags
         })
     }
 

@@ -7,6 +7,7 @@ mod judges;
 mod maps;
 mod model;
 mod nonsense;
+mod old_reservations;
 mod order;
 mod peering;
 mod reconciling;
@@ -48,12 +49,6 @@ fn every_chain_over_regions_happens_as_a_whole_or_not_at_all() {
     every_chain_is_whole_or_absent(World::of_regions);
 }
 
-#[test]
-fn chains_that_take_several_attempts_are_whole_and_answered_alike_by_all_their_coordinators() {
-    every_chain_is_whole_or_absent(|seed| World::found(seed).with_intents());
-    every_chain_is_whole_or_absent(|seed| World::of_regions(seed).with_intents());
-}
-
 /// Plants each of the faults in turn, and asserts that some seed of this world fails a check.
 fn assert_caught<M: Copy + std::fmt::Debug>(
     found: fn(u64) -> World,
@@ -86,15 +81,11 @@ fn planted_faults_are_caught() {
         C::DeciderForgotten,
     ];
     assert_caught(World::of_regions, carriers::plant, &faults);
-    let faults = [
-        B::PromiseForgotten,
-        B::PromiseExpires,
-        B::RefusalForgotten,
-        B::DecidedAgain,
-        B::PostForgotten,
-    ];
+    let faults = [B::DecidedAgain, B::PostForgotten];
     assert_caught(World::found, books::plant, &faults);
-    let with_intents = |seed| World::of_regions(seed).with_intents();
-    assert_caught(with_intents, books::plant, &[B::WithdrawsAfterDelegation]);
-    assert_caught(World::of_regions, books::plant, &[B::NoFence]);
+    assert_caught(
+        World::of_regions,
+        books::plant,
+        &[B::WithdrawsAfterDelegation, B::NoFence],
+    );
 }

@@ -5,13 +5,13 @@ use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Answer, OpenTransaction, Resolve, State, number};
 use ledger::transfer::Transfer;
 use transaction::address;
-use transaction::carrier::{Across, Chain, ReservationCoordinator};
 use transaction::resolver::{Home, Resolver};
+use transaction::sequence::{Across, Chain, IntentCoordinator};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-fn answer(state: u32, status: CreateTransferStatus) -> Vec<u8> {
+fn answer(state: u32, status: u32) -> Vec<u8> {
     let mut answer = Answer::new_zeroed();
-    (answer.state, answer.status) = (state.into(), status.number().into());
+    (answer.state, answer.status) = (state.into(), status.into());
     answer.first_group = address::of(1, 0).into();
     answer.as_bytes().to_vec()
 }
@@ -19,9 +19,9 @@ fn answer(state: u32, status: CreateTransferStatus) -> Vec<u8> {
 #[test]
 fn a_chain_is_cancelled_and_its_own_transfer_only_fails_with_it() {
     use CreateTransferStatus::{Exists, LinkedEventFailed, PendingTransferExpired};
-    let own = |state: State| answer(state as u32, PendingTransferExpired);
-    let forged = answer(State::Void as u32, Exists);
-    for nonsense in [vec![7; 5], vec![0; 64], answer(99, Exists), forged] {
+    let own = |state: State| answer(state as u32, 0);
+    let forged = answer(State::Void as u32, Exists.number());
+    for nonsense in [vec![7; 5], vec![0; 64], answer(99, 0), forged] {
         let event = |cluster: u64| (address::of(cluster, 0), Transfer::default());
         let chain = Chain {
             number: number(1, 1, 1, 0),
@@ -31,7 +31,7 @@ fn a_chain_is_cancelled_and_its_own_transfer_only_fails_with_it() {
                 decider: None,
             }),
         };
-        let mut carrier = ReservationCoordinator::new(vec![chain], 0);
+        let mut carrier = IntentCoordinator::new(vec![chain.into()], 0, &[]);
         let mut reply = own(State::Reserved);
         for step in 0..3 {
             let requests = carrier.asks();
@@ -65,13 +65,12 @@ fn a_resolver_ends_what_other_deciders_have_answered() {
         first_group: address::of(cluster, 0).into(),
         ..OpenTransaction::new_zeroed()
     });
-    assert_eq!(
-        resolver.answered(&[open.as_bytes()]).expect("a list").len(),
-        2
-    );
+    resolver.answered(&[open.as_bytes()]).expect("a list");
+    let requests = resolver.answered(&[[0; 0]]).expect("no home groups");
+    assert_eq!(requests.len(), 2);
     let void = answer(
         State::Void as u32,
-        CreateTransferStatus::PendingTransferExpired,
+        CreateTransferStatus::PendingTransferExpired.number(),
     );
     let requests = resolver.answered(&[vec![7; 5], void]).expect("it goes on");
     let ended = Resolve::read_from_bytes(&requests[0].body).expect("one");

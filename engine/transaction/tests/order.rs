@@ -17,6 +17,9 @@ fn a_post_has_seen_a_decision_of_its_own_cluster_and_no_other() {
         (open.number, open.first_group) = ((1 << 64).into(), decider.into());
         (posted.state, posted.timestamp) = ((State::Posted as u32).into(), 77.into());
         resolver.answered(&[open.as_bytes()]).expect("a list");
+        if decider != 0 {
+            resolver.answered(&[[0; 0]]).expect("no home groups");
+        }
         let requests = resolver.answered(&[posted.as_bytes()]).expect("an answer");
         let post = Resolve::read_from_bytes(&requests[0].body).expect("one request");
         assert_eq!((post.posts.get(), post.after.get()), (1, expected));

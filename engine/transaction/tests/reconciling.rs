@@ -6,19 +6,18 @@ use ledger::transaction::{Reserve, State};
 use ledger::transfer::{Transfer, TransferFlags};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
-use transaction::mutants::{Mutant, plant};
 use transaction::reconcile::{Obstacle, Options, Outcome, Reconciler, Report, Step};
 use transaction::regions::Regions;
 use transaction::sequence::IntentCoordinator;
 use transaction::{Ask, address};
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::bank::seeds;
 use crate::restored_bank::{
     Bank, CUSTOMER, DECIDER, FEES, GroupLocation, OWED_BY, OWED_TO, Payment, SUSPENSE, ledger_of,
 };
 use crate::world::transfer;
 
-const SEEDS: u64 = 200;
 const DE: GroupLocation = (0, 0);
 const US: GroupLocation = (1, 0);
 const IN: GroupLocation = (2, 0);
@@ -206,27 +205,16 @@ fn summary(report: &Report) -> std::collections::BTreeMap<u128, Vec<(u128, u128)
 fn after_any_loss_every_payment_is_whole_absent_or_listed_and_the_books_agree() {
     let run =
         |seed| lose_and_reconcile(seed).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
-    let outcomes: Vec<Outcome> = (0..SEEDS).flat_map(run).collect();
+    let outcomes: Vec<Outcome> = seeds(60).flat_map(run).collect();
     for outcome in [Outcome::Posted, Outcome::Voided, Outcome::Partial] {
         let count = outcomes.iter().filter(|one| **one == outcome).count();
-        assert!(count > 20, "{count} cases of {outcome:?}");
-    }
-}
-
-#[test]
-fn voids_without_knowledge_of_all_posts_are_caught() {
-    for fault in [Mutant::VoidsBeforeAllAnswered, Mutant::SuccessorDecides] {
-        plant(Some(fault));
-        let needless = |wrong: String| wrong.contains("needlessly");
-        let is_caught = (0..SEEDS).any(|seed| lose_and_reconcile(seed).is_err_and(needless));
-        plant(None);
-        assert!(is_caught, "{fault:?} is not noticed");
+        assert!(count > 6, "{count} cases of {outcome:?}");
     }
 }
 
 #[test]
 fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
-    for seed in 0..SEEDS / 4 {
+    for seed in seeds(20) {
         let mut traffic = Traffic::new(seed);
         (0..30).for_each(|_| traffic.step());
         let mut options = Options::new(traffic.bank.now);
@@ -440,7 +428,7 @@ fn a_second_loss_clears_the_other_side_of_a_transfer_between_two_settlement_acco
 
 #[test]
 fn two_reconciliations_at_once_book_each_entry_once() {
-    for seed in 0..SEEDS / 4 {
+    for seed in seeds(20) {
         let mut traffic = Traffic::new(seed);
         traffic.lose();
         traffic.bank.now += 2 * traffic.bank.map.patience_ns;

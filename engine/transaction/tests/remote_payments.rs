@@ -2,8 +2,7 @@
 
 use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transfer::{Transfer, TransferFlags as F};
-use transaction::carrier::{Across, Chain};
-use transaction::sequence::{IntentCoordinator, Member};
+use transaction::sequence::{Across, Chain, IntentCoordinator, Member};
 use transaction::{Ask, address, numbers};
 
 use crate::carriers::{Mutant, plant};
@@ -95,7 +94,7 @@ fn run(world: &mut World, requests: &mut [Request]) -> Vec<CreateResult> {
 #[test]
 fn local_transfers_and_payments_abroad_keep_the_order_of_their_request() {
     for seed in 0..12 {
-        let mut world = World::of_regions(seed).with_intents();
+        let mut world = World::of_regions(seed);
         let remote = |id, amount| {
             let there = event(2, id + 1, (1, 3), 1, F::NONE);
             vec![event(1, id, (3, 1), amount, F::LINKED), there]
@@ -123,7 +122,7 @@ fn local_transfers_and_payments_abroad_keep_the_order_of_their_request() {
 #[test]
 fn a_repeated_payment_that_a_resolver_voids_still_answers_exists() {
     for seed in 0..12 {
-        let mut world = World::of_regions(seed).with_intents();
+        let mut world = World::of_regions(seed);
         let chain = vec![
             event(1, 1, (3, 1), 5, F::LINKED),
             event(2, 2, (1, 3), 5, F::NONE),
@@ -140,7 +139,7 @@ fn a_repeated_payment_that_a_resolver_voids_still_answers_exists() {
 
 /// Lets two regions each empty an account into which the other pays, and returns whether both do.
 fn both_regions_pay(seed: u64) -> bool {
-    let mut world = World::of_regions(seed).with_intents();
+    let mut world = World::of_regions(seed);
     let mut requests = [(1, 2), (2, 1)].map(|(local_cluster, other)| {
         let id = u128::from(local_cluster);
         let own = event(

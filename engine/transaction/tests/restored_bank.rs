@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use ledger::account::Account;
 use ledger::instruction::operation;
-use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::payment::PaymentPart;
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::State;
 use ledger::transfer::{Transfer, TransferFlags};
+use raft::levels::LEVEL_MAX;
 use raft::state_machine::StateMachine;
-use transaction::carrier::{Across, Chain};
 use transaction::history_check::HistoryCheck;
 use transaction::reconcile::{Interrupted, Options, Reconciler, Report};
 use transaction::regions::{Region, Regions};
 use transaction::resolver::{Home, Resolver};
-use transaction::sequence::IntentCoordinator;
+use transaction::sequence::{Across, Chain, IntentCoordinator};
 use transaction::{Ask, address, decisions, numbers};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
@@ -112,7 +111,7 @@ impl Bank {
         let (map, ids) = (map_of(&clusters), 0);
         let addresses = addresses(&map);
         let mut bank =
-            Self::empty(Clusters { clusters, map, ids }, addresses, 1).at_level(SAFE_RETRIES_LEVEL);
+            Self::empty(Clusters { clusters, map, ids }, addresses, 1).at_level(LEVEL_MAX);
         bank.request_ns = 1_000_000..1_000_001;
         for location in bank
             .locations()
@@ -169,7 +168,7 @@ impl Bank {
         let locations = self.locations();
         for group in (0..locations.len()).filter(|group| locations[*group].0 == at) {
             self.groups[group] = self.empty_ledger(group);
-            self.groups[group].raise(SAFE_RETRIES_LEVEL);
+            self.groups[group].raise(LEVEL_MAX);
         }
         let log = Vec::from_iter(self.log.extract_if(.., |one| locations[one.1].0 == at));
         for (time, group, request) in log.into_iter().take(log_length) {
@@ -306,7 +305,7 @@ impl Bank {
             };
             let (resolver, first) =
                 Resolver::begin_at(self.address(location), self.now, Some(local_region), 0);
-            let resolver = resolver.asking_gates().with_map(&self.map);
+            let resolver = resolver.with_map(&self.map);
             self.run_resolver(resolver, first, |bank, request| {
                 bank.execute_from(location.0, request)
             });

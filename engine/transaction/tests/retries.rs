@@ -1,20 +1,19 @@
-//! Tests cross-group transactions at format level 5 that are retried, whose decider is down, or whose
-//! groups are restored from a backup.
+//! Tests cross-group transactions that are retried, whose decider is down, or whose groups are
+//! restored from a backup.
 
 use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
 use ledger::status::{CreateResult, CreateTransferStatus as S};
-use ledger::transaction::number;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
-use transaction::carrier::{Across, Chain, ReservationCoordinator};
 use transaction::history_check::HistoryCheck;
-use transaction::sequence::IntentCoordinator;
+use transaction::sequence::{Across, Chain, IntentCoordinator};
 use transaction::{Ask, address, numbers};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::bank::transfer_statuses;
 use crate::world::{World, transfer};
+use crate::{books, carriers};
 
 const PAYER: u64 = address::of(1, 0);
 const PAYEE: u64 = address::of(2, 0);
@@ -25,7 +24,7 @@ const CREATED: [S; 2] = [S::Created, S::Created];
 fn regions(deciders: usize) -> World {
     let mut worlds = (0..).map(World::of_regions);
     let world = worlds.find(|world| world.deciders().len() == deciders);
-    world.expect("some seed draws it").with_intents()
+    world.expect("some seed draws it")
 }
 
 /// Returns a chain that pays 5 to account 2 in each of two groups, with the transfer ids `id` and
@@ -106,7 +105,7 @@ fn put_back(world: &mut World, group: u64) {
 
 #[test]
 fn two_requests_that_each_hold_one_group_end_as_created_and_exists() {
-    let mut world = World::found(0).with_intents();
+    let mut world = World::found(0);
     let events = payment(&world, [0, 1], 50);
     let mut both = [1, 2].map(|client| coordinator(&world, client, &events));
     let requests = both.each_mut().map(IntentCoordinator::asks);
@@ -171,35 +170,51 @@ fn the_second_decider_decides_when_the_first_is_dead_and_a_sole_one_holds_no_mon
     }
 }
 
+/// Lets a coordinator die after its decision, whose map names another decider than the one that the
+/// payer's group has recorded. Returns whether the payer and the payee have their transfers in the end.
+fn pay_with_two_maps() -> [bool; 2] {
+    let mut world = regions(2);
+    let (events, deciders) = (payment(&world, [PAYER, PAYEE], 50), world.deciders());
+    let number = numbers::first(1, 1, 1, 0, events.iter().map(|one| &one.1));
+    for (decider, rounds) in [(deciders[0], 1), (deciders[1], 4)] {
+        let members = vec![chain(&world, number, &events).into()];
+        let mut carrier = IntentCoordinator::new(members, 0, &[decider]);
+        assert_eq!(run(&mut world, &mut carrier, rounds, None), None);
+    }
+    assert_eq!(world.settle(), Ok(()));
+    [0, 1].map(|at| world.has_transfer(&events[at]))
+}
+
 #[test]
-fn a_record_answers_only_for_the_events_that_it_was_made_for() {
+fn a_second_coordinator_uses_the_decider_that_the_first_has_recorded() {
+    assert_eq!(pay_with_two_maps(), [true, true]);
+    carriers::plant(Some(carriers::Mutant::DeciderForgotten));
+    assert_eq!(pay_with_two_maps(), [false, true]);
+}
+
+/// Delivers the request to reserve to the payee only after the payment has ended. Returns whether the
+/// payer has paid, and whether the payee is left with an open transaction.
+fn reserve_late() -> (bool, bool) {
     let mut world = regions(0);
-    // A gateway of an older version takes its numbers from the session counter.
-    let mut pay_under_one_number = |id| {
-        let events = payment(&world, [PAYER, PAYEE], id);
-        let mut carrier =
-            ReservationCoordinator::new(vec![chain(&world, number(1, 1, 1, 0), &events)], 0);
-        while let requests @ [_, ..] = &carrier.asks()[..] {
-            let answers = Vec::from_iter(
-                requests
-                    .iter()
-                    .map(|request| world.execute_from(1, request)),
-            );
-            carrier.answered(&answers).expect("they fit");
-        }
-        for news in carrier.news() {
-            world.execute_from(1, &news);
-        }
-        let happened: Vec<bool> = events
-            .iter()
-            .map(|event| world.has_transfer(event))
-            .collect();
-        put_back(&mut world, PAYER);
-        (transfer_statuses(&carrier.results()[0]), happened)
-    };
-    assert_eq!(pay_under_one_number(50), (CREATED.into(), vec![true; 2]));
-    let refused = vec![S::LinkedEventFailed, S::IdAlreadyFailed];
-    assert_eq!(pay_under_one_number(60), (refused, vec![false; 2]));
+    let events = payment(&world, [PAYER, PAYEE], 50);
+    let mut carrier = coordinator(&world, 1, &events);
+    assert_eq!(run(&mut world, &mut carrier, 1, None), None);
+    let late = carrier.asks().remove(0);
+    carrier.answered(&[[0; 0]]).expect("silence fits");
+    assert!(run(&mut world, &mut carrier, 20, None).is_some());
+    world.execute_from(1, &late);
+    let is_open = world.groups[world.at(PAYEE)].is_unfinished();
+    (world.has_transfer(&events[0]), is_open)
+}
+
+#[test]
+fn a_silent_payee_fails_the_payment_and_does_not_reserve_after_the_void() {
+    assert_eq!(reserve_late(), (false, false));
+    books::plant(Some(books::Mutant::NoFence));
+    assert_eq!(reserve_late(), (false, true));
+    books::plant(None);
+    carriers::plant(Some(carriers::Mutant::SilenceIsConsent));
+    assert!(reserve_late().0);
 }
 
 #[test]
@@ -238,7 +253,7 @@ fn a_payee_follows_the_gate_when_the_decider_has_lost_its_decision() {
 
 #[test]
 fn closing_waits_for_an_intent_on_the_account() {
-    let mut world = World::found(0).with_intents();
+    let mut world = World::found(0);
     let events = payment(&world, [0, 1], 50);
     let mut carrier = coordinator(&world, 1, &events);
     let closing = Transfer {

@@ -14,13 +14,14 @@ use ledger::change::ChangeEvent;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus as S};
 use ledger::transfer::{Transfer, TransferFlags as F};
 use raft::state_machine::StateMachine;
-use transaction::carrier::Chain;
-use transaction::sequence::Member;
+use transaction::sequence::{Chain, Member, split_small_requests};
 
 use self::cluster::{Cluster, Coordinator};
 use self::events::{Events, LEDGERS, ledger_of};
+use crate::bank::seeds;
 use crate::{books, carriers};
 
+/// The number of seeds within which a planted fault must be noticed.
 const SEEDS: u64 = 60;
 const REQUESTS: u64 = 25;
 
@@ -85,9 +86,7 @@ fn compare(seed: u64) -> Result<usize, String> {
     let mut random = Events::new(seed);
     let mut one = Cluster::new(1, &random.accounts());
     let (mut many, mut created) = (Cluster::new(2 + seed % 3, &random.accounts()), 0);
-    if !seed.is_multiple_of(4) {
-        many = many.with_lines();
-    }
+    split_small_requests(!seed.is_multiple_of(4));
     let mut events = Vec::new();
     for request in 0..REQUESTS {
         if request == 0 || random.below(8) > 0 {
@@ -130,8 +129,7 @@ fn compare(seed: u64) -> Result<usize, String> {
 
 #[test]
 fn several_groups_answer_and_store_what_one_group_does() {
-    let seeds =
-        std::env::var("QUORATE_CHAINS").map_or(SEEDS, |count| count.parse().expect("a number"));
+    let seeds = seeds(16).end;
     let compare = |seed| compare(seed).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     let created: usize = (0..seeds).map(compare).sum();
     assert!(
@@ -158,6 +156,7 @@ fn planted_faults_of_order_and_escrow_are_caught() {
     }
     books::plant(None);
     for fault in [
+        carriers::Mutant::FollowForgotten,
         carriers::Mutant::ChainsOvertake,
         carriers::Mutant::PostsOutOfOrder,
     ] {
@@ -307,7 +306,7 @@ fn a_chain_of_accounts_is_created_in_all_its_groups_or_in_none() {
             across: None,
         });
         member.has_accounts = true;
-        let results = Coordinator::new(vec![member], false).finish(&mut cluster);
+        let results = Coordinator::new(vec![member]).finish(&mut cluster);
         assert_eq!(statuses(&results), expected.map(A::number));
         let group = &cluster.groups[cluster.group_of(ledger_of(ids[1])) as usize];
         assert_eq!(

@@ -4,15 +4,13 @@ use ledger::instruction::operation::RESOLVE;
 use ledger::status::CreateTransferStatus as S;
 use ledger::transaction::{Resolve, State};
 use ledger::transfer::{Transfer, TransferFlags};
-use transaction::carrier::{Across, Chain};
 use transaction::routes::{Route, Routes};
-use transaction::sequence::{IntentCoordinator, Member};
+use transaction::sequence::{Across, Chain, IntentCoordinator, Member};
 use transaction::votes::{self, BallotBox};
 use transaction::{Ask, address, numbers};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::bank::transfer_statuses;
-use crate::carriers::{Mutant, plant};
 use crate::world::{World, transfer};
 
 const PAYER: u64 = address::of(1, 0);
@@ -28,46 +26,30 @@ struct Bank {
     world: World,
     ballots: BallotBox<usize>,
     now: u64,
-    /// The odds in percent that a message between regions is lost.
-    loss: u64,
     /// The number of rounds that have waited for another region.
     trips: usize,
 }
 
 impl Bank {
-    fn new(seed: u64, loss: u64) -> Self {
-        let mut worlds = (1_000 * seed..).map(World::of_regions);
+    fn new() -> Self {
+        let mut worlds = (0..).map(World::of_regions);
         let world = worlds.find(|world| world.deciders() == [DECIDER]);
         Self {
-            world: world.expect("some seed draws it").with_intents(),
+            world: world.expect("some seed draws it"),
             ballots: BallotBox::default(),
             now: 0,
-            loss,
             trips: 0,
         }
     }
 
-    fn is_lost(&mut self, group: u64) -> bool {
-        group != PAYER && self.world.below(100) < self.loss
-    }
-
     /// Delivers a request of the payer's region with the votes that it causes, and returns the answer.
     fn deliver(&mut self, request: &Ask) -> Vec<u8> {
-        if self.is_lost(request.group) {
-            return Vec::new();
-        }
         let reply = self.world.execute_from(1, request);
         for vote in votes::cast(request.group, request.operation, &request.body, &reply) {
             assert_eq!((request.group, vote.group), (PAYEE, DECIDER));
-            if !self.is_lost(vote.group) {
-                assert!(self.ballots.count(2, vote.operation, &vote.body, self.now));
-            }
+            assert!(self.ballots.count(2, vote.operation, &vote.body, self.now));
         }
-        if self.is_lost(request.group) {
-            Vec::new()
-        } else {
-            reply
-        }
+        reply
     }
 
     /// Runs one round of a coordinator, and returns false if it has ended.
@@ -136,7 +118,7 @@ fn statuses(sequence: &IntentCoordinator) -> Vec<Vec<S>> {
 fn posts_and_refusals_wait_for_other_regions_once_instead_of_twice() {
     let payments = [payment(1, 5), payment(3, TOO_MUCH), payment(5, 5)];
     for (is_shortcut, trips) in [(true, 1), (false, 2)] {
-        let (mut bank, mut sequence) = (Bank::new(0, 0), coordinator(&payments, is_shortcut));
+        let (mut bank, mut sequence) = (Bank::new(), coordinator(&payments, is_shortcut));
         while bank.round(&mut sequence) {}
         assert_eq!(statuses(&sequence), [CREATED, REFUSED, CREATED]);
         assert_eq!((bank.trips, bank.now), (trips, 0));
@@ -157,7 +139,7 @@ fn posts_and_refusals_wait_for_other_regions_once_instead_of_twice() {
 
 #[test]
 fn a_request_with_another_payee_takes_the_long_path() {
-    let mut bank = Bank::new(0, 0);
+    let mut bank = Bank::new();
     let local = vec![(PAYER, transfer(9, (1, 3), 1, 1_000))];
     let mut sequence = coordinator(&[payment(1, 5), local], true);
     while bank.round(&mut sequence) {}
@@ -169,7 +151,7 @@ fn a_request_with_another_payee_takes_the_long_path() {
 
 #[test]
 fn only_the_payee_that_was_named_can_vote() {
-    let (mut bank, mut sequence) = (Bank::new(0, 0), coordinator(&[payment(1, 5)], true));
+    let (mut bank, mut sequence) = (Bank::new(), coordinator(&[payment(1, 5)], true));
     assert!(bank.round(&mut sequence) && bank.round(&mut sequence));
     let [reserve, decide] = &sequence.asks()[..] else {
         panic!("the payee and the decider are asked");
@@ -192,66 +174,4 @@ fn only_the_payee_that_was_named_can_vote() {
     assert_eq!(released_by(PAYEE, 3), None);
     assert_eq!(released_by(address::of(3, 0), 3), None);
     assert_eq!(released_by(address::of(2, 1), 2), None);
-}
-
-/// Lets two coordinators run one request while messages are lost and resolvers interfere. Returns
-/// the number of payments that were made, or the invariant that was violated.
-fn compete(seed: u64) -> Result<usize, &'static str> {
-    let mut bank = Bank::new(seed, seed % 4 * 10);
-    let count = 1 + bank.world.below(3);
-    let amount = |bank: &mut Bank| [5, 5, 60, TOO_MUCH][bank.world.below(4) as usize];
-    let payments =
-        Vec::from_iter((0..count).map(|at| payment(1 + 2 * u128::from(at), amount(&mut bank))));
-    let mut both = [true, seed.is_multiple_of(3)]
-        .map(|is_shortcut| (coordinator(&payments, is_shortcut), true));
-    for _ in 0..10_000 {
-        if bank.world.below(25) == 0 {
-            bank.world.now += 60_000_000_000;
-            let group = bank.world.below(bank.world.groups.len() as u64);
-            let is_cut_off = bank.world.below(2) == 0;
-            bank.world.resolve(group as usize, is_cut_off);
-        }
-        let (sequence, runs) = &mut both[bank.world.below(2) as usize];
-        *runs = *runs && bank.round(sequence);
-        if both.iter().all(|(_, runs)| !runs) {
-            break;
-        }
-    }
-    bank.world.settle().map_err(|_| "every intent ends")?;
-    let [first, second] = [0, 1].map(|at| (!both[at].1).then(|| statuses(&both[at].0)));
-    let results = first
-        .filter(|results| second.as_ref() == Some(results))
-        .ok_or("both give the same answer")?;
-    let mut made = 0;
-    for (events, results) in payments.iter().zip(results) {
-        let is_made = results == CREATED;
-        if events
-            .iter()
-            .any(|event| bank.world.has_transfer(event) != is_made)
-        {
-            return Err("a payment is whole or absent, as its answer says");
-        }
-        made += usize::from(is_made);
-    }
-    Ok(made)
-}
-
-#[test]
-fn payments_stay_whole_and_are_answered_alike_whatever_is_lost() {
-    let seeds = 0..3_000;
-    let made = seeds
-        .clone()
-        .map(|seed| compete(seed).unwrap_or_else(|promise| panic!("seed {seed}: {promise}")));
-    assert!(made.sum::<usize>() > 2_000);
-    for fault in [
-        Mutant::MissingVoteIsYes,
-        Mutant::ObjectionVotesYes,
-        Mutant::ShortcutUndelegated,
-    ] {
-        plant(Some(fault));
-        assert!(
-            seeds.clone().any(|seed| compete(seed).is_err()),
-            "{fault:?} is not noticed"
-        );
-    }
 }

@@ -3,9 +3,10 @@
 
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation;
-use ledger::limits::{LANES_MAX, SAFE_RETRIES_LEVEL};
+use ledger::limits::LANES_MAX;
 use ledger::transaction::OpenFilter;
 use ledger::transfer::{Transfer, TransferFlags};
+use raft::levels::LEVEL_MAX;
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
@@ -45,16 +46,6 @@ pub(crate) struct Sites {
 pub(crate) type World = Bank<Sites>;
 
 impl World {
-    /// Raises all groups to the format level at which chains prepare their parts as intents and take
-    /// several attempts.
-    pub(crate) fn with_intents(self) -> Self {
-        self.at_level(SAFE_RETRIES_LEVEL)
-    }
-
-    pub(crate) fn has_intents(&self) -> bool {
-        self.groups[0].level() >= SAFE_RETRIES_LEVEL
-    }
-
     /// Returns the groups of the clusters that only decide.
     pub(crate) fn deciders(&self) -> Vec<u64> {
         let deciders = self.sites.iter().filter(|site| site.decides());
@@ -75,7 +66,12 @@ impl World {
         )
     }
 
+    /// Creates one cluster with two or three groups.
     pub(crate) fn found(seed: u64) -> Self {
+        Self::found_at(seed, LEVEL_MAX)
+    }
+
+    pub(crate) fn found_at(seed: u64, level: u8) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let groups = 2 + random.next_u64() % 2;
         let site = |group| Site {
@@ -83,11 +79,15 @@ impl World {
             ledger: (group + groups) as u32,
         };
         let sites = (0..groups).map(site).collect();
-        Self::with(random, sites, None)
+        Self::with(random, sites, None, level)
     }
 
     /// Creates a world with two or three regions and up to two decision clusters.
     pub(crate) fn of_regions(seed: u64) -> Self {
+        Self::of_regions_at(seed, LEVEL_MAX)
+    }
+
+    pub(crate) fn of_regions_at(seed: u64, level: u8) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let (regions, deciders) = (2 + random.next_u64() % 2, random.next_u64() % 3);
         let (mut text, mut sites) = (String::new(), Vec::new());
@@ -117,12 +117,12 @@ impl World {
             });
         }
         let map = Regions::parse(text.as_bytes()).expect("a good map");
-        Self::with(random, sites, Some(map))
+        Self::with(random, sites, Some(map), level)
     }
 
-    fn with(random: ChaCha8Rng, sites: Vec<Site>, map: Option<Regions>) -> Self {
+    fn with(random: ChaCha8Rng, sites: Vec<Site>, map: Option<Regions>, level: u8) -> Self {
         let addresses = sites.iter().map(|site| site.address).collect();
-        let mut world = Self::empty(Sites { sites, map }, addresses, LANES_MAX).at_level(1);
+        let mut world = Self::empty(Sites { sites, map }, addresses, LANES_MAX).at_level(level);
         (world.random, world.now) = (random, 100 * SECOND);
         (world.request_ns, world.skew_ns) = (0..SECOND / 50, 300_000_000);
         for site in world.sites.clone() {
@@ -262,7 +262,7 @@ impl World {
             patience_ns: map.patience_ns,
         });
         let (resolver, first) = Resolver::begin_at(address, self.now + SECOND, local_region, 0);
-        self.run_resolver(resolver.asking_gates(), first, |world, request| {
+        self.run_resolver(resolver, first, |world, request| {
             match is_cut_off && address::cluster(request.group) != cluster {
                 true => Vec::new(),
                 false => world.execute_from(cluster, request),

@@ -70,8 +70,9 @@ impl Cursor {
     }
 }
 
-/// Returns the forms in which a reader may have been shown a change. An earlier release showed a bookmark as a plain
-/// placeholder, and a reader got only the bookmark of a transfer while it had no right to that ledger.
+/// Returns the forms in which a reader may have been shown a change. A stored cursor may be that of a bookmark
+/// shown as a plain placeholder, and a reader got only the bookmark of a transfer while it had no
+/// right to that ledger.
 fn forms(change: &Change) -> [Change; 2] {
     let number = change.number.get();
     match change.is_bookmark() {

@@ -33,7 +33,9 @@ mod client_request;
 mod client_sessions;
 mod closing;
 mod crossing;
-mod founding;
+#[cfg(test)]
+mod evictions;
+#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod joining;
 mod lookups;
@@ -327,7 +329,6 @@ impl Coordinator {
     }
 
     /// Learns how many cores a node has. Until then, it is taken to have those of the layout.
-    #[doc(hidden)]
     pub fn set_cores(&mut self, node_index: usize, cores: u16, now: Time) {
         self.sub_requests.set_cores(node_index, cores.max(1), now);
     }

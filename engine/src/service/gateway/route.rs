@@ -5,11 +5,11 @@
 //! - Each group gets its events in the order of the request, and the joined results are in that
 //!   order too.
 //! - Chains that span groups run as transactions (see [`crossing`]), after each group has executed its
-//!   ordinary part of the request. From format level 5 on, all later events of those groups run as
-//!   transactions too, to keep the order.
+//!   ordinary part of the request. All later events of those groups run as transactions too, to keep
+//!   the order.
 //! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.
 
-pub mod crossing;
+mod crossing;
 mod join;
 mod ledgers;
 
@@ -19,7 +19,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use ledger::account::{Account, AccountFlags};
 use ledger::credit_limit::CreditLimit;
-use ledger::directory::Directory;
 use ledger::pieces::{AttachmentEvent, is_piece};
 use ledger::status::{
     CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus, PutStatus,
@@ -78,7 +77,7 @@ trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned
 
     /// Returns the statuses that refuse a chain which would have to run as a cross-group transaction,
     /// or `None` if the chain may run as one.
-    fn refusal(_events: &[Self], groups: &[u64], _has_intents: bool) -> Refusal {
+    fn refusal(_events: &[Self], groups: &[u64]) -> Refusal {
         crossing::leaving(groups)
     }
 }
@@ -94,12 +93,12 @@ impl Event for Account {
         }
     }
 
-    fn refusal(events: &[Self], groups: &[u64], has_intents: bool) -> Refusal {
-        if !has_intents || groups.iter().any(|group| is_remote(*group)) {
+    fn refusal(events: &[Self], groups: &[u64]) -> Refusal {
+        if groups.iter().any(|group| is_remote(*group)) {
             return crossing::leaving(groups);
         }
         let events = view::<Transfer>(events.as_bytes());
-        crossing::refusal(events, groups, has_intents)
+        crossing::refusal(events, groups)
     }
 }
 
@@ -140,8 +139,8 @@ impl Event for Transfer {
         }
     }
 
-    fn refusal(events: &[Self], groups: &[u64], has_intents: bool) -> Refusal {
-        crossing::refusal(events, groups, has_intents)
+    fn refusal(events: &[Self], groups: &[u64]) -> Refusal {
+        crossing::refusal(events, groups)
     }
 }
 
@@ -208,7 +207,7 @@ pub(crate) fn unmapped_events(
     ledgers: Ledgers<'_>,
 ) -> Vec<(usize, Transfer)> {
     let (mut unmapped, mut start) = (Vec::new(), 0);
-    let doubts = ledgers.has_intents && !is_planted(Mutant::UnknownLedgerRefused);
+    let doubts = !is_planted(Mutant::UnknownLedgerRefused);
     let Some(remote) = ledgers.remote.filter(|_| doubts) else {
         return unmapped;
     };
@@ -236,34 +235,12 @@ pub(crate) fn unmapped_events(
     unmapped
 }
 
-/// Returns whether a request for accounts or transfers may have a chain that spans groups.
-pub(crate) fn may_cross(body: &[u8], ledgers: Ledgers<'_>) -> bool {
-    let (has_groups, has_regions) = (ledgers.directory.groups() > 1, ledgers.remote.is_some());
-    let spans = |pair: &[Transfer]| {
-        let (this, next) = (pair[0].ledger.get(), pair[1].ledger.get());
-        pair[0].seen().linked
-            && (ledgers.group_of(this) != ledgers.group_of(next)
-                || has_groups && (this == 0 || next == 0)
-                || has_regions && this != next)
-    };
-    // Accounts can be read as transfers here, because both have their ledger and the flag `linked` at
-    // the same offsets.
-    Batches::parse(body, size_of::<Transfer>())
-        .is_ok_and(|batches| batches.iter().any(|one| view(one).windows(2).any(spans)))
-}
-
 /// Returns whether a transfer is a post or a void that leaves its ledger out.
 pub(crate) fn names_no_ledger(transfer: &Transfer) -> bool {
     let flags = transfer.flags();
     transfer.ledger.get() == 0
         && (flags.has(TransferFlags::POST_PENDING_TRANSFER)
             || flags.has(TransferFlags::VOID_PENDING_TRANSFER))
-}
-
-/// Splits accounts over groups.
-#[must_use]
-pub fn accounts(body: &Bytes, batches: &Batches<'_>, groups: u64) -> Spread {
-    by_ledger::<Account>(body, batches, Ledgers::local(&Directory::new(groups)))
 }
 
 /// Splits events by the ledgers that they name.
@@ -313,26 +290,9 @@ macro_rules! split_write {
 
 ledger::operation_table!(split_write);
 
-/// Splits transfers over groups. `known` has the ledgers of pending transfers that were looked up. An
-/// event whose pending transfer was not found goes to the group of ledger 0.
-#[must_use]
-pub fn transfers(
-    body: &Bytes,
-    batches: &Batches<'_>,
-    groups: u64,
-    known: impl Fn(u128) -> Option<u32>,
-) -> Spread {
-    transfers_among(
-        body,
-        batches,
-        Ledgers::local(&Directory::new(groups)),
-        &[],
-        known,
-    )
-}
-
 /// Splits transfers over groups and regions. `assigned` has the indexes and groups of the events
-/// whose ledgers do not determine their groups.
+/// whose ledgers do not determine their groups. `known` has the ledgers of pending transfers that were
+/// looked up. An event whose pending transfer was not found goes to the group of ledger 0.
 pub(crate) fn transfers_among(
     body: &Bytes,
     batches: &Batches<'_>,
@@ -406,8 +366,8 @@ fn spread<T: Event>(
             let only = groups[0];
             let must_wait = !has_parts
                 || ledgers.moved.contains(&only)
-                || ledgers.has_intents
-                    && (is_mixed || spreading.crossed.binary_search(&only).is_ok());
+                || is_mixed
+                || spreading.crossed.binary_search(&only).is_ok();
             if hands_back && is_mixed {
                 // The whole batch goes back to the client unexecuted, because its first event
                 // determines whether the batch is an import.
@@ -418,7 +378,7 @@ fn spread<T: Event>(
                 spreading.refuse(crossing::refused(own.len(), Some(0), T::ALL_REMOTE));
             } else if !T::CAN_CROSS {
                 spreading.refuse(repeat_n(WITHDRAWN, own.len()));
-            } else if let Some(statuses) = T::refusal(own, groups, ledgers.has_intents) {
+            } else if let Some(statuses) = T::refusal(own, groups) {
                 spreading.refuse(statuses);
             } else if hands_back {
                 spreading.note_crossed(groups);

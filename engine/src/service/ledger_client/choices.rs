@@ -49,7 +49,6 @@ pub enum DemandError {
 
 impl DemandError {
     /// Checks a durability against the number of nodes that have each group, if that is fewer than all.
-    #[doc(hidden)]
     pub fn check_copies(durability: Durability, copies: Option<u8>) -> Result<(), Self> {
         match (durability, copies) {
             (_, None) => Ok(()),
@@ -143,7 +142,7 @@ impl LedgerClient {
 
 fn demanding(discovery: &Discovery, demand: Demand) -> Result<Arc<Worker>, DemandError> {
     let layout = &discovery.layout;
-    let route = Route::Demanding(Demands::new(demand, layout.nodes.len(), layout.groups));
+    let route = Route::Demanding(Demands::new(demand, layout.nodes.len()));
     let worker = Worker::start(discovery, route);
     worker.map(Arc::new).map_err(DemandError::Thread)
 }

@@ -21,16 +21,12 @@ const SHUNNED_NS: u64 = 30_000_000_000;
 struct Node {
     round_trip: Option<u64>,
     failed_at: Option<Time>,
-    /// True if the node's version does not support consistency options. It gets plain linearizable
-    /// reads, which satisfy any option.
-    is_older: bool,
 }
 
 /// The routing state of a worker that has a consistency or durability option.
 #[derive(Debug)]
 pub(super) struct Demands {
     demand: Demand,
-    founding_groups: u64,
     /// The measurements of each node, by node index.
     nodes: BTreeMap<usize, Node>,
     /// The node index of each read in flight, by sub-request id.
@@ -47,10 +43,9 @@ pub(super) struct Demands {
 }
 
 impl Demands {
-    pub(super) fn new(demand: Demand, nodes: usize, founding_groups: u64) -> Self {
+    pub(super) fn new(demand: Demand, nodes: usize) -> Self {
         Self {
             demand,
-            founding_groups,
             nodes: (0..nodes)
                 .map(|node_index| (node_index, Node::default()))
                 .collect(),
@@ -104,10 +99,8 @@ impl Demands {
                 .filter(|at| now.since(*at) < SHUNNED_NS);
             (shunned, node.round_trip)
         });
-        let (&node_index, node) = nearest.expect("a layout has nodes");
-        if !node.is_older {
-            head.group = self.demand.encode(head.group);
-        }
+        let (&node_index, _) = nearest.expect("a layout has nodes");
+        head.group = self.demand.encode(head.group);
         self.reads_in_flight.insert(head.id, node_index);
         node_index
     }
@@ -133,12 +126,8 @@ impl Demands {
             // The node has not failed. It names the leader, so it knows the group, and the group merely
             // has another version of the directory of ledgers.
             Status::UnknownGroup if head.leader != 0 => {}
-            // The node has not added this split-off group yet, so the refusal does not show that it
-            // runs an older version.
-            Status::UnknownGroup if head.group >= self.founding_groups => {
-                _ = self.redirected.insert(head.group, head.id)
-            }
-            Status::UnknownGroup if !node.is_older => node.is_older = true,
+            // The node has not added this split-off group yet, so the next try goes to the leader.
+            Status::UnknownGroup => _ = self.redirected.insert(head.group, head.id),
             Status::NotLeader if head.leader != 0 => {
                 self.redirected_at.insert((head.group, node_index), now);
                 self.redirected.insert(head.group, head.id);
@@ -153,8 +142,7 @@ impl Demands {
     }
 
     /// Handles a lost connection to a node, and returns the ids of the reads to send again.
-    pub(super) fn lost(&mut self, node_index: usize) -> Vec<u64> {
-        self.nodes.entry(node_index).or_default().is_older = false;
+    pub(super) fn lost(&self, node_index: usize) -> Vec<u64> {
         let there = self
             .reads_in_flight
             .iter()
@@ -171,7 +159,7 @@ impl Demands {
 
 #[test]
 fn reads_go_to_the_nearest_node_that_answers() {
-    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3, 8);
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3);
     let mut read = |now: u64, status| {
         let mut head = RequestHead {
             id: now,
@@ -191,14 +179,13 @@ fn reads_go_to_the_nearest_node_that_answers() {
         [0, 1, 2, 1]
     );
     assert_eq!(read(5, Status::Unavailable), (1, true));
-    assert_eq!(read(6, Status::UnknownGroup), (2, true));
-    assert_eq!(read(7, Status::Ok), (2, false), "an older program");
+    assert_eq!(read(6, Status::Ok), (2, true));
     assert_eq!(read(2 * SHUNNED_NS, Status::Ok), (1, true));
 }
 
 #[test]
 fn a_node_without_one_group_still_serves_the_others() {
-    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3, 8);
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3);
     let head = |id, group| RequestHead {
         id,
         group,
@@ -220,7 +207,7 @@ fn a_node_without_one_group_still_serves_the_others() {
 
 #[test]
 fn only_the_reads_of_the_request_that_has_closed_a_time_go_to_the_leader() {
-    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::WithinMs(100)), 3, 8);
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::WithinMs(100)), 3);
     let mut close = RequestHead {
         operation: CLOSE_TIME,
         number: 7,
@@ -238,7 +225,7 @@ fn only_the_reads_of_the_request_that_has_closed_a_time_go_to_the_leader() {
 
 #[test]
 fn a_node_that_has_not_added_a_group_yet_still_gets_the_option() {
-    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3, 8);
+    let mut demands = Demands::new(Demand::Fresh(net::demand::Freshness::Quorum), 3);
     let [mut first, mut second] = [1, 2].map(|id| RequestHead {
         id,
         group: 8,
@@ -252,7 +239,7 @@ fn a_node_that_has_not_added_a_group_yet_still_gets_the_option() {
 
 #[test]
 fn a_write_that_has_closed_a_time_keeps_its_option() {
-    let mut demands = Demands::new(Demand::Durable(net::demand::Durability::Copies(3)), 3, 8);
+    let mut demands = Demands::new(Demand::Durable(net::demand::Durability::Copies(3)), 3);
     let [mut close, mut write] = [CLOSE_TIME, ledger::instruction::operation::CREATE_TRANSFERS]
         .map(|operation| RequestHead {
             operation,

@@ -83,7 +83,6 @@ impl LedgerClient {
 
     /// Acts as [`Self::replace_attachment`], but only if the attachment last changed at the given time. The time 0
     /// makes the replacement unconditional.
-    #[doc(hidden)]
     pub fn replace_attachment_from(
         &self,
         account: u128,
@@ -153,7 +152,6 @@ impl LedgerClient {
     }
 
     /// Looks up any keys, and converts what is found.
-    #[doc(hidden)]
     pub fn details<T>(
         &self,
         keys: impl IntoIterator<Item = DetailKey>,

@@ -107,8 +107,6 @@ pub struct Dispatcher {
     sessionless: Sessionless,
     /// The fingerprint and the caller of each call that waits, and its repetitions.
     originals: BTreeMap<Key, (u128, Option<Caller>, Vec<QueuedCall>)>,
-    /// True once a gateway of an earlier release has refused a read without a session.
-    reads_need_session: bool,
     pub(super) silent_groups: SilentGroups,
     /// The caller of the last request that was made from the queue.
     last_caller: Option<Caller>,
@@ -133,7 +131,6 @@ impl Dispatcher {
             sessions: Vec::new(),
             sessionless: Sessionless::default(),
             originals: BTreeMap::new(),
-            reads_need_session: false,
             silent_groups: SilentGroups::default(),
             last_caller: None,
             identity,
@@ -387,13 +384,6 @@ impl Dispatcher {
             (Message::Reply(reply), Some(at)) if reply.operation == REGISTER => {
                 self.sessions[at].number = reply.commit
             }
-            (Message::Eviction(eviction), None)
-                if eviction.reason == Reason::NoSession
-                    && calls.iter().any(|call| !call.writes()) =>
-            {
-                self.reads_need_session = true;
-                self.put_back(calls);
-            }
             (Message::Eviction(eviction), _) => {
                 // An evicted client id cannot be used again.
                 if let Some(at) = session {
@@ -451,15 +441,10 @@ impl Dispatcher {
 
     fn evicted(&mut self, mut calls: Vec<QueuedCall>, reason: Reason, is_untouched: bool) {
         let is_forgotten = matches!(reason, Reason::NoSession | Reason::SessionTooLow);
-        // The outcome is unknown, because a gateway of an earlier release may report `InvalidBody`
-        // even after it has executed events.
-        let is_unknown = self.way == Way::Gateway
-            && reason == Reason::InvalidBody
-            && calls.iter().any(QueuedCall::writes);
         let is_of_one_call = matches!(reason, Reason::InvalidBody | Reason::InvalidBodySize);
         if is_forgotten && is_untouched {
             self.put_back(calls);
-        } else if is_forgotten || is_unknown {
+        } else if is_forgotten {
             self.fail(calls, || LedgerClientError::Forgotten);
         } else if is_of_one_call && calls.len() > 1 {
             let half = calls.len().div_ceil(2);
@@ -530,8 +515,7 @@ impl Dispatcher {
                 && session
                     .sent_at
                     .is_some_and(|at| now.since(at) >= SLOW_READ_NS);
-            let leaves =
-                is_slow && !self.reads_need_session && (is_short || session.calls.len() > 1);
+            let leaves = is_slow && (is_short || session.calls.len() > 1);
             // A gateway's protocol cannot cancel a request.
             let is_dropped = self.way != Way::Gateway
                 && !session.calls.is_empty()

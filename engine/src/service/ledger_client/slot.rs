@@ -125,14 +125,12 @@ impl<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone> Pending<R> {
 
 impl<R> Pending<R> {
     /// Returns the same result as the bytes of its records.
-    #[doc(hidden)]
     pub fn into_bytes(self) -> Pending<u8> {
         Pending::of(self.slot)
     }
 
     /// Returns true while the call only waits for an identical earlier call. Dropping it then
     /// cancels it.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_repetition(&self) -> bool {
         self.slot.state().is_repetition

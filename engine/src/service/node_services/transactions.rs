@@ -65,9 +65,8 @@ async fn resolve_group(calls: &Calls, group: u64, time: u64, from: u128) -> Opti
     } else {
         rank as u64 * PATIENCE_NS / 2
     };
-    let (resolver, first) =
+    let (mut resolver, first) =
         Resolver::begin_at(group, time.saturating_sub(head_start), local_region, from);
-    let mut resolver = resolver.asking_gates();
     if let Some(map) = &map {
         resolver = resolver.with_map(map);
     }

@@ -80,11 +80,9 @@ pub struct NodeReport {
     pub oldest_open_ns: u64,
     /// The ledgers of the accounts that other regions may debit (`accounts_of` in the map of regions).
     /// These ledgers must not move to other groups. The field is `None` until the node has looked them
-    /// up, and in reports of earlier versions.
-    #[doc(hidden)]
+    /// up.
     pub settlement_ledgers: Option<Vec<u32>>,
     /// The number of times that it has looked those accounts up.
-    #[doc(hidden)]
     pub settlement_lookups: u64,
 }
 

@@ -17,7 +17,6 @@
 mod forward;
 mod queue;
 mod rates;
-#[doc(hidden)]
 pub mod service;
 mod shares;
 mod vote_senders;

@@ -5,7 +5,6 @@
 //! with an older map would still accept payments and decisions from a surviving node of a replaced
 //! cluster.
 
-#[doc(hidden)]
 pub mod notes;
 
 use std::collections::BTreeMap;
@@ -185,7 +184,7 @@ pub enum ReconcileError {
 
 fn describe(lineage: Option<&Lineage>) -> String {
     let Some(lineage) = lineage else {
-        return "no map, or an older version of Quorate".to_owned();
+        return "no map".to_owned();
     };
     let clusters = lineage
         .iter()
@@ -323,11 +322,7 @@ fn group_0_failed(region: &str, error: ClientError) -> ReconcileError {
 
 /// Returns a time after all payments whose parts may lie in a group's lost rows, or 0 if it has accepted no loss.
 fn end_of_losses(client: &mut Client, group: GroupId) -> Result<u64, ClientError> {
-    let reply = match client.request(group, operation::GET_LOST_ROWS, Vec::new()) {
-        // A group below format level 6 has no losses.
-        Err(error) if error.is_unknown_operation() => return Ok(0),
-        reply => reply?,
-    };
+    let reply = client.request(group, operation::GET_LOST_ROWS, Vec::new())?;
     let ends = LossReport::accepted_in(&reply).map(|lost| lost.timestamp_last.get());
     Ok(ends.max().map_or(0, |end| end + LOSS_MARGIN_NS))
 }

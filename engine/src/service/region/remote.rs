@@ -9,10 +9,10 @@ use net::tls::name::Label;
 use net::tls::stream::Reception;
 use raft::ids::Time;
 use transaction::address;
-use transaction::carrier::Across;
 use transaction::mutants::{Mutant, is_planted};
 use transaction::regions::Regions;
 use transaction::routes::Routes;
+use transaction::sequence::Across;
 
 use crate::config::Layout;
 use crate::config::error::EngineError;

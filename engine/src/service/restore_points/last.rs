@@ -16,7 +16,7 @@ use backup::runner::Runner;
 use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
 use net::tls::fault::Date;
-use raft::levels::Features;
+use raft::levels::BACKUP_LEVEL;
 use transaction::Ask;
 use zerocopy::FromBytes;
 
@@ -96,7 +96,8 @@ impl Need {
     fn of(barriers: Marks, closed: Option<u64>) -> Option<Self> {
         let (changed_at, marked_at) = (barriers.changed_at.get(), barriers.marked_at.get());
         let time = match closed {
-            _ if !Features::of(barriers.level).backup => 0,
+            // A replica that has not applied the rise of its level yet has nothing to back up.
+            _ if u64::from(barriers.level) < BACKUP_LEVEL.into() => 0,
             _ if changed_at < marked_at => barriers.marked_time.get(),
             closed => closed?,
         };

@@ -1,4 +1,4 @@
-//! Keeps the ids of accounts unique in the cluster, from format level 6 on.
+//! Keeps the ids of accounts unique in the cluster.
 //!
 //! A chain first reserves its accounts as intents (prepared parts of the two-phase commit), and then
 //! queries all other groups for its ids. Of two chains that race for an id, at least one thus sees the
@@ -18,9 +18,7 @@ const TAKEN: u32 = CreateAccountStatus::ExistsWithDifferentLedger.number();
 impl CommitAttempt {
     /// Makes the chain check its ids before it is decided.
     pub(crate) fn check_ids(&mut self) {
-        self.intents
-            .iter_mut()
-            .for_each(|intents| intents.checks_ids = true);
+        self.intents.checks_ids = true;
         self.step = CommitStep::Screen;
     }
 
@@ -54,7 +52,7 @@ impl CommitAttempt {
         }
         self.abort_reason = match (taken, rivals.first()) {
             (None, None) => None,
-            _ if self.is_combined() => Some((0, RESTARTED)),
+            _ if self.intents.is_combined => Some((0, RESTARTED)),
             (Some(position), _) => Some((position, TAKEN)),
             (None, Some(&(position, is_lower))) if self.yields_to_rival(is_lower) => {
                 Some((position, RESTARTED))
@@ -84,10 +82,7 @@ impl CommitAttempt {
     /// attempt must end. Only the first open chain of a request gives way, because a later one may be
     /// competing with an earlier chain of the same request.
     fn yields_to_rival(&mut self, is_rival_lower: bool) -> bool {
-        let intents = self
-            .intents
-            .as_mut()
-            .expect("only chains with intents check ids");
+        let intents = &mut self.intents;
         self.held_rounds += u32::from(intents.is_first);
         let yields = intents.is_first && (is_rival_lower || self.held_rounds > HELD_ROUNDS_MAX);
         intents.is_blocked = !yields;

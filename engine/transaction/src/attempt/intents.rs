@@ -1,6 +1,5 @@
 //! The state and the steps with which a chain takes several attempts, and keeps its position in its
-//! request. They apply to chains that use *intents*: prepared parts whose events are validated but not
-//! executed.
+//! request.
 
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
@@ -48,6 +47,7 @@ pub(crate) struct IntentState {
     pub(crate) is_first: bool,
     /// True if a group has answered the last request to reserve with "busy".
     pub(crate) is_blocked: bool,
+    /// The hash of the events, by which a group tells apart two chains with the same number.
     pub(crate) fingerprint: u64,
     /// The number of earlier attempts.
     pub(crate) restarts: u32,
@@ -74,18 +74,10 @@ pub(crate) struct IntentState {
 }
 
 impl CommitAttempt {
-    /// Makes the chain use intents, and take several attempts.
-    pub(crate) fn with_intents(mut self, mut intents: IntentState) -> Self {
-        intents.fingerprint = numbers::fingerprint_of(&self.events);
-        self.intents = Some(intents);
-        self.with_outgoing()
-    }
-
     /// Renumbers an attempt that combines all chains, so that its number differs from the one that its
     /// first chain has when it runs alone.
     pub(crate) fn renumbered(mut self) -> Self {
-        let fingerprint = self.intents.map_or(0, |intents| intents.fingerprint);
-        self.number = numbers::next(self.number, fingerprint);
+        self.number = numbers::next(self.number, self.intents.fingerprint);
         self
     }
 
@@ -105,8 +97,7 @@ impl CommitAttempt {
     /// Assigns the first of `deciders` to a cross-region attempt that has not sent a request yet,
     /// and sets whether the payee votes straight to that group.
     pub(crate) fn begin(&mut self, deciders: &[u64], takes_shortcut: bool) {
-        let is_new = (self.intents.as_mut())
-            .is_some_and(|intents| !std::mem::replace(&mut intents.has_begun, true));
+        let is_new = !std::mem::replace(&mut self.intents.has_begun, true);
         if let Some(decider) = deciders.first().filter(|_| is_new && self.across.is_some()) {
             self.parts.retain(|part| !part.positions.is_empty());
             self.decides(*decider);
@@ -127,29 +118,29 @@ impl CommitAttempt {
     /// that one follows.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
         let status = self.parts[self.home_part].status();
-        let intents = self
-            .intents
-            .filter(|_| self.is_done() && self.restarts_at(status))?;
+        if !self.is_done() || !self.restarts_at(status) {
+            return None;
+        }
+        let intents = self.intents;
         let was_contacted = |part: &Part| part.is_remote && (part.is_held || part.answer.is_some());
         let trips = intents.trips + u32::from(self.parts.iter().any(was_contacted));
         let is_silent = |part: &Part| part.is_silent;
         let number = numbers::next(self.number, intents.fingerprint);
         let contended = |part: &Part| part.is_held && !part.is_remote;
-        Some(Self {
-            intents: Some(IntentState {
-                is_blocked: false,
-                is_unrouted: status == MOVED,
-                restarts: intents.restarts.saturating_add(1),
-                trips,
-                is_last: intents.is_last || trips >= TRIPS_MAX || self.parts.iter().any(is_silent),
-                has_begun: false,
-                // Keep the earlier conflict, because another coordinator may have ended the attempt
-                // before this one learned that the ids are still held.
-                contended: self.parts.iter().position(contended).or(intents.contended),
-                ..intents
-            }),
-            ..Self::new(number, self.events.clone(), &self.groups(), self.across).with_outgoing()
-        })
+        let intents = IntentState {
+            is_blocked: false,
+            is_unrouted: status == MOVED,
+            restarts: intents.restarts.saturating_add(1),
+            trips,
+            is_last: intents.is_last || trips >= TRIPS_MAX || self.parts.iter().any(is_silent),
+            has_begun: false,
+            // Keep the earlier conflict, because another coordinator may have ended the attempt
+            // before this one learned that the ids are still held.
+            contended: self.parts.iter().position(contended).or(intents.contended),
+            ..intents
+        };
+        let (events, groups) = (self.events.clone(), self.groups());
+        Some(Self::new(number, events, &groups, self.across, intents))
     }
 
     /// Returns the group of each event that is sent to a group.
@@ -168,9 +159,7 @@ impl CommitAttempt {
     /// cause.
     pub(super) fn adopt_cause_from_home_group(&mut self) {
         let home_part = &self.parts[self.home_part];
-        let is_void = self.intents.is_some()
-            && self.across.is_some()
-            && home_part.state() == Some(State::Void);
+        let is_void = self.across.is_some() && home_part.state() == Some(State::Void);
         if let Some(answer) = home_part.answer.filter(|_| is_void) {
             let event = (answer.event.get() as usize).min(self.events.len() - 1);
             self.abort_reason = Some((event, home_part.status()));
@@ -190,12 +179,11 @@ impl CommitAttempt {
             .filter(|part| part.is_held && part.is_remote);
         let is_held = held.clone().next().is_some();
         let is_queued = is_held && held.all(|part| part.is_queued);
-        let has_raced =
-            self.intents.is_some_and(|intents| intents.checks_ids) && self.held_rounds > 0;
+        let has_raced = self.intents.checks_ids && self.held_rounds > 0;
         let longest = match is_held && !is_planted(Mutant::RegionsRestartTogether) {
             // The chain must retry before it loses its position in the account's wait queue.
             true if is_queued => {
-                let trips = self.intents.map_or(0, |intents| u64::from(intents.trips));
+                let trips = u64::from(self.intents.trips);
                 ((1 + trips) * IN_QUEUE_BACKOFF_NS).min(BACKOFF_NS_MAX * 2 / 3)
             }
             true => BACKOFF_NS_MAX,
@@ -218,18 +206,12 @@ impl CommitAttempt {
         !self.is_blocked() && self.parts.iter().all(|part| part.answer.is_none())
     }
 
-    pub(super) fn is_combined(&self) -> bool {
-        self.intents.is_some_and(|intents| intents.is_combined)
-    }
-
     /// Enables the last-agent optimization, in which the deciding group votes last, for a combined
     /// attempt of transfers. A failed event whose index is at least `splits_from` then splits the
     /// request.
     pub(crate) fn use_last_agent(&mut self, splits_from: Option<usize>) {
-        if let Some(intents) = &mut self.intents
-            && intents.is_combined
-            && intents.flags == 0
-        {
+        let intents = &mut self.intents;
+        if intents.is_combined && intents.flags == 0 {
             (intents.has_last_agent, intents.splits_from) = (true, splits_from);
         }
     }
@@ -237,7 +219,7 @@ impl CommitAttempt {
     /// Returns the other parts if the part with this index is the last agent, which votes last and
     /// decides.
     pub(super) fn before_last_agent(&self, at: usize) -> Option<impl Iterator<Item = &Part>> {
-        let is_last_agent = at == self.decider && self.intents?.has_last_agent;
+        let is_last_agent = at == self.decider && self.intents.has_last_agent;
         let others = self.parts.iter().enumerate();
         is_last_agent.then(|| others.filter_map(move |(other, part)| (other != at).then_some(part)))
     }
@@ -251,27 +233,28 @@ impl CommitAttempt {
     }
 
     pub(super) fn imports(&self) -> bool {
-        (self.intents).is_some_and(|intents| intents.flags & Context::IMPORTS != 0)
+        self.intents.flags & Context::IMPORTS != 0
     }
 
     /// Returns the failure of the last event, if the chain is not closed.
     pub(super) fn open_end(&self) -> Option<Reason> {
         let status = CreateTransferStatus::LinkedEventChainOpen.number();
-        let is_open_ended = self.intents.is_some_and(|intents| intents.is_open_ended);
-        is_open_ended.then_some((self.events.len() - 1, status))
+        self.intents
+            .is_open_ended
+            .then_some((self.events.len() - 1, status))
     }
 
     pub(crate) fn is_blocked(&self) -> bool {
-        self.is_reserving() && self.intents.is_some_and(|intents| intents.is_blocked)
+        self.is_reserving() && self.intents.is_blocked
     }
 
     pub(crate) fn restarts(&self) -> u32 {
-        self.intents.map_or(0, |intents| intents.restarts)
+        self.intents.restarts
     }
 
     /// Returns whether the chain takes as many attempts as it needs, as it does within a cluster.
     pub(super) const fn persists(&self) -> bool {
-        self.intents.is_some() && self.across.is_none()
+        self.across.is_none()
     }
 
     /// Returns whether an attempt that is voided with this status is followed by another. An
@@ -299,9 +282,7 @@ impl CommitAttempt {
 
     /// Prepares the chain for a round in which it sends requests.
     pub(crate) fn unblock(&mut self, is_first: bool) {
-        if let Some(intents) = &mut self.intents {
-            (intents.is_blocked, intents.is_first) = (false, is_first);
-        }
+        (self.intents.is_blocked, self.intents.is_first) = (false, is_first);
     }
 
     /// Returns the local groups in which the chain has not ended.

@@ -18,39 +18,41 @@ impl CommitAttempt {
     /// Returns whether the attempt cannot begin until its events are assigned to their ledgers' new
     /// groups.
     pub(crate) fn is_unrouted(&self) -> bool {
-        self.intents.is_some_and(|intents| intents.is_unrouted)
+        self.intents.is_unrouted
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
-        self.intents.is_some_and(|intents| intents.is_outdated)
+        self.intents.is_outdated
     }
 
     pub(crate) fn routing(&self) -> usize {
-        self.intents.map_or(0, |intents| intents.routing)
+        self.intents.routing
     }
 
     /// If the attempt waits for new groups, reassigns its events by the first later routing (assignment
     /// of events to groups) that differs from its own. `newest` is the index of the last known routing.
     pub(crate) fn route(&mut self, groups_in: impl Fn(usize) -> Vec<u64>, newest: usize) {
-        let (Some(mut intents), groups) = (self.intents, self.groups()) else {
-            return;
-        };
+        let (intents, groups) = (self.intents, self.groups());
         if intents.is_unrouted
             && let Some(routing) =
                 (intents.routing + 1..=newest).find(|one| groups_in(*one) != groups)
         {
             let events = std::mem::take(&mut self.events);
-            *self =
-                Self::new(self.number, events, &groups_in(routing), self.across).with_outgoing();
-            intents = IntentState {
+            let intents = IntentState {
                 routing,
                 is_unrouted: false,
                 contended: None,
                 ..intents
             };
+            *self = Self::new(
+                self.number,
+                events,
+                &groups_in(routing),
+                self.across,
+                intents,
+            );
         }
-        intents.is_outdated = groups_in(newest) != self.groups();
-        self.intents = Some(intents);
+        self.intents.is_outdated = groups_in(newest) != self.groups();
     }
 
     /// Fails a chain that its groups refuse even under the newest version of the directory. That

@@ -56,7 +56,7 @@ impl CommitAttempt {
 
     /// Returns the request that lets the decider decide as soon as the payee has voted.
     pub(super) fn decision_by_vote(&self) -> Option<SubRequest> {
-        let resolve = votes::awaiting(self.number, self.intents?.fingerprint, self.payee()?);
+        let resolve = votes::awaiting(self.number, self.intents.fingerprint, self.payee()?);
         Some(self.resolving(self.decider, &resolve))
     }
 
@@ -78,6 +78,6 @@ impl CommitAttempt {
         let is_concealed = decider
             .answer
             .is_some_and(|answer| answer.status == CONCEALED);
-        self.intents.is_some() && decider.is_remote && is_concealed
+        decider.is_remote && is_concealed
     }
 }

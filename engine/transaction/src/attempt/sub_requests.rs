@@ -33,7 +33,6 @@ impl CommitAttempt {
         is_behind: impl Fn(u64) -> bool,
     ) -> Vec<SubRequest> {
         let only = self.only();
-        let polls_home_group = self.is_decider_silent && self.intents.is_some();
         let sub_request = |(at, part): (usize, &Part)| {
             let is_due = part.is_open() && !part.is_left && only.is_none_or(|only| only == at);
             let reserve = || self.reserve(at, after, is_behind(part.group));
@@ -55,7 +54,7 @@ impl CommitAttempt {
                     Some(resolve(self.outcome()))
                 }
                 CommitStep::Decide => {
-                    (polls_home_group && at == self.home_part).then(|| resolve(TELL))
+                    (self.is_decider_silent && at == self.home_part).then(|| resolve(TELL))
                 }
                 CommitStep::Follow => {
                     (part.is_followed() && !part.has_ended()).then(|| resolve(self.outcome()))
@@ -89,7 +88,7 @@ impl CommitAttempt {
 
     /// Returns the part that must reserve before the others, because it was contended.
     pub(super) fn only(&self) -> Option<usize> {
-        let contended = self.intents?.contended;
+        let contended = self.intents.contended;
         contended.filter(|at| self.parts[*at].is_open())
     }
 
@@ -98,7 +97,7 @@ impl CommitAttempt {
     pub(crate) fn notifications(&self) -> Vec<SubRequest> {
         // A coordinator that finds the chain already posted cannot know whether the remote groups
         // were notified, so it notifies all of them.
-        let notifies_all = self.abort_reason.is_none() && self.intents.is_some();
+        let notifies_all = self.abort_reason.is_none();
         let parts = self.parts.iter().enumerate();
         let notified = parts.filter(|(_, part)| {
             let may_wait = part.answer.is_some() || notifies_all && !part.positions.is_empty();
@@ -160,10 +159,7 @@ impl CommitAttempt {
     }
 
     fn context(&self, at: usize, now: u64, follows: bool) -> Context {
-        let mut context = Context::default();
-        let Some(intents) = self.intents else {
-            return context;
-        };
+        let (mut context, intents) = (Context::default(), &self.intents);
         context.fingerprint.set(intents.fingerprint);
         if at == self.home_part && self.decider != self.home_part {
             context.flags |= Context::GATE;
@@ -214,8 +210,7 @@ impl CommitAttempt {
             status: status.into(),
             ..Resolve::default()
         };
-        let is_ordered =
-            self.intents.is_some() && !part.is_remote && self.step < CommitStep::Follow;
+        let is_ordered = !part.is_remote && self.step < CommitStep::Follow;
         if is_ordered && !is_planted(Mutant::PostsOutOfOrder) {
             resolve = resolve.with_flags(if defers {
                 Resolve::DEFERS
@@ -224,9 +219,9 @@ impl CommitAttempt {
             });
         }
         let is_third_party = part.is_remote && !part.positions.contains(&event);
-        if self.intents.is_some() && is_third_party && is_confidential(status) {
+        if is_third_party && is_confidential(status) {
             (resolve.event, resolve.status) = (0.into(), CONCEALED.into());
-        } else if self.intents.is_some() && status != 0 {
+        } else if status != 0 {
             resolve = resolve.blaming(&self.events[event]);
         }
         self.resolving(at, &resolve)

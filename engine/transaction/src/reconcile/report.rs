@@ -15,7 +15,6 @@ pub struct Report {
     /// 5 or involve a cluster that has left the map of regions.
     pub unchecked: u64,
     /// The time before which no post was checked, because a region has accepted the loss of old rows.
-    #[doc(hidden)]
     pub lost_before: Option<u64>,
     /// The clusters that the checked payments name, but that the map of regions does not list, not even
     /// in `succeeds` or in `lost`. Any of those payments may be partial.
@@ -120,7 +119,6 @@ pub enum Obstacle {
     )]
     Refused(String, u128, CreateTransferStatus),
     /// A counter-entry in this region depends on a chain that is still open.
-    #[doc(hidden)]
     #[error("a counter-entry in region {0} waits for an open chain; run the command again")]
     Waits(String),
 }

@@ -61,7 +61,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
     if bytes.len() > MAP_BYTES_MAX {
         return Err(fail(1, Fault::TooLong(MAP_BYTES_MAX)));
     }
-    let text = syntax::decode(bytes).map_err(|line| fail(line, Fault::NotText))?;
+    let text = foundation::text::decode(bytes).map_err(|error| fail(error.line, Fault::NotText))?;
     let source = Source { text: &text };
     let table = DeTable::parse(&text).map_err(|error| {
         let line = source.line(error.span().unwrap_or(0..0));

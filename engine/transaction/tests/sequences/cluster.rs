@@ -3,15 +3,13 @@
 use ledger::account::Account;
 use ledger::change::{Change, ChangeEvent, ChangesFilter};
 use ledger::instruction::operation;
-use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::status::CreateResult;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
-use raft::levels::{Features, ORIGINS_LEVEL};
+use raft::levels::LEVEL_MAX;
 use raft::state_machine::{Command, HeldCommands, StateMachine};
-use transaction::carrier::Chain;
 use transaction::resolver::{PATIENCE_NS, Resolver};
-use transaction::sequence::{IntentCoordinator, Member};
+use transaction::sequence::{Chain, IntentCoordinator, Member};
 use transaction::{Ask, numbers};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
@@ -21,18 +19,12 @@ pub(crate) type Cluster = Bank<()>;
 
 impl Cluster {
     pub(crate) fn new(groups: u64, accounts: &[Account]) -> Self {
-        let mut cluster =
-            Self::empty((), (0..groups).collect(), groups).at_level(SAFE_RETRIES_LEVEL);
+        let mut cluster = Self::empty((), (0..groups).collect(), groups).at_level(LEVEL_MAX);
         for account in accounts {
             let group = cluster.group_of(account.ledger.get());
             cluster.send(group, operation::CREATE_ACCOUNTS, account.as_bytes());
         }
         cluster
-    }
-
-    /// Raises all groups to the format level from which waiting events are queued and served in order.
-    pub(crate) fn with_lines(self) -> Self {
-        self.at_level(ORIGINS_LEVEL)
     }
 
     pub(crate) fn group_of(&self, ledger: u32) -> u64 {
@@ -78,7 +70,7 @@ impl Cluster {
             member
         };
         let members = (0..).zip(chains(events)).map(member).collect();
-        Coordinator::new(members, Features::of(self.groups[0].level()).last_agent)
+        Coordinator::new(members)
     }
 
     /// Lets a group's resolver end all transactions, as if they had been open for too long.
@@ -129,12 +121,8 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(crate) fn new(members: Vec<Member>, has_last_agent: bool) -> Self {
+    pub(crate) fn new(members: Vec<Member>) -> Self {
         let mut sequence = IntentCoordinator::new(members, 0, &[]);
-        if has_last_agent {
-            transaction::sequence::split_small_requests(true);
-            sequence = sequence.with_last_agent();
-        }
         Self {
             requests: sequence.asks(),
             sequence,

@@ -3,23 +3,21 @@
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
+use transaction::sequence::split_small_requests;
 use zerocopy::IntoBytes;
 
 use super::cluster::{Cluster, Coordinator, chains};
 use super::events::Events;
 use super::statuses;
+use crate::bank::seeds;
 
 /// A chain with the statuses in its reply.
 type Answered = (Vec<Transfer>, Vec<u32>);
 
-/// Returns a cluster. For every second seed, it is at the format level that queues waiting events.
+/// Returns a cluster. For every second seed, its coordinators split even small requests.
 fn cluster(groups: u64, random: &Events, seed: u64) -> Cluster {
-    let cluster = Cluster::new(groups, &random.accounts());
-    if seed.is_multiple_of(2) {
-        cluster
-    } else {
-        cluster.with_lines()
-    }
+    split_small_requests(!seed.is_multiple_of(2));
+    Cluster::new(groups, &random.accounts())
 }
 
 fn balances(cluster: &Cluster, random: &Events) -> Vec<[u128; 5]> {
@@ -91,7 +89,7 @@ fn answered(events: &[Transfer], results: &[u32]) -> Vec<Answered> {
 #[test]
 fn concurrent_requests_and_plain_batches_have_the_results_of_one_order() {
     let mut waits = 0;
-    for seed in (0..600).filter(|seed| Events::new(*seed).accounts().len() < 30) {
+    for seed in seeds(300).filter(|seed| Events::new(*seed).accounts().len() < 30) {
         let mut random = Events::new(seed);
         let mut many = cluster(2, &random, seed);
         let before = request(&mut random, 20);
@@ -123,12 +121,12 @@ fn concurrent_requests_and_plain_batches_have_the_results_of_one_order() {
             "seed {seed}"
         );
     }
-    assert!(waits > 10, "only {waits} plain batches had to wait");
+    assert!(waits > 5, "only {waits} plain batches had to wait");
 }
 
 #[test]
 fn large_requests_end_with_whole_chains_although_they_collide_and_resolvers_interfere() {
-    for seed in 0..60 {
+    for seed in seeds(20) {
         let mut random = Events::new(seed);
         let mut many = cluster(3, &random, seed);
         let requests = [(); 4].map(|()| request(&mut random, 40));

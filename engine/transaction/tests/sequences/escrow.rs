@@ -77,5 +77,5 @@ fn a_chain_cannot_count_on_what_a_balancing_transfer_may_pay_in() {
         pay(4, 1_002, CUSTOMER, 5, F::BALANCING_DEBIT | F::LINKED),
         pay(5, CUSTOMER, 1_001, 10, F::NONE),
     ];
-    assert!(bank.with_lines().groups[1].is_held(CREATE_TRANSFERS, chain.as_bytes()));
+    assert!(bank.groups[1].is_held(CREATE_TRANSFERS, chain.as_bytes()));
 }

@@ -38,7 +38,8 @@ fn request(failing: &[usize]) -> Vec<Transfer> {
 /// Runs such a request, and returns its rounds and the number of events that it has sent to group 1.
 /// It returns `None` if the statuses are not those of a single group.
 fn cost_of(failing: &[usize]) -> Option<(u32, usize)> {
-    let (mut many, events) = (bank(2).with_lines(), request(failing));
+    transaction::sequence::split_small_requests(true);
+    let (mut many, events) = (bank(2), request(failing));
     let accounts = (many.groups.iter())
         .flat_map(|group| (1_001..2_005).filter_map(|id| group.account(id)))
         .map(|account| ledger::account::Account {
@@ -66,7 +67,7 @@ fn cost_of(failing: &[usize]) -> Option<(u32, usize)> {
 
 #[test]
 fn the_deciding_group_gets_one_request_if_no_event_fails() {
-    let mut bank = bank(2).with_lines();
+    let mut bank = bank(2);
     let before = bank.log.len();
     bank.coordinator(1, &request(&[])).finish(&mut bank);
     let groups = bank.log[before..].iter().map(|(_, group, _)| *group);
@@ -100,7 +101,7 @@ fn a_last_agent_that_overrules_another_group_is_noticed() {
 /// Returns the status of a payment in the deciding group that needs money which another open
 /// transaction has reserved.
 fn status_beside_an_intent() -> u32 {
-    let mut bank = bank(2).with_lines();
+    let mut bank = bank(2);
     bank.create(1, &[pay(1, 1_001, CUSTOMER, 10, F::NONE)]);
     let chain = [
         pay(2, CUSTOMER, 1_001, 5, F::LINKED),

@@ -1,5 +1,4 @@
-//! From format level 6 on, an event waits only for what it depends on, and waiting events are served in
-//! order.
+//! An event waits only for what it depends on, and waiting events are served in order.
 
 use ledger::change::{Change, ChangesFilter};
 use ledger::credit_limit::CreditLimit;
@@ -19,7 +18,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// Returns a bank whose customer has 1,000.
 fn funded() -> Cluster {
-    let mut bank = bank(1).with_lines();
+    let mut bank = bank(1);
     bank.create(1, &[pay(1, 1_001, CUSTOMER, 1_000, F::NONE)]);
     bank
 }

@@ -9,14 +9,10 @@ use shard::sessions::{self, Once};
 use shard::shard::orders::CORE;
 use shard::shard::reads::CLAIM;
 use transaction::address;
-use transaction::mutants::{Mutant, is_planted};
 
 use crate::service::gateway::coordinator::client_request::RequestStep;
-use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::plan::Phase;
-use crate::service::gateway::coordinator::sub_requests::{
-    CALL, SubRequest, SubRequestState, UNAWAITED,
-};
+use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequest, UNAWAITED};
 use crate::service::gateway::coordinator::{Coordinator, Effect, calls};
 use crate::service::gateway::once::LEDGER_ONCE;
 use crate::telemetry::notices::Severity;
@@ -120,8 +116,7 @@ impl Coordinator {
             return self.take_step(sub_request.in_flight, RequestStep::Reply(results), now, out);
         }
         if !is_remote && (head.is_deferred() || self.has_to_wait(sub_request, head, &body)) {
-            let is_held = head.status != Status::UnknownOperation;
-            return self.wait_or_withdraw(head.id, is_held, now, out);
+            return self.wait_or_withdraw(head.id, true, now, out);
         }
         match head.status {
             Status::Ok => self.part_done(head.id, head, body, now, out),
@@ -138,21 +133,6 @@ impl Coordinator {
     /// Returns true if this answer of a core only means that the sub-request has to be repeated
     /// later.
     fn has_to_wait(&self, sub_request: &SubRequest, head: &ReplyHead, body: &[u8]) -> bool {
-        if head.status == Status::UnknownOperation
-            && let Some(request) = self.requests.all.get(&sub_request.in_flight)
-            && matches!(request.phase, Phase::Founding | Phase::Cross(_))
-        {
-            // Only the leader's refusal is final. A follower of an older version decides from its
-            // own state, which may be that of an empty disk.
-            let leaders = &self.sub_requests.routing.leaders;
-            let leader = leaders.get(&sub_request.group).filter(|_| head.leader != 0);
-            let is_from_leader =
-                matches!(sub_request.state, SubRequestState::Sent(at, _) if Some(&at) == leader);
-            let may_refuse =
-                matches!(request.phase, Phase::Founding) || request.may_refuse_chains();
-            let is_final = is_from_leader && may_refuse;
-            return !is_final && !is_planted(Mutant::AnyRefusalIsFinal);
-        }
         // A write can pass admission and still find one of the ledger's tables full, if requests
         // admitted at the same time have filled that table.
         let is_once = |once: &Once| [once.operation, once.told].contains(&sub_request.operation);
@@ -170,7 +150,7 @@ impl Coordinator {
 
     /// Handles a core's permanent refusal of a sub-request.
     fn refused(&mut self, part_id: u64, status: Status, now: Time, out: &mut Vec<Effect>) {
-        let (refused, routing) = (&self.sub_requests.all[&part_id], &self.sub_requests.routing);
+        let refused = &self.sub_requests.all[&part_id];
         let (id, part) = (refused.in_flight, refused.part);
         let Some(request) = self.requests.all.get_mut(&id) else {
             return;
@@ -180,15 +160,7 @@ impl Coordinator {
             Status::TooLarge => Reason::InvalidBodySize,
             _ => Reason::InvalidOperation,
         };
-        // A node of version 1 supports neither cross-group chains nor closed timestamps.
-        let is_unknown = status == Status::UnknownOperation;
         let step = match &request.phase {
-            Phase::Cross(crossings) if is_unknown => {
-                (self.notes).add(request.connection, Note::ChainTooEarly, routing);
-                request.created(crossings.refusal(), routing)
-            }
-            Phase::Founding if is_unknown => request.split(routing),
-            Phase::Close(_) if is_unknown => request.read_until(0, routing),
             Phase::Spread(_) => {
                 request.refused.get_or_insert((reason, 0)).1 += 1;
                 self.sub_requests.remove(part_id);
@@ -197,9 +169,6 @@ impl Coordinator {
             Phase::Cross(_) => RequestStep::Evict(Reason::NoSession),
             _ => RequestStep::Evict(reason),
         };
-        if matches!(step, RequestStep::Enter(..)) {
-            self.sub_requests.remove_all(&request.sub_requests);
-        }
         self.take_step(id, step, now, out);
     }
 

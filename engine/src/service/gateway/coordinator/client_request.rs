@@ -11,9 +11,7 @@ use bytes::Bytes;
 use ledger::directory::Directory;
 use ledger::instruction::operation::SET_CREDIT_LIMITS;
 use ledger::operations::Operation;
-use ledger::pieces::is_piece;
 use ledger::status::CreateResult;
-use ledger::transfer::Transfer;
 use net::request::{ReplyHead, Status};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::Batches;
@@ -22,10 +20,7 @@ use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
 use raft::caller::Caller;
 use raft::ids::Time;
-use raft::levels::Features;
-use raft::levels::ORIGINS_LEVEL;
 use shard::sessions::{self, Outcome};
-use zerocopy::FromBytes;
 
 use crate::service::gateway::coordinator::ClientConnectionId;
 use crate::service::gateway::coordinator::affinity::Affinities;
@@ -77,11 +72,6 @@ pub(super) struct ClientRequest {
     shape: Option<Shape>,
     /// The client identity under which the client's session was registered.
     pub(super) origin: Origin,
-    /// The format level of group 0, copied from the cached session.
-    pub(super) level: Option<u32>,
-    /// True once the coordinator has checked whether the request must wait for a new cluster to
-    /// leave format level 0.
-    pub(super) has_checked_founding: bool,
     /// The number of phases so far that may have executed some events.
     pub(super) writes: u32,
     pub(super) phase: Phase,
@@ -121,8 +111,6 @@ impl ClientRequest {
             older,
             shape: shape_of(request.operation),
             origin: 0,
-            level: None,
-            has_checked_founding: false,
             writes: 0,
             phase: Phase::Session,
             rerouting: Rerouting::default(),
@@ -174,19 +162,9 @@ impl ClientRequest {
         u32::try_from(self.request.session).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn features(&self) -> Features {
-        Features::of(self.level.unwrap_or(0))
-    }
-
-    /// Returns true if this request's cross-group chains use intents (prepared parts of a two-phase
-    /// commit), which need format level 5.
-    pub(super) fn has_intents(&self) -> bool {
-        self.features().intents
-    }
-
     /// Returns true if the request creates accounts whose ids must be new to all groups.
     pub(super) fn checks_ids(&self) -> bool {
-        self.request.operation == operation::CREATE_ACCOUNTS && self.features().unique_account_ids
+        self.request.operation == operation::CREATE_ACCOUNTS
     }
 
     /// Drops the rows of the answers so far that cannot be part of the reply to a query.
@@ -219,10 +197,8 @@ impl ClientRequest {
             version,
             moved: &self.rerouting.moved,
             remote: routing.remote.as_ref(),
-            has_intents: self.has_intents(),
-            has_local_lookups: routing.features.local_lookups,
             checks_ids: self.checks_ids() && directory.groups_at(version) > 1,
-            chains: self.chains(routing),
+            chains: self.chains(),
         }
     }
 
@@ -232,34 +208,13 @@ impl ClientRequest {
         if self.rerouting.version > newest {
             return self.read_directory();
         }
-        if newest > 0 {
-            self.level = self.level.max(Some(ORIGINS_LEVEL.into()));
-        }
         if self.request.operation == SET_CREDIT_LIMITS && !self.is_of_ledger_client() {
             self.rerouting.version = newest;
-        }
-        if !self.features().details && self.sends_details_away(routing) {
-            return RequestStep::Evict(Reason::InvalidOperation);
         }
         self.rerouting.directory = Some(Arc::clone(&routing.directory));
         let (operation, ledgers) = (self.request.operation, self.ledgers(routing));
         let plan = plan::parts(operation, self.shape(), &self.body, ledgers, self.origin);
         self.follow(plan)
-    }
-
-    /// Returns whether the request has a transfer with details for another region. A group below format level 6 would
-    /// send those details there without checking the rules on data residency.
-    fn sends_details_away(&self, routing: &Routing) -> bool {
-        let events = <[Transfer]>::ref_from_bytes(&self.body).unwrap_or_default();
-        let remote = routing
-            .remote
-            .as_ref()
-            .filter(|_| self.request.operation == operation::CREATE_TRANSFERS);
-        remote.is_some_and(|remote| {
-            events
-                .iter()
-                .any(|one| is_piece(one) && remote.group_of(one.ledger.get()).is_some())
-        })
     }
 
     /// Enters a planned phase. If the request has suspended transactions, the planned writes are left
@@ -324,8 +279,8 @@ impl ClientRequest {
         Ok((withdrawn.flatten()).unwrap_or_else(|| body.slice(..results.len())))
     }
 
-    /// Replies to a create request. If a group below format level 2 has reported a full table, the
-    /// gateway evicts the session, because TigerBeetle clients abort on unknown statuses.
+    /// Replies to a create request. If a result has one of Quorate's own statuses, the gateway evicts
+    /// the session of a TigerBeetle client, which would abort on a status that it does not know.
     pub(super) fn created(&self, joined: Option<Bytes>, routing: &Routing) -> RequestStep {
         let knows_all_statuses = routing.own.is_none() || self.is_of_ledger_client();
         match joined {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Reason, Request};
-use net::tigerbeetle::operation::{CREATE_ACCOUNTS, REGISTER};
+use net::tigerbeetle::operation::REGISTER;
 use raft::ids::Time;
-use raft::levels::Features;
+use raft::levels::LEVEL_MIN;
 use rustc_hash::FxHashMap;
 use shard::sessions;
 
@@ -21,6 +21,9 @@ use crate::service::gateway::limits;
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::registrations::Registrations;
 
+/// The number of the session that all auditors share.
+const AUDITORS_SESSION: u32 = u32::MAX;
+
 /// The cached state of a client's session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Known {
@@ -31,8 +34,6 @@ pub(super) struct Known {
     checked_at: Time,
     /// The number of the newest request that this coordinator has seen in the session.
     pub(super) number: u32,
-    /// The format level of group 0, if the answering node reported it. Older versions do not.
-    pub(super) level: Option<u32>,
 }
 
 /// The sessions of one coordinator's clients.
@@ -74,14 +75,10 @@ impl ClientSessions {
     }
 
     /// Returns the session of a request, unless group 0 has to confirm it first.
-    pub(super) fn cached(&mut self, request: &Request, groups: u64, now: Time) -> Option<Known> {
-        // Account ids must be unique across groups as soon as the cluster's format level supports
-        // that, so a cached lower level is not trusted.
-        let needs_level = request.operation == CREATE_ACCOUNTS && groups > 1;
+    pub(super) fn cached(&mut self, request: &Request, now: Time) -> Option<Known> {
         let known = self.known.get_mut(&request.client).filter(|known| {
             u64::from(known.session) == request.session
                 && now.since(known.checked_at) < limits::KNOWN_NS
-                && (!needs_level || Features::of(known.level.unwrap_or(0)).unique_account_ids)
         })?;
         known.number = request.number;
         Some(*known)
@@ -92,6 +89,7 @@ impl ClientSessions {
         &mut self,
         checked: &ClientRequest,
         answer: &[u8],
+        routing: &Routing,
         now: Time,
     ) -> Result<Known, Reason> {
         let number_at = |at: usize| {
@@ -99,7 +97,6 @@ impl ClientSessions {
             Some(u32::from_le_bytes(*bytes))
         };
         // The answer has four 32-bit fields: session, last request, client identity and format level.
-        // Older versions omit the last fields.
         let session = match number_at(0) {
             Some(session) if u64::from(session) == checked.request.session => session,
             Some(session) if u64::from(session) > checked.request.session => {
@@ -107,6 +104,12 @@ impl ClientSessions {
             }
             _ => return Err(Reason::NoSession),
         };
+        // Groups that an earlier release runs at an old level would misread the requests of a transaction.
+        // An auditor begins none, and is told no level.
+        let may_cross = routing.has_several_groups() && session != AUDITORS_SESSION;
+        if may_cross && number_at(12).unwrap_or(0) < LEVEL_MIN.into() {
+            return Err(Reason::ReleaseTooHigh);
+        }
         self.presence.given(session);
         let known = Known {
             session,
@@ -114,7 +117,6 @@ impl ClientSessions {
             release: checked.release,
             checked_at: now,
             number: checked.request.number,
-            level: number_at(12),
         };
         // Writes rely on the session cache, so an answer that may be stale is not cached.
         if !checked.may_be_stale {
@@ -130,9 +132,9 @@ impl ClientSessions {
         self.presence.given(session);
         self.presence.seen(connection, client, session.into());
         // Cache the session only if no request can reach several groups. A request for several groups
-        // needs the format level and the client identity from group 0, because another gateway may have
-        // registered the session first.
-        if routing.directory.groups() == 1 && routing.remote.is_none() {
+        // needs the client identity from group 0, because another gateway may have registered the session
+        // first.
+        if !routing.has_several_groups() {
             self.remember(
                 client,
                 Known::new(session, connection.origin, request.release, now),
@@ -184,7 +186,6 @@ impl Known {
             release,
             checked_at: now,
             number: 0,
-            level: None,
         }
     }
 }

@@ -173,7 +173,7 @@ impl ClientRequest {
     }
 
     /// Starts the request's reads, limited to timestamps up to `end`. An `end` of 0 means no limit.
-    pub(super) fn read_until(&self, end: u64, routing: &Routing) -> RequestStep {
+    fn read_until(&self, end: u64, routing: &Routing) -> RequestStep {
         let body = match end {
             0 => self.body.clone(),
             _ => until(self.request.operation, &self.body, end),

@@ -8,19 +8,16 @@
 
 use bytes::Bytes;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
-use ledger::transaction::number;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use shard::sessions;
-use transaction::carrier::{Chain, ReservationCoordinator};
+use transaction::address;
 use transaction::request_chains::{ChainSpan, RequestEvents};
 use transaction::sequence::IntentCoordinator;
-use transaction::{ChainCoordinator, address};
 
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::gateway::coordinator::notes::{Note, Notes};
 use crate::service::gateway::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
-use crate::service::gateway::route::crossing::leaving;
 use crate::service::gateway::route::{self, Spread};
 use crate::service::region::remote::RemoteRegions;
 
@@ -28,9 +25,7 @@ use crate::service::region::remote::RemoteRegions;
 pub(super) struct Crossings {
     spread: Spread,
     answers: Vec<Bytes>,
-    coordinator: ChainCoordinator,
-    /// True once groups have answered a round of sub-requests for these transactions.
-    has_begun: bool,
+    coordinator: IntentCoordinator,
 }
 
 impl std::fmt::Debug for Crossings {
@@ -41,19 +36,7 @@ impl std::fmt::Debug for Crossings {
 
 impl Crossings {
     pub(super) const fn pause_ns(&self) -> u64 {
-        match &self.coordinator {
-            ChainCoordinator::Intents(sequence) => sequence.pause_ns(),
-            ChainCoordinator::Reservations(carrier) => carrier.pause_ns(),
-        }
-    }
-
-    /// Returns the reply that refuses the chains because a group does not support them yet. The
-    /// transaction resolvers release what other groups have reserved.
-    pub(super) fn refusal(&self) -> Option<Bytes> {
-        let refused = |chain: &ChainSpan| leaving(&self.spread.groups[chain.events.clone()]);
-        let statuses = self.spread.crossings.iter().filter_map(refused).flatten();
-        let results = Vec::from_iter(statuses.map(|status| CreateResult::new(0, status)));
-        self.spread.join_all(&self.answers, &results)
+        self.coordinator.pause_ns()
     }
 }
 
@@ -77,40 +60,36 @@ impl ClientRequest {
             }
             Phase::Spread(spread) => Box::new(Crossings {
                 coordinator: coordinator_of(self, &spread, routing),
-                has_begun: false,
                 spread,
                 answers,
             }),
             Phase::Cross(mut crossings) => {
-                crossings.has_begun = true;
-                let Ok((_, after)) = crossings.coordinator.answered(&answers) else {
+                if crossings.coordinator.answered(&answers).is_err() {
                     return self.created(None, routing);
-                };
-                self.time = self.time.max(after);
+                }
+                self.time = self.time.max(crossings.coordinator.after());
                 crossings
             }
             _ => unreachable!("only these cross"),
         };
         let remote = routing.remote.as_ref();
-        if let (ChainCoordinator::Intents(sequence), Some(remote)) =
-            (&mut crossings.coordinator, remote)
-        {
-            sequence.follow_successors(remote.map());
+        if let Some(remote) = remote {
+            crossings.coordinator.follow_successors(remote.map());
         }
-        let (round, notifications) = crossings.coordinator.next_round();
+        let round = crossings.coordinator.asks();
         let put = |planned: transaction::Ask| PlannedRequest {
             group: remote.map_or(planned.group, |remote| remote.seen_from_here(planned.group)),
             operation: planned.operation,
             body: planned.body.into(),
         };
-        news.extend(notifications.into_iter().map(put));
+        news.extend(crossings.coordinator.take_news().into_iter().map(put));
         if !round.is_empty() {
             return RequestStep::Enter(
                 Phase::Cross(crossings),
                 round.into_iter().map(put).collect(),
             );
         }
-        if matches!(&crossings.coordinator, ChainCoordinator::Intents(one) if one.is_unrouted()) {
+        if crossings.coordinator.is_unrouted() {
             self.rerouting.suspended = Some(crossings);
             return self.read_directory();
         }
@@ -129,13 +108,11 @@ impl ClientRequest {
             &crossings.spread.crossings,
             self.directory(routing).groups(),
         );
-        if let ChainCoordinator::Intents(sequence) = &mut crossings.coordinator {
-            let later = replanned
-                .later_groups
-                .iter()
-                .map(|one| addresses(one, chains, routing));
-            sequence.reroute(later.collect(), groups, self.rerouting.is_settled);
-        }
+        let later = replanned.later_groups.iter();
+        let later = later.map(|one| addresses(one, chains, routing)).collect();
+        crossings
+            .coordinator
+            .reroute(later, groups, self.rerouting.is_settled);
         crossings
     }
 
@@ -145,7 +122,7 @@ impl ClientRequest {
         routing: &Routing,
         notes: &mut Notes,
     ) -> RequestStep {
-        let mut results = crossings.coordinator.results();
+        let mut results = crossings.coordinator.event_results();
         if routing.own.is_some() && !self.is_of_ledger_client() {
             in_tigerbeetles_terms(&mut results, self.request.operation);
         }
@@ -178,13 +155,6 @@ impl ClientRequest {
         {
             notes.add(self.connection, note, routing);
         }
-    }
-
-    /// Returns true if the request's chains may be refused when a group does not support
-    /// transactions. A refusal is correct only while no part of them can have been executed. After
-    /// that, the request must wait until the group is upgraded.
-    pub(super) fn may_refuse_chains(&self) -> bool {
-        matches!(&self.phase, Phase::Cross(chains) if !chains.has_begun) && !self.has_intents()
     }
 }
 
@@ -224,7 +194,7 @@ fn coordinator_of(
     in_flight: &ClientRequest,
     spread: &Spread,
     routing: &Routing,
-) -> ChainCoordinator {
+) -> IntentCoordinator {
     let (layout, remote) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let (cluster, across) = (layout.cluster, remote.map(RemoteRegions::across));
@@ -234,21 +204,9 @@ fn coordinator_of(
         chain.across = across.filter(|_| leaves_region(&spread.groups[chain.events.clone()]));
     }
     let addresses = |groups: &Vec<u64>| addresses(groups, &spread.crossings, routing);
-    let (events, groups) = (spread.events(), addresses(&spread.groups));
-    if !in_flight.has_intents() {
-        let chain = |chain: ChainSpan| Chain {
-            // Number the transaction as older versions do, because a gateway of such a version may be
-            // executing the same request.
-            number: number(cluster, session, request, chain.events.start as u16),
-            events: chain.events.map(|at| (groups[at], events[at])).collect(),
-            across: chain.across,
-        };
-        let chains = chains.into_iter().map(chain).collect();
-        return ChainCoordinator::Reservations(ReservationCoordinator::new(chains, in_flight.time));
-    }
     let events = RequestEvents {
-        events: events.to_vec(),
-        groups,
+        events: spread.events().to_vec(),
+        groups: addresses(&spread.groups),
         later_groups: spread.later_groups.iter().map(addresses).collect(),
         routing: 0,
         origin: (
@@ -259,13 +217,12 @@ fn coordinator_of(
     };
     let deciders = remote.map(RemoteRegions::deciders).unwrap_or_default();
     let routes = remote.map(RemoteRegions::routes).unwrap_or_default();
-    let mut sequence =
+    let coordinator =
         IntentCoordinator::of_request(events, chains, in_flight.time, &deciders).by_routes(&routes);
-    if in_flight.features().last_agent {
-        sequence = sequence.with_last_agent();
+    match in_flight.checks_ids() {
+        true => {
+            coordinator.unique_among(in_flight.directory(routing).groups(), routing.own.is_none())
+        }
+        false => coordinator,
     }
-    ChainCoordinator::Intents(Box::new(match in_flight.checks_ids() {
-        true => sequence.unique_among(in_flight.directory(routing).groups(), routing.own.is_none()),
-        false => sequence,
-    }))
 }

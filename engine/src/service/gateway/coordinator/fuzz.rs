@@ -11,8 +11,8 @@ use crate::service::gateway::route::Ledgers;
 use crate::service::gateway::shapes::shape_of;
 
 /// Plans a request, and then merges the groups' answers, using the request's body in place of each
-/// answer. The first byte is the operation. The second chooses the client's release, the number of
-/// groups and the format level. Returns whether the request is accepted.
+/// answer. The first byte is the operation. The second chooses the client's release and the number of
+/// groups. Returns whether the request is accepted.
 ///
 /// # Panics
 /// If an event is lost or doubled, or a sub-request goes to a group that does not exist.
@@ -34,10 +34,7 @@ pub fn check(bytes: &[u8]) -> bool {
         return false;
     };
     let directory = &ledger::directory::Directory::new(groups);
-    let ledgers = Ledgers {
-        has_intents: choice & 8 != 0,
-        ..Ledgers::local(directory)
-    };
+    let ledgers = Ledgers::local(directory);
     let (phase, planned) = plan::parts(operation, shape, &body, ledgers, 1);
     assert!(planned.iter().all(|ask| ask.group < groups));
     let answers = vec![body.clone(); planned.len()];

@@ -1,10 +1,9 @@
 //! The reads that some requests for transfers need before they can be split over groups.
 //!
-//! - A post or a void may omit its ledger, so its pending transfer is looked up. From format level 5
-//!   on, the event's own id is looked up too, because an event whose id is already used must go to the
-//!   group that has used it.
-//! - From level 6 on, the old history is searched only in a second round, for the pending transfers that no group
-//!   has elsewhere. The post of an open pending transfer thus never waits for the object store.
+//! - A post or a void may omit its ledger, so its pending transfer is looked up. The event's own id is
+//!   looked up too, because an event whose id is already used must go to the group that has used it.
+//! - The old history is searched only in a second round, for the pending transfers that no group has
+//!   elsewhere. The post of an open pending transfer thus never waits for the object store.
 //! - A chain may have an event in a ledger that is not in the node's map of regions. If this cluster
 //!   has the event's account in that ledger, the ledger is local. Otherwise it may belong to a region
 //!   that only other nodes know so far, and one of those nodes may be executing the chain. So the chain
@@ -59,11 +58,7 @@ impl Lookups {
         batches: &Batches<'_>,
         ledgers: Ledgers<'_>,
     ) -> Option<(Self, Vec<PlannedRequest>)> {
-        let round = match ledgers.has_local_lookups {
-            true => Round::Local,
-            false => Round::Whole(FxHashMap::default()),
-        };
-        Self::of_round(batches, ledgers, round)
+        Self::of_round(batches, ledgers, Round::Local)
     }
 
     fn of_round(
@@ -96,7 +91,7 @@ impl Lookups {
             }
         };
         let transfer_answers = planned.len();
-        if transfer_answers > 0 && ledgers.has_intents {
+        if transfer_answers > 0 {
             // Also search the used ids for `pending_id`, because that is the only way to find the
             // pending transfer of a client that may write but not read.
             let ids = without_ledger(batches).flat_map(|(_, event)| {
@@ -133,13 +128,10 @@ impl Lookups {
         let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
         let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
         let (mut pendings, mut used) = (FxHashMap::default(), FxHashMap::default());
-        // If several groups have the id, use the lowest group, as a lookup does. Below format level 5,
-        // use the highest, as older gateways do.
+        // If several groups have the id, use the lowest group, as a lookup does.
         for answer in transfers {
             for one in <[Transfer]>::ref_from_bytes(answer).ok()? {
-                if !ledgers.has_intents || !pendings.contains_key(&one.id.get()) {
-                    pendings.insert(one.id.get(), one.ledger.get());
-                }
+                pendings.entry(one.id.get()).or_insert(one.ledger.get());
             }
         }
         for (group, answer) in (0..ledgers.directory.groups()).cycle().zip(ids) {
@@ -229,11 +221,7 @@ fn only_the_pending_transfers_that_no_group_has_at_hand_are_searched_in_old_hist
     use zerocopy::IntoBytes;
 
     let directory = ledger::directory::Directory::new(2);
-    let ledgers = Ledgers {
-        has_intents: true,
-        has_local_lookups: true,
-        ..Ledgers::local(&directory)
-    };
+    let ledgers = Ledgers::local(&directory);
     let posts = [(11, 1), (12, 2)].map(|(id, hold)| Transfer::new(id, 0, 0).posting(hold));
     let mut body = posts.as_bytes().to_vec();
     net::tigerbeetle::batches::close(&mut body, 0, &[2], size_of::<Transfer>());

@@ -22,8 +22,6 @@ pub(crate) enum Note {
     },
     /// A chain over several groups was refused for a mistake in it.
     ChainRefused(CreateTransferStatus),
-    /// A group's format level is too low for a chain over several groups.
-    ChainTooEarly,
 }
 
 /// Lines for the log, with the connections that they are about.
@@ -37,7 +35,7 @@ impl Notes {
     }
 
     pub(super) fn add(&mut self, connection: ClientConnectionId, note: Note, routing: &Routing) {
-        let is_of_chain = matches!(note, Note::ChainRefused(_) | Note::ChainTooEarly);
+        let is_of_chain = matches!(note, Note::ChainRefused(_));
         if routing.own.is_some() {
             self.0.push((connection, note));
         } else if is_of_chain && self.0.iter().all(|(_, logged)| *logged != note) {
@@ -78,13 +76,10 @@ impl Note {
                 "it asks for cluster {requested}, and this is cluster {cluster}; start it with that number"
             ),
             Self::NotAClient => "it is not a client: it sends replica messages".to_owned(),
-            Self::ChainTooEarly => {
-                "a chain over several groups is refused: their level is too low; run `quorate cluster upgrade`".to_owned()
-            }
             Self::ChainRefused(status) => {
                 let why = match status {
                     CreateTransferStatus::FlagsAreMutuallyExclusive => {
-                        "its transfers in other regions, and all before `quorate cluster upgrade`, may have no flag but linked"
+                        "its transfers in other regions may have no flag but linked"
                     }
                     CreateTransferStatus::LinkedEventChainOpen => {
                         "its last transfer must not be linked"

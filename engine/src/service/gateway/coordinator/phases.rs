@@ -8,7 +8,6 @@ use net::request::ReplyHead;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::REGISTER;
 use raft::ids::Time;
-use raft::levels::{Features, ORIGINS_LEVEL};
 use raft::ownership;
 use shard::sessions;
 use transaction::votes;
@@ -30,11 +29,9 @@ impl Coordinator {
             return RequestStep::Enter(Phase::Register, vec![plan::register(new.new_origin())]);
         }
         if new.is_without_session() {
-            new.level = Some(ORIGINS_LEVEL.into());
             return new.split(routing);
         }
-        let groups = routing.directory.groups();
-        match self.sessions.cached(&new.request, groups, now) {
+        match self.sessions.cached(&new.request, now) {
             Some(known) => self.step_in_session(id, known, now),
             None => RequestStep::Enter(Phase::Session, vec![plan::session_of(new.request.client)]),
         }
@@ -42,14 +39,9 @@ impl Coordinator {
 
     /// Returns the next step of a request whose session is valid.
     fn step_in_session(&mut self, id: u64, known: Known, now: Time) -> RequestStep {
-        if let Some(level) = known.level {
-            self.sub_requests.routing.features = Features::of(level);
-        }
         let (request, routing) = (self.requests.get_mut(id), &self.sub_requests.routing);
-        (request.origin, request.level) = (known.origin, known.level);
-        (request.check_founding(routing))
-            .or_else(|| self.read_leases.take(id, request, routing, now))
-            .unwrap_or_else(|| request.split(routing))
+        request.origin = known.origin;
+        (self.read_leases.take(id, request, routing, now)).unwrap_or_else(|| request.split(routing))
     }
 
     pub(super) fn take_step(
@@ -213,11 +205,13 @@ impl Coordinator {
                 request.after_refusal(&self.sub_requests.routing)
             }
             Phase::Directory(_) => self.directory_read(id, &answers[0]),
-            Phase::Session => match self.sessions.confirm(request, &answers[0], now) {
+            Phase::Session => match self.sessions.confirm(request, &answers[0], routing, now) {
                 Ok(known) => self.step_in_session(id, known, now),
                 // The local replica may not know a new session yet, so check with the leader before
                 // evicting the client.
                 Err(_) if std::mem::take(&mut request.may_be_stale) => self.first_step(id, now),
+                // A gateway lets its client retry, because the level rises when a node like this one leads.
+                Err(Reason::ReleaseTooHigh) if routing.own.is_some() => RequestStep::Drop,
                 Err(reason) => RequestStep::Evict(reason),
             },
             Phase::Register => {
@@ -231,11 +225,6 @@ impl Coordinator {
             Phase::Whole => request.created(Some(answers[0].clone()), routing),
             Phase::Spread(_) | Phase::Cross(_) => {
                 request.cross(answers, routing, &mut self.notes, &mut news)
-            }
-            Phase::AccountIds => request.accounts_found(&answers, routing),
-            Phase::Founding => {
-                self.sessions.known.remove(&request.request.client);
-                self.first_step(id, now)
             }
             Phase::ReadLease => self.read_leases.answered(request, &answers[0], routing),
             Phase::Close(_) => request.closed(&answers, routing),

@@ -29,11 +29,6 @@ pub(super) enum Phase {
     Session,
     /// Group 0 is registering a new session.
     Register,
-    /// Group 0 is new (format level 0), and all groups are queried for the ids of the new accounts.
-    AccountIds,
-    /// The request waits for group 0 to leave format level 0, by sending a query that the group answers
-    /// only at a higher level.
-    Founding,
     /// Group 0 is queried for the directory (the assignment of ledgers to groups), after a pause of
     /// this many nanoseconds.
     Directory(u64),
@@ -64,8 +59,8 @@ impl Phase {
     /// Returns the name under which this phase appears among the stages of a slow request.
     pub(super) const fn stage(&self) -> &'static str {
         match self {
-            Self::Session | Self::Register | Self::Founding => "session",
-            Self::Directory(_) | Self::AccountIds | Self::Lookups(_) => "lookups",
+            Self::Session | Self::Register => "session",
+            Self::Directory(_) | Self::Lookups(_) => "lookups",
             Self::Whole | Self::Spread(_) | Self::Read(_) => "groups",
             Self::Cross(_) => "transactions",
             Self::ReadLease | Self::Close(_) => "preparation",
@@ -90,10 +85,7 @@ impl Phase {
 
     /// Returns true if this phase's reads depend on the directory, and name the version that they expect.
     pub(super) const fn names_version(&self) -> bool {
-        matches!(
-            self,
-            Self::AccountIds | Self::Lookups(_) | Self::Cross(_) | Self::Read(_)
-        )
+        matches!(self, Self::Lookups(_) | Self::Cross(_) | Self::Read(_))
     }
 
     /// Returns true if this phase's answers end with a session trailer, which says whether the
@@ -240,9 +232,6 @@ pub(super) fn parts(
                 spread(operation, transfers, origin)
             }
         },
-        inner::LOOKUP_LOCAL_TRANSFERS if !ledgers.has_local_lookups => {
-            parts(inner::LOOKUP_TRANSFERS, shape, body, ledgers, origin)
-        }
         _ if !shape.filters => {
             if let Some(events) = route::split_write(operation, body, &batches(), ledgers) {
                 return spread(operation, events, origin);

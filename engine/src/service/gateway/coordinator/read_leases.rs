@@ -9,7 +9,7 @@
 //!   way to other gateways.
 //! - A read lease is released when its read is refused. It is also released when the client's
 //!   connection closes, because the reply may have been lost.
-//! - An older node grants no read leases, and the read begins without one.
+//! - A gateway whose certificate is not a node's gets no read leases, and reads without them.
 
 use std::collections::hash_map::Entry;
 

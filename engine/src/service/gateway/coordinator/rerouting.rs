@@ -12,7 +12,6 @@
 use bytes::Bytes;
 use ledger::directory::{Directory, Listing};
 use ledger::instruction::operation::{GET_DIRECTORY, PUT_ATTACHMENTS, SET_CREDIT_LIMITS};
-use raft::levels::ORIGINS_LEVEL;
 
 use crate::service::gateway::coordinator::Coordinator;
 use crate::service::gateway::coordinator::client_request::{ClientRequest, RequestStep};
@@ -79,7 +78,6 @@ impl ClientRequest {
 
     /// Returns the step after a phase in which a group has refused its sub-request.
     pub(super) fn after_refusal(&mut self, routing: &Routing) -> RequestStep {
-        self.level = self.level.max(Some(ORIGINS_LEVEL.into()));
         match std::mem::replace(&mut self.phase, Phase::Session) {
             // A coordinator that knows of only one group has not looked up the pending transfers of
             // posts, so it must read the directory first.
@@ -123,8 +121,8 @@ impl Coordinator {
             && !is_own_client
             && !rerouting.moved.is_empty()
         {
-            // A client of an earlier release cannot resend events that are returned to it unexecuted,
-            // so its session is evicted.
+            // Only a ledger client can resend events that are returned to it unexecuted,
+            // so any other client's session is evicted.
             return RequestStep::reply(None);
         }
         request.split(routing)

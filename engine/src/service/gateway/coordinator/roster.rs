@@ -169,8 +169,7 @@ impl Roster {
         })
     }
 
-    /// Updates the list from a core's answer. Older versions refuse the request with an empty body,
-    /// which is ignored.
+    /// Updates the list from a core's answer. A refusal has an empty body, and is ignored.
     pub(super) fn update_members(&mut self, body: &[u8]) {
         let listing = serde_json::from_slice::<Listing>(body).ok();
         self.has_pool |= listing

@@ -45,8 +45,6 @@ pub(crate) struct Routing {
     /// Maps a node's index to its number of cores, where the connections have reported one.
     pub(super) cores: FxHashMap<usize, u16>,
     pub(super) view: u32,
-    /// The features of the format level that group 0 has last reported with a session.
-    pub(super) features: raft::levels::Features,
     /// The newest term of group 0.
     term: u64,
 }
@@ -58,7 +56,6 @@ impl Routing {
             directory: Directory::new(layout.groups).into(),
             layout,
             own,
-            features: raft::levels::Features::default(),
             remote: None,
             leaders: FxHashMap::default(),
             cores: FxHashMap::default(),
@@ -76,6 +73,11 @@ impl Routing {
                 |&leader: &usize| leader != own && is_listed(leader) && is_listed(own);
             self.leaders.get(&0).is_some_and(is_elsewhere)
         })
+    }
+
+    /// Returns whether a request can reach more than one group, here or in other regions.
+    pub(super) fn has_several_groups(&self) -> bool {
+        self.directory.groups() > 1 || self.remote.is_some()
     }
 
     pub(super) fn note_leader(&mut self, head: &ReplyHead) {

@@ -6,7 +6,7 @@
 //! - If a group's part of the request has to wait (is *held*), the part is *withdrawn*: it is returned
 //!   unexecuted, and the client sends its calls again separately.
 //! - A ledger client's own coordinator also withdraws a whole request that has to wait before its first
-//!   write, for a lookup in the object store or for the format level of a new cluster.
+//!   write, for a lookup in the object store.
 //! - The coordinator does not start a chain over several groups. The client sends the chains of each call
 //!   again in a request without a session. That is safe because transactions are idempotent, and thousands of
 //!   such requests can be in flight at once.
@@ -19,7 +19,6 @@ use bytes::Bytes;
 use ledger::status::CreateResult;
 use net::request::Status;
 use net::tigerbeetle::batches::{self, Batches};
-use raft::levels::Features;
 use transaction::mutants::{Mutant, is_planted};
 use zerocopy::IntoBytes;
 
@@ -32,7 +31,7 @@ use crate::service::gateway::origins::Origin;
 use crate::service::gateway::route::Chains;
 
 /// The value of `parent` in a request of a ledger client's session. TigerBeetle's clients have a checksum
-/// there, and gateways of earlier releases ignore it.
+/// there.
 pub(crate) const OF_LEDGER_CLIENT: u128 = 1;
 /// The value of `parent` in a request without a session, whose chains all run as transactions.
 pub(crate) const WITHOUT_SESSION: u128 = 2;
@@ -78,11 +77,7 @@ impl ClientRequest {
     /// Returns results that hand the whole request back to the client, if it has written nothing yet and
     /// `status` means that it must wait. A gateway never does that, because another may have executed the request.
     pub(super) fn withdrawn_whole(&self, status: Status, routing: &Routing) -> Option<Bytes> {
-        let waits = match self.phase {
-            Phase::Founding => status == Status::Unavailable,
-            Phase::Lookups(_) => status == Status::Busy,
-            _ => false,
-        };
+        let waits = matches!(self.phase, Phase::Lookups(_)) && status == Status::Busy;
         let is_only_copy = routing.own.is_none() && self.writes == 0;
         (waits && is_only_copy && self.request.parent == OF_LEDGER_CLIENT)
             .then(|| self.hand_back(&self.body))
@@ -97,19 +92,12 @@ impl ClientRequest {
         results.into()
     }
 
-    /// Returns how the request's chains over several groups are executed. Below format level 6, a
-    /// gateway does not return them to the client, because a gateway of an earlier release may be
-    /// running them for the same request.
-    pub(super) fn chains(&self, routing: &Routing) -> Chains {
-        let is_alone = routing.own.is_none() && self.has_intents();
+    /// Returns how the request's chains over several groups are executed.
+    pub(super) fn chains(&self) -> Chains {
         match self.request.parent {
             WITHOUT_SESSION => Chains::AllTransactions,
             _ if is_planted(Mutant::ChainsKeepSession) => Chains::AfterParts,
-            OF_LEDGER_CLIENT
-                if is_alone || Features::of(self.level.unwrap_or(0)).sessionless_chains =>
-            {
-                Chains::HandedBack
-            }
+            OF_LEDGER_CLIENT => Chains::HandedBack,
             _ => Chains::AfterParts,
         }
     }

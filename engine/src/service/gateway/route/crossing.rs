@@ -5,34 +5,24 @@ use ledger::transfer::{Transfer, TransferFlags};
 
 use crate::service::gateway::route::{CHAIN_ACROSS_GROUPS, is_remote};
 
-/// A chain of linked transfers that spans several groups.
-#[deprecated(since = "0.1.3", note = "no function takes or returns it")]
-#[derive(Clone, Debug)]
-pub struct Crossing {
-    /// The index of the chain's first event in the request.
-    pub first: usize,
-    /// The chain's events, each with its group.
-    pub events: Vec<(u64, Transfer)>,
-}
-
 /// The statuses with which the events of a chain are refused, or `None` if it may run as a transaction.
 pub(super) type Refusal = Option<Vec<u32>>;
 
 /// Refuses a chain that cannot run as a transaction. `groups` has the group of each event.
 ///
-/// Flags other than `linked` are allowed only on events in the local region, and only with
-/// `has_intents` (from format level 5 on). An unclosed chain always fails. If it is local, it still
-/// runs as a transaction, so that its earlier events are validated as they would be in a single group.
-pub(super) fn refusal(events: &[Transfer], groups: &[u64], has_intents: bool) -> Refusal {
+/// Flags other than `linked` are allowed only on events in the local region. An unclosed chain always
+/// fails. If it is local, it still runs as a transaction, so that its earlier events are validated as
+/// they would be in a single group.
+pub(super) fn refusal(events: &[Transfer], groups: &[u64]) -> Refusal {
     use CreateTransferStatus as S;
     let refuse = |at, status: S| Some(refused(events.len(), Some(at), status.number()));
     let (last, leaves) = (events.len() - 1, groups.iter().any(|one| is_remote(*one)));
-    if events[last].flags().has(TransferFlags::LINKED) && (last == 0 || leaves || !has_intents) {
+    if events[last].flags().has(TransferFlags::LINKED) && (last == 0 || leaves) {
         return refuse(last, S::LinkedEventChainOpen);
     }
     let is_misfit = |(group, event): (&u64, &Transfer)| {
         let is_imported = leaves && event.flags().has(TransferFlags::IMPORTED);
-        is_imported || !is_plain(event) && (is_remote(*group) || !has_intents)
+        is_imported || !is_plain(event) && is_remote(*group)
     };
     let misfit = groups.iter().zip(events).position(is_misfit)?;
     refuse(misfit, S::FlagsAreMutuallyExclusive)
@@ -43,7 +33,7 @@ pub(super) fn is_plain(event: &Transfer) -> bool {
 }
 
 /// Refuses a chain at the first event whose group differs from that of the chain's beginning.
-pub(crate) fn leaving(groups: &[u64]) -> Refusal {
+pub(super) fn leaving(groups: &[u64]) -> Refusal {
     let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
     Some(refused(groups.len(), first_elsewhere, CHAIN_ACROSS_GROUPS))
 }

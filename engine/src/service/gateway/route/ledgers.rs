@@ -14,12 +14,6 @@ pub(crate) struct Ledgers<'a> {
     /// The groups that have refused their parts of the write, whose events therefore run as transactions.
     pub(crate) moved: &'a [u64],
     pub(crate) remote: Option<&'a RemoteRegions>,
-    /// True from format level 5 on. A request's events then keep their order across groups. A ledger
-    /// that is not in the map of regions then counts as possibly remote, because other nodes may have a
-    /// newer map.
-    pub(crate) has_intents: bool,
-    /// True if the groups know `lookup_local_transfers`.
-    pub(crate) has_local_lookups: bool,
     /// True if the events are accounts whose ids must be new to all groups. Each chain is then a transaction.
     pub(crate) checks_ids: bool,
     pub(crate) chains: Chains,
@@ -38,14 +32,13 @@ pub(crate) enum Chains {
 
 impl<'a> Ledgers<'a> {
     /// Returns the mapping for a cluster without remote regions.
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) const fn local(directory: &'a Directory) -> Self {
         Self {
             directory,
             version: directory.version(),
             moved: &[],
             remote: None,
-            has_intents: false,
-            has_local_lookups: false,
             checks_ids: false,
             chains: Chains::AfterParts,
         }

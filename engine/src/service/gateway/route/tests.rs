@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ledger::account::Account;
+use ledger::directory::Directory;
 use ledger::instruction::operation::GET_BALANCES_AT;
 use ledger::period::{BalanceAt, Moment};
 use ledger::status::CreateResult;
@@ -13,7 +14,8 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 use crate::service::gateway::shapes::shape_of;
 
 use super::{
-    Filter, Spread, has_id, has_moment, join_filter, join_lookup, transfers, unknown_ledgers,
+    Filter, Ledgers, Spread, has_id, has_moment, join_filter, join_lookup, transfers_among,
+    unknown_ledgers,
 };
 
 /// Builds a body of transfers with increasing ids. Each pair gives a transfer's ledger and whether
@@ -41,7 +43,13 @@ fn body(batches: &[&[(u32, bool)]]) -> Bytes {
 
 fn split(body: &Bytes, groups: u64) -> Spread {
     let batches = Batches::parse(body, 128).expect("a body");
-    transfers(body, &batches, groups, |_| None)
+    transfers_among(
+        body,
+        &batches,
+        Ledgers::local(&Directory::new(groups)),
+        &[],
+        |_| None,
+    )
 }
 
 /// Builds a fake answer to a part, in which each result has its event's id as the timestamp.
@@ -106,46 +114,40 @@ fn a_chain_over_several_groups_is_taken_out_and_put_back() {
         (1, false),
     ];
     let spread = split(&body(&[&chain]), 2);
-    assert_eq!(spread.parts.len(), 2, "the others go where they belong");
-    let [crossing] = &spread.crossings[..] else {
-        panic!("one chain: {:?}", spread.crossings);
+    assert_eq!(spread.parts.len(), 1, "the first chain is in one group");
+    // The last transfer must not overtake the chain, so it runs as a transaction too.
+    let [crossing, _last] = &spread.crossings[..] else {
+        panic!("two chains: {:?}", spread.crossings);
     };
     assert_eq!(crossing.events.start, 2);
     let event = |at: usize| (spread.groups[at], spread.events()[at].id.get());
     let events = Vec::from_iter(crossing.events.clone().map(event));
     assert_eq!(events, [(1, 3), (0, 4), (1, 5)]);
     let answers: Vec<Bytes> = spread.parts.iter().map(|part| answer(&part.body)).collect();
-    let results = [7, 8, 9].map(|at| CreateResult::new(at, OK)).to_vec();
+    let results = [7, 8, 9, 10].map(|at| CreateResult::new(at, OK)).to_vec();
     let joined = spread
         .join_all(&answers, &results)
         .expect("answers to these");
     let joined = Batches::parse(&joined, 16).expect("a body");
     let joined = <[CreateResult]>::ref_from_bytes(joined.elements()).expect("results");
     let times: Vec<u64> = joined.iter().map(|result| result.timestamp.get()).collect();
-    assert_eq!(times, [1, 2, 7, 8, 9, 6]);
+    assert_eq!(times, [1, 2, 7, 8, 9, 10]);
     assert!(spread.join(&answers).is_none(), "nobody has carried it out");
 }
 
 #[test]
-fn a_chain_over_several_groups_only_moves_money() {
-    let refused = |flags: [TransferFlags; 2], expected: [u32; 2]| {
-        let mut body = body(&[&[(0, true), (1, false)]]).to_vec();
-        let events = <[Transfer]>::mut_from_bytes(&mut body[..256]).expect("two transfers");
-        for (event, flags) in events.iter_mut().zip(flags) {
-            event.flags = flags.0.into();
-        }
-        let spread = split(&body.into(), 2);
-        assert!(spread.parts.is_empty() && spread.crossings.is_empty());
-        let joined = spread.join(&[]).expect("nobody is asked");
-        let joined = Batches::parse(&joined, 16).expect("a body");
-        let joined = <[CreateResult]>::ref_from_bytes(joined.elements()).expect("results");
-        let statuses: Vec<u32> = joined.iter().map(|result| result.status.get()).collect();
-        assert_eq!(statuses, expected);
+fn only_the_local_transfers_of_a_payment_between_regions_may_have_flags() {
+    let refusal = |flags: [TransferFlags; 2], other: u64| {
+        let events = flags.map(|flags| Transfer::default().with_flags(flags));
+        super::crossing::refusal(&events, &[0, other])
     };
     let (linked, pending) = (TransferFlags::LINKED, TransferFlags::PENDING);
-    refused([linked, pending], [1, 7]);
-    refused([linked.with(pending), TransferFlags::NONE], [7, 1]);
-    refused([linked, linked], [1, 2]);
+    let (none, remote) = (TransferFlags::NONE, transaction::address::of(2, 0));
+    assert_eq!(refusal([linked, pending], 1), None);
+    assert_eq!(refusal([linked, linked], 1), None);
+    assert_eq!(refusal([linked.with(pending), none], remote), None);
+    assert_eq!(refusal([linked, pending], remote), Some(vec![1, 7]));
+    assert_eq!(refusal([linked, linked], remote), Some(vec![1, 2]));
 }
 
 #[test]
@@ -170,7 +172,13 @@ fn what_resolves_a_pending_transfer_goes_where_that_is() {
     let batches = Batches::parse(&body, 128).expect("a body");
     assert_eq!(unknown_ledgers(&batches), [1, 70, 71]);
     let known = |id| (id == 70).then_some(5);
-    let spread = transfers(&body, &batches, 8, known);
+    let spread = transfers_among(
+        &body,
+        &batches,
+        Ledgers::local(&Directory::new(8)),
+        &[],
+        known,
+    );
     let of: Vec<u64> = spread.parts.iter().map(|part| part.group).collect();
     assert_eq!(
         of,

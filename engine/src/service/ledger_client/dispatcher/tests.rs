@@ -1,6 +1,5 @@
 //! Tests that slow reads hold up no other call.
 
-use net::tigerbeetle::message::Eviction;
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 
 use super::*;
@@ -48,24 +47,12 @@ fn a_write_gets_a_session_although_slow_reads_had_them_all() {
 }
 
 #[test]
-fn joined_reads_part_when_they_are_slow_unless_the_gateway_is_too_old() {
+fn joined_reads_part_when_they_are_slow() {
     let mut dispatcher = with_sessions();
     let _reads = [1, 2].map(|id| look_up(&mut dispatcher, id));
     assert_eq!(sent(&mut dispatcher, Time(0)), [(LOOKUP_TRANSFERS, true)]);
     dispatcher.sweep(SLOW);
     assert_eq!(sent(&mut dispatcher, SLOW), [(LOOKUP_TRANSFERS, false); 2]);
-
-    for client in [dispatcher.identity - 1, dispatcher.identity] {
-        let reason = Reason::NoSession;
-        dispatcher.told(
-            Message::Eviction(Eviction { client, reason }),
-            &[],
-            false,
-            SLOW,
-        );
-    }
-    assert_eq!(sent(&mut dispatcher, SLOW), [(LOOKUP_TRANSFERS, true)]);
-    assert!(dispatcher.sweep(Time(2 * SLOW.0)).is_empty());
 }
 
 #[test]

@@ -90,11 +90,6 @@ impl<C> Forwarder<C> {
             }
         };
         let answered = match answered {
-            // Queries of transaction states are sent as a read-only operation. A leader of an older
-            // version does not know that operation, so send the request's original one.
-            Err(Status::UnknownOperation) if operation != head.operation => {
-                send(head.operation).await
-            }
             // A restore has undone the split that created this group, and with it all of the group's
             // transactions. So each transaction gets the default answer.
             Err(Status::UnknownGroup) if self.lacks_group(head.group).await => {
@@ -146,9 +141,6 @@ impl<C> Forwarder<C> {
                 let fits = self.shares.grant(key, events, reserved, regions);
                 fits.then_some(()).ok_or(Status::Busy)
             }
-            // The leader runs an older version that does not count reservations, so no limit
-            // applies.
-            Err(Status::UnknownOperation) => Ok(()),
             Err(_) => Err(Status::Unavailable),
         }
     }

@@ -30,7 +30,7 @@ pub fn reconciled(cluster: u64) -> u128 {
     cluster_note_key("quorate cluster reconciled", cluster.into())
 }
 
-/// Writes the notes of one region. A region below level 6 has no transactions, and gets no notes.
+/// Writes the notes of one region.
 pub(super) fn write(
     client: &mut Client,
     map: &Regions,
@@ -62,10 +62,7 @@ fn put(client: &mut Client, keys: &[u128]) -> Result<(), ClientError> {
     for key in keys {
         events.note(*key, &Transfer::new(*key, 0, 0), b"true");
     }
-    let reply = match client.request(GroupId(0), PUT_ATTACHMENTS, events.bytes) {
-        Err(error) if error.is_unknown_operation() => return Ok(()),
-        reply => reply?,
-    };
+    let reply = client.request(GroupId(0), PUT_ATTACHMENTS, events.bytes)?;
     let results = <[CreateResult]>::ref_from_bytes(&reply)
         .map_err(|_| ClientError::Refused(Status::Malformed))?;
     results

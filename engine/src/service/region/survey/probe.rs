@@ -1,8 +1,7 @@
 //! Polls one region for its report, on a thread of its own, so that a silent region delays no
 //! other.
 //!
-//! The request is a `resolve` without transactions. The port of an older version refuses it as
-//! malformed without closing the connection, which still shows that the region is there.
+//! The request is a `resolve` without transactions.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -10,8 +10,8 @@ use super::probe::ProbeResult;
 use crate::service::region::bank::{RegionReport, RouteView};
 
 /// Returns the routes from the region `own` over these decision clusters. Only clusters that have
-/// just sent a report are considered, for two reasons. A payment whose payee votes directly cannot
-/// fail over to another decision cluster, and older versions neither report nor vote.
+/// just sent a report are considered, because a payment whose payee votes directly cannot fail over
+/// to another decision cluster.
 pub(super) fn routes(
     map: &Regions,
     own: &Region,

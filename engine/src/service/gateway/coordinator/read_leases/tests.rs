@@ -25,8 +25,10 @@ struct Cluster {
     gateways: Vec<Coordinator>,
     leases: [Claims; 3],
     leader: usize,
-    /// True if the nodes are of a version without read leases.
-    is_older: bool,
+    /// The format level of group 0.
+    level: u32,
+    /// True if the nodes grant these gateways no read leases.
+    refuses_leases: bool,
     /// True if the cores no longer confirm that reads are in progress.
     is_stuck: bool,
     now: Time,
@@ -55,6 +57,7 @@ impl Cluster {
         let gateway = |node_index| Coordinator::new(layout.clone(), node_index, Arc::default());
         Self {
             gateways: (0..3).map(gateway).collect(),
+            level: raft::levels::LEVEL_MIN.into(),
             ..Self::default()
         }
     }
@@ -112,14 +115,14 @@ impl Cluster {
             self.lease_requests += usize::from(head.group == CLAIM);
             let (from, leads) = (ConnectionId(gateway as _), node_index == self.leader);
             let answer = match (head.group, head.operation) {
-                (CLAIM, _) if self.is_older => Err(Status::UnknownGroup),
+                (CLAIM, _) if self.refuses_leases => Err(Status::UnknownGroup),
                 (CLAIM, _) => {
                     (self.leases[node_index].request(from, (&head, &body), leads, self.now))
                         .map(<[u8]>::to_vec)
                 }
                 (PROBE, _) if !self.is_stuck => Ok(IN_PROGRESS.to_vec()),
                 (PROBE | CANCEL, _) => continue,
-                (_, SESSION_OF) => Ok(SESSION.to_le_bytes().to_vec()),
+                (_, SESSION_OF) => Ok([SESSION, 0, 0, self.level].map(u32::to_le_bytes).concat()),
                 (_, CLOSE_TIME) => Ok((1 + self.now.0).to_le_bytes().to_vec()),
                 _ => {
                     self.begun.push((gateway, head));
@@ -235,10 +238,10 @@ fn a_claim_ends_with_the_connection_to_which_its_request_has_moved() {
 }
 
 #[test]
-fn neither_a_client_with_the_same_id_nor_an_older_node_suppresses_a_read() {
-    for (is_older, origin) in [(false, 2), (true, 1)] {
+fn neither_a_client_with_the_same_id_nor_a_refused_lease_suppresses_a_read() {
+    for (refuses_leases, origin) in [(false, 2), (true, 1)] {
         let mut cluster = Cluster::new();
-        cluster.is_older = is_older;
+        cluster.refuses_leases = refuses_leases;
         cluster.query(0, origin, 9);
         cluster.query(1, 1, 1);
         assert_eq!(cluster.readers(), [0, 0, 1, 1]);
@@ -251,4 +254,15 @@ fn the_smallest_lookup_is_begun_once_too() {
     cluster.look_up(0, 1);
     cluster.look_up(1, 1);
     assert_eq!((cluster.lease_requests, cluster.readers()), (2, vec![0, 0]));
+}
+
+#[test]
+fn nothing_is_sent_to_groups_below_the_lowest_level_that_runs() {
+    let mut cluster = Cluster::new();
+    cluster.level -= 1;
+    cluster.look_up(0, 1);
+    assert_eq!((cluster.readers(), cluster.replied.len()), (vec![], 0));
+    cluster.level += 1;
+    cluster.look_up(0, 1);
+    assert_eq!(cluster.readers(), [0, 0]);
 }

@@ -149,8 +149,7 @@ fn a_slow_read_is_not_sent_again_while_its_core_works_on_it() {
 
 #[test]
 fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
-    // An older version does not know the special group number to which probes are sent.
-    for status in [Status::Ok, Status::UnknownGroup] {
+    for status in [Status::Ok, Status::Unavailable] {
         let mut rig = Rig::new(1);
         rig.request(0, 1, QUERY_TRANSFERS, &[newest(1)]);
         let (index, read) = rig.sent(0)[0];
