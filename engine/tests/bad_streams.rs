@@ -21,9 +21,8 @@ use net::transport::Outgoing;
 use raft::ids::NodeId;
 
 use crate::cluster::Cluster;
-use crate::counter::add;
+use crate::counter::{add, summing};
 use crate::gateway::caller::CLUSTER;
-use crate::refusals::summing;
 
 pub(crate) fn bytes_of(frame: Outgoing) -> Vec<u8> {
     let mut outbound = Outbound::new(CLUSTER, FrameLimits::PEER, MIB, 1);
@@ -123,7 +122,7 @@ fn refusal_of(cluster: &Cluster, bytes: &[u8]) -> Refusal {
 fn streams_that_break_the_rules_are_told_and_counted(io: Io) {
     let mut cluster = summing(io, 1, None);
     cluster.start_all();
-    let mut client = cluster.client(9);
+    let mut client = cluster.client();
     let mut damaged: BTreeMap<&str, u64> = BTreeMap::new();
     let mut sum = 0;
     for (bytes, error) in cases() {

@@ -1,6 +1,7 @@
 //! The cluster of real nodes that the tests run in their own process.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,9 +19,13 @@ use crate::gateway::caller::CLUSTER;
 use crate::ports::free_nodes;
 
 /// A timeout that a running core never reaches.
-const TIMEOUT: Duration = Duration::from_secs(100);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(100);
 /// A timeout that only a hanging test reaches.
 pub(crate) const HANG_NS: u64 = 200_000_000_000;
+/// An election timeout for tests that need one leader throughout, even if the machine stalls.
+pub(crate) const STABLE_MS: u64 = 15_000;
+/// The pause between two checks of a condition.
+const POLL: Duration = Duration::from_millis(20);
 
 type StartNode = Box<dyn Fn(&Path, &Options) -> Result<Node, EngineError>>;
 
@@ -41,12 +46,22 @@ pub(crate) fn small_layout(nodes: u32, cores: u16, groups: u64) -> Layout {
     layout
 }
 
+/// Returns options with a short election timeout, and with cores that sleep as soon as they are idle.
+pub(crate) fn quick_options(io: Io) -> Options {
+    Options {
+        io,
+        election_timeout_ms: 300,
+        awake_us: 0,
+        ..Options::default()
+    }
+}
+
 /// Polls a condition until it holds, and fails the test if it never does.
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = SystemClock.now().plus(HANG_NS);
     while !holds() {
         assert!(SystemClock.now() < deadline, "not in time: {what}");
-        std::thread::park_timeout(Duration::from_millis(20));
+        std::thread::park_timeout(POLL);
     }
 }
 
@@ -60,11 +75,7 @@ impl Cluster {
     ) -> Self {
         let mut cluster = Self {
             layout,
-            options: Options {
-                io,
-                election_timeout_ms: 300,
-                ..Options::default()
-            },
+            options: quick_options(io),
             nodes: Vec::new(),
             folders: Vec::new(),
             start_node: Box::new(move |dir: &Path, options: &Options| {
@@ -111,8 +122,11 @@ impl Cluster {
         (1..=self.nodes.len() as u32).for_each(|id| self.stop(id));
     }
 
-    pub(crate) fn client(&self, identity: u128) -> Client {
-        let mut client = Client::new(self.layout.clone(), identity);
+    /// Returns a client with an identity of its own.
+    pub(crate) fn client(&self) -> Client {
+        static IDENTITIES: AtomicU64 = AtomicU64::new(1);
+        let identity = IDENTITIES.fetch_add(1, Ordering::Relaxed);
+        let mut client = Client::new(self.layout.clone(), identity.into());
         client.set_patience(TIMEOUT);
         client
     }
@@ -144,7 +158,7 @@ impl Cluster {
                 return status;
             }
             assert!(SystemClock.now() < deadline, "{status:#}");
-            std::thread::yield_now();
+            std::thread::park_timeout(POLL);
         }
     }
 }

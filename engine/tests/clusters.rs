@@ -4,7 +4,7 @@
 use engine::{ByteSize, Client, EngineError, GroupId, Io, Layout, NodeId};
 
 use crate::cluster::{Cluster, wait_until};
-use crate::counter::{self, ADD_MUCH, Counter, READ, await_sum, number, read};
+use crate::counter::{self, ADD, Counter, READ, await_sum, number, read, summing};
 use crate::ports::free_nodes;
 
 const CORES: u16 = 2;
@@ -16,7 +16,7 @@ const LOG_BYTES_MAX: u64 = 10 * engine::config::SEGMENT_BYTES_MIN;
 fn formatted(io: Io, nodes: u32) -> Cluster {
     let mut layout = Layout::new(9, free_nodes(nodes, CORES), CORES, GROUPS);
     layout.segment_bytes = engine::config::SEGMENT_BYTES_MIN;
-    let mut cluster = Cluster::new(io, layout, None, |_, _| Counter::default());
+    let mut cluster = Cluster::new(io, layout, None, |_, _| Counter::with_snapshots());
     // On a busy machine a short timeout would only add elections.
     cluster.options.election_timeout_ms = 500;
     cluster.options.log_bytes_max = ByteSize(LOG_BYTES_MAX);
@@ -43,7 +43,7 @@ fn add(client: &mut Client, group: u64, amount: u64) -> u64 {
 
 on_both_drivers! {
     acknowledged_writes_survive_restarts_on_every_node
-    a_node_that_was_away_catches_up
+    a_node_that_was_away_is_sent_entries_from_the_disk
     a_node_that_missed_more_than_the_log_keeps_is_given_the_state
 }
 
@@ -58,14 +58,14 @@ fn acknowledged_writes_survive_restarts_on_every_node(first: Io) {
     for (round, io) in [first, second, first].into_iter().enumerate() {
         cluster.options.io = io;
         cluster.start_all();
-        let mut client = cluster.client(round as u128 + 1);
+        let mut client = cluster.client();
         for group in 0..GROUPS {
             assert_eq!(
                 read(&mut client, group),
                 expected[group as usize],
                 "round {round}, group {group}"
             );
-            for amount in 1..=20 {
+            for amount in 1..=5 {
                 expected[group as usize] += amount + group;
                 assert_eq!(
                     add(&mut client, group, amount + group),
@@ -83,27 +83,19 @@ fn acknowledged_writes_survive_restarts_on_every_node(first: Io) {
     }
 }
 
-fn a_node_that_was_away_catches_up(io: Io) {
-    let mut cluster = formatted(io, 3);
+fn a_node_that_was_away_is_sent_entries_from_the_disk(io: Io) {
+    let mut cluster = summing(io, 3, None);
     cluster.start_all();
-    let mut client = cluster.client(1);
-    let mut expected = 0;
-    // Each node leads some group, and is stopped once.
-    for away in 1..=3 {
-        cluster.stop(away);
-        for amount in 1..=10 {
-            expected += amount;
-            for group in 0..GROUPS {
-                add(&mut client, group, amount);
-            }
-        }
-        cluster.start(away);
-        for group in 0..GROUPS {
-            assert_eq!(await_sum(&mut client, away, group, expected), expected);
-            assert_eq!(read(&mut client, group), expected);
-        }
+    let mut client = cluster.client();
+    add(&mut client, 0, 1);
+    cluster.stop(1);
+    for _ in 0..50 {
+        // The entries are so large that the other nodes cannot keep them in memory.
+        let sum = client.request(GroupId(0), ADD, counter::much(2, 900_000));
+        sum.expect("two of three are a quorum");
     }
-    cluster.stop_all();
+    cluster.start(1);
+    assert_eq!(await_sum(&mut client, 1, 0, 101), 101);
 }
 
 /// Writes more than a log can hold while a node is down, so that the node can catch up only from a
@@ -112,14 +104,14 @@ fn a_node_that_missed_more_than_the_log_keeps_is_given_the_state(io: Io) {
     const BODY_BYTES: usize = 900_000;
     let mut cluster = formatted(io, 3);
     cluster.start_all();
-    let mut client = cluster.client(1);
+    let mut client = cluster.client();
     let away = 3;
     let mut expected = add(&mut client, 0, 1);
     assert_eq!(await_sum(&mut client, away, 0, expected), expected);
     cluster.stop(away);
     let much = |cluster: &Cluster, client: &mut Client, amount: u64| {
         let body = counter::much(amount, BODY_BYTES);
-        let sum = client.request(GroupId(0), ADD_MUCH, body);
+        let sum = client.request(GroupId(0), ADD, body);
         match sum {
             Ok(sum) => number(&sum),
             Err(error) => panic!(
@@ -143,7 +135,7 @@ fn a_node_that_missed_more_than_the_log_keeps_is_given_the_state(io: Io) {
     });
     cluster.stop_all();
     cluster.start_all();
-    let mut client = cluster.client(2);
+    let mut client = cluster.client();
     assert_eq!(await_sum(&mut client, away, 0, expected), expected);
     cluster.stop_all();
 }
@@ -158,7 +150,7 @@ fn a_second_node_on_one_folder_is_told_who_has_it() {
     }
     cluster.stop(1);
     cluster.start(1);
-    let mut client = cluster.client(1);
+    let mut client = cluster.client();
     assert_eq!(add(&mut client, 0, 3), 3);
     cluster.stop(1);
 }

@@ -1,18 +1,35 @@
-//! A state machine for tests, which keeps a sum and the number of additions, and the calls of its clients.
+//! The state machine of all tests that need no ledger, and the calls of its clients.
+//!
+//! The compiler generates a whole shard for each type of state machine, so this one serves every purpose.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use engine::clock::SystemClock;
 use engine::{
-    Admission, Asker, Client, ClientError, Command, GroupId, NodeId, Refusal, RestoreError,
-    StateMachine,
+    Admission, Asker, Client, ClientError, Command, GroupId, Index, Io, NodeId, QuerySlice,
+    Refusal, RestoreError, StateMachine,
 };
 
-use crate::cluster::wait_until;
+use crate::cluster::{Cluster, small_layout, wait_until};
 
+/// Adds the number in the first eight bytes, and ignores the rest.
 pub(crate) const ADD: u8 = 1;
 pub(crate) const READ: u8 = 2;
-/// Like `ADD`, but allows arbitrary padding after the number.
-pub(crate) const ADD_MUCH: u8 = 3;
+/// Acts as `READ`, but takes as many nanoseconds as its body says.
+pub(crate) const READ_SLOWLY: u8 = 3;
+/// Answers with the command's timestamp. A ledger can apply a log that has this operation.
+pub(crate) const STAMP: u8 = ledger::instruction::operation::CLOSE_TIME;
+
+/// The number of slow reads that have begun on any node of this process.
+pub(crate) static SLOW_READS: AtomicU64 = AtomicU64::new(0);
+
+/// Formats a cluster with one group that takes no snapshots, and so never truncates its log.
+pub(crate) fn summing(io: Io, nodes: u32, first_disk: Option<&Path>) -> Cluster {
+    let layout = small_layout(nodes, 1, 1);
+    Cluster::new(io, layout, first_disk, |_, _| Counter::default())
+}
 
 /// Returns an incompressible body of `bytes` bytes that adds `amount`.
 pub(crate) fn much(amount: u64, bytes: usize) -> Vec<u8> {
@@ -61,21 +78,43 @@ pub(crate) struct Counter {
     entries: u64,
     /// The highest request number applied for each client.
     numbers: BTreeMap<u128, u64>,
+    takes_snapshots: bool,
     image: Vec<u8>,
+    /// The latest timestamp of a `STAMP`.
+    time: u64,
+}
+
+impl Counter {
+    pub(crate) fn with_snapshots() -> Self {
+        Self {
+            takes_snapshots: true,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn at_time(time: u64) -> Self {
+        Self {
+            time,
+            ..Self::default()
+        }
+    }
 }
 
 impl StateMachine for Counter {
     fn admit(&self, operation: u8, body: &[u8]) -> Result<Admission, Refusal> {
         match (operation, body.len()) {
-            (ADD, 8) => Ok(Admission::Write),
-            (ADD_MUCH, 8..) => Ok(Admission::Write),
-            (READ, 0) => Ok(Admission::Read),
+            (ADD | STAMP, 8..) => Ok(Admission::Write),
+            (READ, 0) | (READ_SLOWLY, 8) => Ok(Admission::Read),
             (ADD | READ, _) => Err(Refusal::MalformedBody),
             _ => Err(Refusal::UnknownOperation),
         }
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
+        if command.operation == STAMP {
+            self.time = self.time.max(command.time);
+            return reply.extend(command.time.to_le_bytes());
+        }
         let amount = command.payload.first_chunk();
         self.sum += u64::from_le_bytes(*amount.expect("admitted with eight bytes"));
         self.entries += 1;
@@ -97,11 +136,34 @@ impl StateMachine for Counter {
         reply.extend(self.sum.to_le_bytes());
     }
 
+    fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        if slice.operation == READ_SLOWLY {
+            let end = slice.progress.get_or_insert_with(|| {
+                SLOW_READS.fetch_add(1, Ordering::Relaxed);
+                Box::new(SystemClock.now().0 + number(slice.payload))
+            });
+            if end.downcast_ref() > Some(&SystemClock.now().0) {
+                // A core that only polls the clock would slow down the other tests.
+                std::thread::park_timeout(std::time::Duration::from_millis(1));
+                return None;
+            }
+        }
+        self.query(slice.operation, slice.payload, slice.reply);
+        Some(slice.applied)
+    }
+
+    fn time(&self) -> u64 {
+        self.time
+    }
+
     fn digest(&self) -> u128 {
         u128::from(self.sum) << 64 | u128::from(self.entries)
     }
 
     fn begin_snapshot(&mut self) -> bool {
+        if !self.takes_snapshots {
+            return false;
+        }
         self.image = self.digest().to_le_bytes().to_vec();
         for (client, number) in &self.numbers {
             self.image.extend(client.to_le_bytes());
@@ -116,7 +178,7 @@ impl StateMachine for Counter {
     }
 
     fn begin_restore(&mut self) {
-        *self = Self::default();
+        *self = Self::with_snapshots();
     }
 
     fn restore_piece(&mut self, piece: &[u8]) -> Result<(), RestoreError> {

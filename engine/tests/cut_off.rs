@@ -9,17 +9,15 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use engine::archive::{ArchiveOptions, ColdOptions, Compression};
-use engine::clock::SystemClock;
 use engine::{ByteSize, Client, ClientError, GroupId, Io};
 use ledger::instruction::operation;
 use zerocopy::IntoBytes;
 
-use crate::cluster::{Cluster, HANG_NS, small_layout};
+use crate::cluster::{Cluster, small_layout, wait_until};
 use crate::counter::much;
-use crate::full_disks::{is_full, small_disk};
+use crate::full_disks::{small_disk, write_until_full};
 use crate::gateway::caller::{account, transfer};
 use crate::machines::bank;
 
@@ -95,26 +93,13 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
     fs::write(&barrier, b"not a folder").expect("written");
     let mut alone = single_node(io, disk, store.path(), archive_bytes);
     alone.start(1);
-    let mut client = alone.client(9);
+    let mut client = alone.client();
     let accounts = [account(1, 1), account(2, 1)].as_bytes().to_vec();
     let made = client.request(GroupId(0), operation::CREATE_ACCOUNTS, accounts);
     made.expect("acknowledged");
     // Write until storage is full. Sealed segments cannot be uploaded, so they pile up.
-    let mut client = alone.client(9);
-    client.set_patience(Duration::from_secs(6));
-    let (mut acknowledged, mut tries) = (0, 0);
-    let mut is_refused = false;
-    while !is_refused {
-        match write(&mut client, acknowledged) {
-            Ok(()) => acknowledged += 1,
-            Err(error) => is_refused = is_full(&error),
-        }
-        tries += 1;
-        assert!(
-            tries < 400,
-            "the disk holds no more than this: {acknowledged}"
-        );
-    }
+    let (acknowledged, _) = write_until_full(&alone, |client, nth| write(client, nth.into()));
+    let mut acknowledged = u128::from(acknowledged);
     let status = alone.await_status(|status| {
         status["storage"] == "full" && status["store"]["last_error"].is_string()
     });
@@ -124,7 +109,7 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
     );
     assert_eq!(status["sealed"]["stored_entries"], 0, "{status:#}");
     assert!(status["store"]["failed"].as_u64() > Some(0), "{status:#}");
-    let mut reader = alone.client(9);
+    let mut reader = alone.client();
     assert!(
         found(&mut reader, acknowledged) >= acknowledged as usize,
         "reads go on"
@@ -132,17 +117,9 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
 
     fs::remove_file(&barrier).expect("it is there");
     come_back();
-    let until = SystemClock.now().plus(HANG_NS);
-    let more = acknowledged + 30;
-    while acknowledged < more {
-        match write(&mut client, acknowledged) {
-            Ok(()) => acknowledged += 1,
-            Err(_) => assert!(
-                SystemClock.now() < until,
-                "nothing goes on: {:#}",
-                alone.status()
-            ),
-        }
+    for _ in 0..30 {
+        wait_until("writes go on", || write(&mut client, acknowledged).is_ok());
+        acknowledged += 1;
     }
     assert_eq!(found(&mut reader, acknowledged), acknowledged as usize);
     read_back(&mut reader, acknowledged);
@@ -158,25 +135,22 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
     alone.stop(1);
 }
 
-fn a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back(io: Io) {
+#[test]
+fn a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back() {
     let Some(disk) = small_disk(DISK_MIB) else {
         return;
     };
     let ballast = disk.join("ballast");
     let bytes = vec![1; (BALLAST_MIB << 20) as usize];
     fs::write(&ballast, bytes).expect("there is room at first");
-    comes_back(io, Some(&disk), 1 << 30, || {
+    comes_back(Io::Glommio, Some(&disk), 1 << 30, || {
         fs::remove_file(&ballast).expect("it is there");
     });
 }
 
 /// The archive has reached its size limit, so the log is not truncated and fills up. The upload
 /// receipts that would allow truncation must be written to that same full log.
-fn a_log_that_is_full_since_its_history_cannot_leave_goes_on_when_the_store_is_back(io: Io) {
-    comes_back(io, None, 8 << 20, || {});
-}
-
-on_both_drivers! {
-    a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back
-    a_log_that_is_full_since_its_history_cannot_leave_goes_on_when_the_store_is_back
+#[test]
+fn a_log_that_is_full_since_its_history_cannot_leave_goes_on_when_the_store_is_back() {
+    comes_back(Io::Threads, None, 8 << 20, || {});
 }

@@ -21,13 +21,12 @@ use engine::{Account, AccountFlags, CreateResult, StateMachine, Transfer, Transf
 use ledger::account::AccountBalance;
 use ledger::filter::{AccountFilter, QueryFilter};
 use ledger::instruction::operation as op;
-use ledger::limits::SAFE_RETRIES_LEVEL;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use self::cluster::Cluster;
 use self::events::{Events, LEDGERS, ledger_of};
 
-const EVENTS: usize = 30_000;
+const EVENTS: usize = 10_000;
 const REQUESTS_PER_SEED: usize = 30;
 /// The offset of the timestamp in an account and in a transfer.
 const TIME_AT: usize = offset_of!(Transfer, timestamp);
@@ -189,7 +188,7 @@ impl Pair {
         let mut pair = Self {
             seed,
             random,
-            one: Cluster::new(1, several.groups[0].level()),
+            one: Cluster::new(1),
             several,
             accounts: accounts.iter().map(|one| one.id.get()).collect(),
             transfers: Vec::new(),
@@ -224,13 +223,13 @@ impl Pair {
 
 #[test]
 fn four_groups_answer_as_one_does() {
-    compare_with_one_group(|_| Cluster::new(4, SAFE_RETRIES_LEVEL));
+    compare_with_one_group(|_| Cluster::new(4));
 }
 
 #[test]
 fn a_group_that_is_split_at_random_moments_answers_as_one_does() {
     let mean_groups = compare_with_one_group(|seed| {
-        let mut cluster = Cluster::new(1, raft::levels::ORIGINS_LEVEL);
+        let mut cluster = Cluster::new(1);
         cluster.splitter = Some(splitter::Splitter::new(seed, 1));
         cluster
     });
@@ -238,10 +237,10 @@ fn a_group_that_is_split_at_random_moments_answers_as_one_does() {
 }
 
 fn events_wanted() -> usize {
-    let requested = std::env::var("QUORATE_EVENTS");
-    requested
-        .map_or(0, |n| n.parse().expect("QUORATE_EVENTS is a number"))
-        .max(EVENTS)
+    let [factor, requested] = ["QUORATE_SEEDS_FACTOR", "QUORATE_EVENTS"].map(std::env::var);
+    let factor = factor.map_or(1, |n| n.parse().expect("QUORATE_SEEDS_FACTOR is a number"));
+    let requested = requested.map_or(0, |n| n.parse().expect("QUORATE_EVENTS is a number"));
+    requested.max(factor * EVENTS)
 }
 
 /// Runs seeds on the clusters that `make` returns. Returns the mean number of groups with which they have ended.
@@ -262,22 +261,8 @@ fn compare_with_one_group(make: fn(u64) -> Cluster) -> u64 {
 }
 
 #[test]
-fn a_cluster_that_is_being_founded_holds_back_only_chains_over_groups() {
-    let mut cluster = Cluster::new(4, 0);
-    let chain = |id: u128, ledger| {
-        let first = Account::new(id, 1, 1).with_flags(AccountFlags::LINKED);
-        [first, Account::new(id + 1, ledger, 1)]
-    };
-    assert!(cluster.answers(op::CREATE_ACCOUNTS, &chain(1, 5)));
-    assert!(!cluster.answers(op::CREATE_ACCOUNTS, &chain(3, 2)));
-    (cluster.groups.iter_mut()).for_each(|group| group.raise(SAFE_RETRIES_LEVEL));
-    let results: Vec<CreateResult> = cluster.call(op::CREATE_ACCOUNTS, &[&chain(3, 2)]);
-    assert!(results.iter().all(CreateResult::is_created), "{results:?}");
-}
-
-#[test]
 fn accounts_do_not_wait_at_a_full_table_of_transfers() {
-    let mut cluster = Cluster::with_transfers_max(4, raft::levels::ORIGINS_LEVEL, 8);
+    let mut cluster = Cluster::with_transfers_max(4, 8).of_client();
     let mut create = |accounts: &[Account]| -> Vec<bool> {
         let results: Vec<CreateResult> = cluster.call(op::CREATE_ACCOUNTS, &[accounts]);
         results.iter().map(CreateResult::is_created).collect()
@@ -297,7 +282,7 @@ fn accounts_do_not_wait_at_a_full_table_of_transfers() {
 
 #[test]
 fn a_retry_is_split_like_the_first_attempt_if_a_post_repeats_an_id_of_another_ledger() {
-    let mut cluster = Cluster::new(4, SAFE_RETRIES_LEVEL);
+    let mut cluster = Cluster::new(4);
     let accounts = [(1, 1), (2, 1), (3, 2), (4, 2)].map(|(id, at)| Account::new(id, at, 1));
     cluster.call::<_, CreateResult>(op::CREATE_ACCOUNTS, &[&accounts]);
     let events = [

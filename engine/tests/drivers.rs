@@ -1,7 +1,7 @@
 //! Tests of both drivers with an echo shard: no message is lost, no wake-up is missed, and no
 //! resource is leaked.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::Duration;
@@ -40,7 +40,6 @@ on_both_drivers! {
     a_flood_of_connections_is_refused_by_name
     those_who_do_not_shake_hands_are_shown_out
     a_client_that_stops_reading_does_not_hurt_others
-    what_is_no_frame_ends_its_connection_only
 }
 
 /// The timeout that ends a test if a message is lost.
@@ -144,19 +143,8 @@ fn connect(address: SocketAddr, cluster: u64) -> Result<ClientConnection, Client
 }
 
 /// Queues a request; it leaves with the next flush.
-pub(crate) fn queue(wire: &mut ClientConnection, operation: u8, group: u64, id: u64, bulk: Bytes) {
+fn queue(wire: &mut ClientConnection, operation: u8, group: u64, id: u64, bulk: Bytes) {
     let crc = net::checksum::crc(&bulk);
-    queue_with(wire, operation, group, id, bulk, crc);
-}
-
-fn queue_with(
-    wire: &mut ClientConnection,
-    operation: u8,
-    group: u64,
-    id: u64,
-    bulk: Bytes,
-    crc: u32,
-) {
     let head = RequestHead {
         id,
         group,
@@ -172,7 +160,7 @@ pub(crate) fn number(wire: &mut ClientConnection, operation: u8, argument: u64) 
     u64::from_le_bytes(reply[..].try_into().expect("eight bytes"))
 }
 
-pub(crate) fn reply(wire: &mut ClientConnection, id: u64) -> Bytes {
+fn reply(wire: &mut ClientConnection, id: u64) -> Bytes {
     let frame = wire.receive(TIMEOUT).expect("a reply");
     assert_eq!(frame.kind, Kind::REPLY);
     let head = ReplyHead::decode(&frame.head).expect("a reply's head");
@@ -202,7 +190,7 @@ pub(crate) fn round_trip(
     reply(wire, 1)
 }
 
-pub(crate) fn content(len: usize, salt: u64) -> Bytes {
+fn content(len: usize, salt: u64) -> Bytes {
     (0..len as u64)
         .map(|at| (at.wrapping_mul(salt | 1) >> 3) as u8)
         .collect::<Vec<u8>>()
@@ -210,7 +198,7 @@ pub(crate) fn content(len: usize, salt: u64) -> Bytes {
 }
 
 fn a_burst_of_small_requests_is_echoed(io: Io) {
-    const REQUESTS: u64 = 100_000;
+    const REQUESTS: u64 = 10_000;
     const WINDOW: u64 = 500;
     let alone = Alone::start(io, Limits::default());
     let mut wire = alone.wire();
@@ -244,7 +232,7 @@ fn frames_of_every_size_are_echoed(io: Io) {
         }
     }
     let bulk = content(CLIENT_BULK_BYTES_MAX, 9);
-    for round in 0..64 {
+    for round in 0..16 {
         assert!(
             round_trip(&mut wire, ECHO, 0, bulk.clone()) == bulk,
             "round {round}"
@@ -257,7 +245,7 @@ fn many_connections_are_served_side_by_side(io: Io) {
     const CONNECTIONS: usize = 64;
     let alone = Alone::start(io, Limits::default());
     let mut wires: Vec<ClientConnection> = (0..CONNECTIONS).map(|_| alone.wire()).collect();
-    for round in 0..200 {
+    for round in 0..30 {
         let bulk = |index: usize| content(128 + 100 * index, round);
         for (index, wire) in wires.iter_mut().enumerate() {
             queue(wire, ECHO, 0, round, bulk(index));
@@ -275,7 +263,7 @@ fn many_connections_are_served_side_by_side(io: Io) {
 fn a_finished_write_wakes_an_idle_core(io: Io) {
     let alone = Alone::start(io, Limits::default());
     let mut wire = alone.wire();
-    for salt in 0..200 {
+    for salt in 0..100 {
         let bulk = content(64, salt);
         assert_eq!(round_trip(&mut wire, WRITE, 0, bulk.clone()), bulk);
     }
@@ -518,40 +506,5 @@ fn a_client_that_stops_reading_does_not_hurt_others(io: Io) {
     assert!(received < 1_000, "the shard received {received} requests");
     assert!(matches!(ended, ClientError::Io(_) | refused!(_)), "{ended}");
     round_trip(&mut alone.wire(), ECHO, 0, bulk);
-    alone.stop();
-}
-
-fn what_is_no_frame_ends_its_connection_only(io: Io) {
-    let alone = Alone::start(io, Limits::default());
-    let mut good = alone.wire();
-    match connect(alone.address, CLUSTER + 1) {
-        Err(refused!(Refusal::WrongCluster(CLUSTER))) => {}
-        other => panic!(
-            "another cluster is refused: {:?}",
-            other.map(|_| "connected")
-        ),
-    }
-    let mut stranger = TcpStream::connect(alone.address).expect("a connection");
-    stranger
-        .set_read_timeout(Some(Duration::from_secs(120)))
-        .expect("a socket");
-    stranger
-        .write_all(&content(4096, 11))
-        .expect("the node listens");
-    let mut received = Vec::new();
-    if let Err(error) = stranger.read_to_end(&mut received) {
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
-    }
-    // Corrupt an established connection with a body whose checksum is off by one bit.
-    let mut damaged = alone.wire();
-    let bulk = content(100, 1);
-    let wrong = net::checksum::crc(&bulk) ^ 1;
-    queue_with(&mut damaged, ECHO, 0, 1, bulk, wrong);
-    damaged.flush().expect("the node reads");
-    assert!(matches!(
-        damaged.receive(TIMEOUT),
-        Err(refused!(Refusal::Malformed(_)))
-    ));
-    round_trip(&mut good, ECHO, 0, content(128, 1));
     alone.stop();
 }

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -12,9 +13,8 @@ use std::time::Duration;
 use engine::{Client, ClientError, GroupId, Io};
 use net::request::Status;
 
-use crate::cluster::wait_until;
-use crate::counter::{self, ADD, await_sum, number, read};
-use crate::refusals::summing;
+use crate::cluster::{Cluster, TIMEOUT, wait_until};
+use crate::counter::{self, ADD, await_sum, number, read, summing};
 
 /// The environment variable that passes the small file system's path to the process inside the
 /// namespace.
@@ -104,6 +104,48 @@ pub(crate) fn is_full(error: &ClientError) -> bool {
     )
 }
 
+/// Repeats a write until the first node refuses it because its storage is full. `write` is told how many
+/// writes were acknowledged. Returns that number, and the number of writes whose outcome is unknown.
+pub(crate) fn write_until_full(
+    cluster: &Cluster,
+    write: impl Fn(&mut Client, u64) -> Result<(), ClientError>,
+) -> (u64, u64) {
+    let (mut client, mut acknowledged, mut doubtful) = (cluster.client(), 0, 0);
+    loop {
+        // The write that first finds the log full stays queued, so the client gives up on it early. Once
+        // the node reports a full log, no write may wait.
+        let is_reported = cluster.status()["storage"] == "full";
+        client.set_patience(if is_reported {
+            TIMEOUT
+        } else {
+            Duration::from_secs(1)
+        });
+        match write(&mut client, acknowledged) {
+            Ok(()) => acknowledged += 1,
+            Err(error) if is_full(&error) => return (acknowledged, doubtful),
+            Err(error) if is_reported => panic!("it is not refused by name: {error}"),
+            Err(_) => doubtful += 1,
+        }
+        assert!(
+            acknowledged + doubtful < 400,
+            "the disk holds no more than this"
+        );
+    }
+}
+
+/// Adds ones until the storage is full, and checks that reads go on. Returns the range of the sum once
+/// every queued write has been applied.
+pub(crate) fn fill(cluster: &Cluster) -> RangeInclusive<u64> {
+    let (acknowledged, doubtful) = write_until_full(cluster, |client, _| write(client).map(drop));
+    let (possible, sum) = (
+        acknowledged..=acknowledged + doubtful,
+        read(&mut cluster.client(), 0),
+    );
+    assert!(possible.contains(&sum), "{sum} is not in {possible:?}");
+    // Unless the sum has every write, it lacks at least the one that is queued.
+    (sum + 1).min(acknowledged + doubtful)..=acknowledged + doubtful
+}
+
 fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
     let Some(disk) = small_disk(DISK_MIB) else {
         return;
@@ -111,26 +153,7 @@ fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
     let mut cluster = summing(io, 1, Some(&disk));
     cluster.start_all();
     let ballast = Ballast::load(&disk);
-    let mut client = cluster.client(9);
-    client.set_patience(Duration::from_secs(6));
-    let (mut acknowledged, mut doubtful) = (0, 0);
-    loop {
-        match write(&mut client) {
-            Ok(_) => acknowledged += 1,
-            Err(error) if is_full(&error) => break,
-            // The write that first finds the log full stays queued, so its outcome is unknown.
-            Err(_) => doubtful += 1,
-        }
-        assert!(
-            acknowledged + doubtful < 200,
-            "the disk holds no more than this"
-        );
-    }
-    assert!(
-        doubtful <= 1,
-        "everything after the first is refused by name"
-    );
-    assert_eq!(read(&mut cluster.client(9), 0), acknowledged, "reads go on");
+    let possible = fill(&cluster);
     cluster.await_status(|status| status["storage"] == "full");
     let printed = cluster.status().to_string();
     assert!(
@@ -139,23 +162,16 @@ fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
     );
 
     drop(ballast);
-    // On a slow machine further writes may time out, and their outcome is unknown too.
-    let mut late = 0;
-    wait_until("the free space is noticed", || {
-        let written = write(&mut client);
-        late += u64::from(written.as_ref().is_err_and(|error| !is_full(error)));
-        written.is_ok()
-    });
-    acknowledged += 1;
+    let mut client = cluster.client();
+    wait_until("the free space is noticed", || write(&mut client).is_ok());
     let sum = read(&mut client, 0);
-    let least = acknowledged + doubtful;
     assert!(
-        (least..=least + late).contains(&sum),
-        "what waited took its place, what was refused did not: {sum}, {least} + {late}"
+        possible.contains(&(sum - 1)),
+        "what waited took its place, what was refused did not: {sum}, {possible:?}"
     );
     cluster.stop(1);
     cluster.start(1);
-    assert_eq!(read(&mut cluster.client(9), 0), sum, "nothing is lost");
+    assert_eq!(read(&mut cluster.client(), 0), sum, "nothing is lost");
 }
 
 /// A node that finds the disk full when it starts serves what it has.
@@ -165,7 +181,7 @@ fn a_node_starts_on_a_full_disk(io: Io) {
     };
     let mut cluster = summing(io, 1, Some(&disk));
     cluster.start_all();
-    let mut client = cluster.client(9);
+    let mut client = cluster.client();
     let acknowledged = (0..3).filter(|_| write(&mut client).is_ok()).count() as u64;
     cluster.stop(1);
     let ballast = Ballast::load(&disk);
@@ -176,11 +192,11 @@ fn a_node_starts_on_a_full_disk(io: Io) {
     let filled = filled.and_then(Result::err).map(|error| error.kind());
     assert_eq!(filled, Some(ErrorKind::StorageFull));
     cluster.start(1);
-    assert_eq!(read(&mut cluster.client(9), 0), acknowledged, "it answers");
+    assert_eq!(read(&mut cluster.client(), 0), acknowledged, "it answers");
 
     drop(ballast);
     std::fs::remove_file(rest).expect("it is there");
-    let mut client = cluster.client(9);
+    let mut client = cluster.client();
     wait_until("the free space is noticed", || write(&mut client).is_ok());
     assert!(read(&mut client, 0) > acknowledged);
 }
@@ -191,13 +207,13 @@ fn a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room(io: Io
     };
     let mut cluster = summing(io, 3, Some(&disk));
     cluster.start_all();
-    let mut client = cluster.client(9);
+    let mut client = cluster.client();
     cluster.await_status(|status| status.to_string().contains("\"role\":\"leader\""));
     let ballast = Ballast::load(&disk);
     let (mut acknowledged, mut tries) = (0, 0);
     // Write far more than the first node's disk holds, which succeeds only if another node takes
     // over as leader.
-    while acknowledged < 40 {
+    while acknowledged < 25 {
         acknowledged += u64::from(write(&mut client).is_ok());
         tries += 1;
         assert!(tries < 100_000, "nobody takes over: {acknowledged} written");

@@ -11,7 +11,7 @@ mod sessions;
 use std::net::SocketAddr;
 
 use engine::gateway::GatewayOptions;
-use engine::{Client, Io, LedgerClient, Options};
+use engine::{Client, Io, LedgerClient};
 use ledger::status::CreateResult;
 
 use crate::cluster::{Cluster, small_layout};
@@ -71,8 +71,8 @@ impl Bank {
         LedgerClient::connect(self.cluster(), &self.addresses()).expect("it answers")
     }
 
-    pub(crate) fn group_client(&self, identity: u128) -> Client {
-        Client::new(self.cluster.layout.clone(), identity)
+    pub(crate) fn group_client(&self) -> Client {
+        self.cluster.client()
     }
 
     pub(crate) fn gateway(&self, index: usize) -> SocketAddr {
@@ -102,7 +102,6 @@ impl Bank {
 }
 
 #[test]
-#[expect(deprecated, reason = "the deprecated parser must keep working")]
 fn a_gateway_to_the_world_has_to_be_asked_for() {
     let address = SocketAddr::from(([0, 0, 0, 0], 3000));
     let gateway = |anywhere| GatewayOptions { address, anywhere };
@@ -111,10 +110,10 @@ fn a_gateway_to_the_world_has_to_be_asked_for() {
         Err(engine::EngineError::DoorElsewhere { .. })
     ));
     gateway(true).check().expect("it was asked for");
-    let options = Options::parse("[tigerbeetle]\naddress = \"[::1]:3000\"\n").expect("options");
-    options
-        .tigerbeetle
-        .expect("a gateway")
-        .check()
-        .expect("the loopback");
+    let address = "[::1]:3000".parse().expect("an address");
+    let own = GatewayOptions {
+        address,
+        anywhere: false,
+    };
+    own.check().expect("the loopback");
 }

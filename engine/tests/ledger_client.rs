@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use engine::clock::SystemClock;
+use engine::gateway::limits::KNOWN_NS;
 use engine::{Io, LedgerClient, LedgerClientError};
 use futures_lite::future::block_on;
 use ledger::account::Account;
@@ -17,7 +19,8 @@ use net::session::SessionError;
 use net::tigerbeetle::message::Reason;
 use zerocopy::{FromBytes, FromZeros};
 
-use crate::cluster::{Cluster, small_layout};
+use crate::cluster::wait_until;
+use crate::counter::summing;
 use crate::gateway::caller::{account, transfer};
 use crate::gateway::{Bank, CREATED, statuses};
 use crate::ports::free_nodes;
@@ -221,7 +224,7 @@ fn accounts_of_many_calls_are_created_at_once_and_refused_ones_leave_no_rows() {
         Vec::from_iter(calls.flat_map(|call| statuses(&call.wait().expect("an answer"))))
     };
     let rows = || {
-        let mut plain = bank.group_client(7);
+        let mut plain = bank.group_client();
         let limits =
             (0..3).map(|group| plain.request(engine::GroupId(group), GET_LIMITS, Vec::new()));
         let used = |reply: Result<bytes::Bytes, _>| {
@@ -393,14 +396,8 @@ fn a_wrong_number_of_groups_books_nothing_twice() {
 }
 
 #[test]
-fn a_ledger_without_sessions_is_named_at_once() {
-    let limits = ledger::limits::Limits {
-        accounts_max: 100,
-        transfers_max: 100,
-        ..ledger::limits::Limits::default()
-    };
-    let bare = move |_, _| ledger::ledger::Ledger::new(limits).expect("small limits");
-    let mut cluster = Cluster::new(Io::Threads, small_layout(1, 1, 1), None, bare);
+fn a_state_machine_without_sessions_is_named_at_once() {
+    let mut cluster = summing(Io::Threads, 1, None);
     cluster.start(1);
     let (number, address) = (cluster.layout.cluster, cluster.layout.nodes[0].address);
     let client = LedgerClient::connect(number, &[address]).expect("it answers");
@@ -426,12 +423,20 @@ fn a_quiet_client_finds_its_way_back() {
         [CREATED; 2]
     );
     // Other clients register enough sessions to evict those of the idle client.
-    let register = |identity| {
-        let mut other = engine::Client::new(bank.cluster.layout.clone(), identity);
-        let reply = other.request(engine::GroupId(0), shard::sessions::REGISTER, Vec::new());
+    let cache_expires = SystemClock.now().plus(KNOWN_NS);
+    for _ in 0..shard::limits::SESSIONS_MAX {
+        let reply = (bank.group_client()).request(
+            engine::GroupId(0),
+            shard::sessions::REGISTER,
+            Vec::new(),
+        );
         reply.expect("a session");
-    };
-    (1..=shard::limits::SESSIONS_MAX as u128).for_each(register);
+    }
+    // With a cached session the write would be sent at once. If a slow node made the client send it twice,
+    // its outcome would rightly count as unknown.
+    wait_until("the session is not cached", || {
+        SystemClock.now() > cache_expires
+    });
     assert_eq!(create(&client, &[transfer(1, 1, 1, 2)]), [CREATED]);
 }
 

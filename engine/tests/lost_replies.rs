@@ -1,4 +1,5 @@
-//! Tests that the example's state machine applies a write once, although the client repeats it.
+//! Tests that a client repeats a write whose reply is lost, in such a way that a state machine like the
+//! example's applies it once.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -6,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use engine::{Client, GroupId, Io};
+use engine::{Asker, Client, Command, Index, Io, StateMachine};
 
-use crate::cluster::{Cluster, small_layout};
+use crate::counter::{add, number, summing};
 
 #[path = "../examples/embed.rs"]
 #[allow(dead_code, reason = "only its state machine is needed")]
@@ -41,16 +42,35 @@ fn relay(node: SocketAddr, loses: Arc<AtomicBool>) -> io::Result<SocketAddr> {
 
 #[test]
 fn a_write_whose_reply_is_lost_is_applied_once() {
-    let machine = |_, _| embed::Counter::default();
-    let mut cluster = Cluster::new(Io::Threads, small_layout(1, 1, 1), None, machine);
+    let mut cluster = summing(Io::Threads, 1, None);
     cluster.start(1);
     let (mut layout, loses) = (cluster.layout.clone(), Arc::new(AtomicBool::new(false)));
     layout.nodes[0].address = relay(layout.nodes[0].address, loses.clone()).expect("a free port");
     let mut client = Client::new(layout, 1);
     for (sum, is_lost) in [(5_u64, false), (10, true), (15, false)] {
         loses.store(is_lost, Ordering::SeqCst);
-        let reply = client.request(GroupId(0), embed::ADD, 5_u64.to_le_bytes().to_vec());
-        assert_eq!(reply.expect("a reply")[..], sum.to_le_bytes());
+        assert_eq!(add(&mut client, 0, 5).expect("a reply"), sum);
         assert!(!loses.load(Ordering::SeqCst));
     }
+}
+
+#[test]
+fn the_example_applies_a_repeated_write_once() {
+    let mut counter = embed::Counter::default();
+    let sums = [1, 2, 2, 3].map(|request| {
+        let sender = Asker {
+            client: 1,
+            number: request,
+        };
+        let command = Command {
+            index: Index(1),
+            time: 1,
+            operation: embed::ADD,
+            payload: &5_u64.to_le_bytes(),
+        };
+        let mut reply = Vec::new();
+        counter.apply_for(sender, command, &mut reply);
+        number(&reply)
+    });
+    assert_eq!(sums, [5, 10, 10, 15]);
 }

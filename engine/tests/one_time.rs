@@ -5,65 +5,32 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use engine::archive::{ArchiveOptions, ColdOptions};
 use engine::clock::SystemClock;
-use engine::history::{ArchiveOptions, ColdOptions};
-use engine::{
-    Account, Admission, Client, Command, FormatOptions, GroupId, Io, Layout, Node, Options,
-    Refusal, Server, StateMachine, Transfer, TransferFlags, format,
-};
-use ledger::instruction::operation::CLOSE_TIME;
+use engine::{Account, GroupId, Io, Node, Server, Transfer, TransferFlags};
 
-use crate::cluster::wait_until;
-use crate::counter::number;
-use crate::ports::free_nodes;
+use crate::cluster::{Cluster, quick_options, small_layout, wait_until};
+use crate::counter::{Counter, STAMP, number};
 
 const MONTH_NS: u64 = 30 * 86_400 * 1_000_000_000;
 
-/// A state machine that answers each command with the command's timestamp. The field is the
-/// machine's current time.
-struct Stamper(u64);
-
-impl StateMachine for Stamper {
-    fn admit(&self, _operation: u8, _body: &[u8]) -> Result<Admission, Refusal> {
-        Ok(Admission::Write)
-    }
-
-    fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
-        self.0 = self.0.max(command.time);
-        reply.extend(command.time.to_le_bytes());
-    }
-
-    fn query(&self, _operation: u8, _body: &[u8], _reply: &mut Vec<u8>) {}
-
-    fn digest(&self) -> u128 {
-        0
-    }
-
-    fn time(&self) -> u64 {
-        self.0
-    }
-}
-
 #[test]
 fn groups_of_other_cores_and_nodes_follow_one_that_is_ahead() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let layout = Layout::new(9, free_nodes(3, 2), 2, 2);
     let ahead = SystemClock.wall() + MONTH_NS;
+    let cluster = Cluster::new(Io::Threads, small_layout(3, 2, 2), None, |_, _| {
+        Counter::default()
+    });
     // Only node 3's replica of group 0 starts with a time in the future.
-    let start = |id: u32| {
-        let path = dir.path().join(id.to_string());
-        format(&path, &FormatOptions::new(layout.clone(), id)).expect("a new folder");
-        let options = Options {
-            io: Io::Threads,
-            ..Options::default()
-        };
-        let machine = move |group, _| Stamper(ahead * u64::from(id == 3 && group == GroupId(0)));
-        Node::start(&path, &options, machine).expect("a formatted node")
-    };
-    let _nodes = [1, 2, 3].map(start);
-    let mut client = Client::new(layout.clone(), 1);
+    let _nodes = [1, 2, 3].map(|id| {
+        let machine =
+            move |group, _| Counter::at_time(ahead * u64::from(id == 3 && group == GroupId(0)));
+        Node::start(&cluster.dir(id), &cluster.options, machine).expect("a formatted node")
+    });
+    let mut client = cluster.client();
     wait_until("group 1 follows", || {
-        let reply = client.request(GroupId(1), 1, vec![0]).expect("an answer");
+        let reply = client
+            .request(GroupId(1), STAMP, vec![0; 8])
+            .expect("an answer");
         number(&reply) >= ahead
     });
 }
@@ -71,28 +38,21 @@ fn groups_of_other_cores_and_nodes_follow_one_that_is_ahead() {
 #[test]
 fn chains_keep_their_order_and_moments_go_on_when_one_group_is_a_month_ahead() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (path, store) = (dir.path().join("node"), dir.path().join("store"));
-    let (layout, ahead) = (
-        Layout::new(9, free_nodes(1, 2), 2, 2),
-        SystemClock.wall() + MONTH_NS,
-    );
-    format(&path, &FormatOptions::new(layout.clone(), 1)).expect("a new folder");
-    let mut options = Options {
-        io: Io::Threads,
-        ..Options::default()
-    };
+    let (store, ahead) = (dir.path().join("store"), SystemClock.wall() + MONTH_NS);
     // Only the log of group 0 gets an entry whose timestamp is in the future.
-    let machine = move |group, _| Stamper(ahead * u64::from(group == GroupId(0)));
-    let node = Node::start(&path, &options, machine).expect("a formatted node");
-    let closed = Client::new(layout, 1).request(GroupId(0), CLOSE_TIME, vec![0; 8]);
+    let machine = move |group, _| Counter::at_time(ahead * u64::from(group == GroupId(0)));
+    let mut cluster = Cluster::new(Io::Threads, small_layout(1, 2, 2), None, machine);
+    cluster.start(1);
+    let closed = cluster.client().request(GroupId(0), STAMP, vec![0; 8]);
     closed.expect("an answer");
-    node.stop().expect("a running node");
+    cluster.stop(1);
 
+    let mut options = quick_options(Io::Threads);
     options.history = Some(ArchiveOptions {
         cold: Some(ColdOptions::at(format!("file://{}", store.display()))),
         ..ArchiveOptions::default()
     });
-    let server = Server::builder(&path).configure(|defaults| *defaults = options);
+    let server = Server::builder(cluster.dir(1)).configure(|defaults| *defaults = options);
     let server = server
         .cold_every(Duration::from_millis(100))
         .start()

@@ -1,33 +1,39 @@
 //! Allocates ports for test nodes.
 //!
-//! The ports lie below the kernel's ephemeral range, so a restarted node finds its ports still
-//! free.
+//! The ports lie below the kernel's ephemeral range, so a restarted node finds its ports still free.
+//! Tests run as many processes at once, so each process claims whole blocks of ports and uses only its
+//! own. A claim is a UDP socket on the block's first port, which the kernel releases when the process ends.
 
-use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::Mutex;
 
 use engine::NodeAddress;
 
-const FIRST: u32 = 10_000;
-const COUNT: u32 = 20_000;
+/// The benchmark's testbed has the ports above these.
+const PORTS: Range<u16> = 10_000..15_000;
+const BLOCK_PORTS: u16 = 20;
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+/// The claims of this process, and the ports of the last block that it has not handed out.
+static CLAIMS: Mutex<(Vec<UdpSocket>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
 
-/// Returns an address with `ports` consecutive free ports, which no other test of this process
-/// gets.
+/// Returns an address with `ports` consecutive free ports, which no other test gets.
 pub(crate) fn free_address(ports: u16) -> SocketAddr {
-    // Test processes that run at the same time start at different offsets.
-    let offset = std::process::id().wrapping_mul(257);
-    for _ in 0..COUNT {
-        let taken = NEXT.fetch_add(u32::from(ports), Ordering::Relaxed);
-        let first = FIRST + offset.wrapping_add(taken) % COUNT;
-        let first = u16::try_from(first).expect("below 30,000");
-        let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if (first..first + ports).all(is_free) {
-            return SocketAddr::from(([127, 0, 0, 1], first));
+    let (claims, left) = &mut *CLAIMS.lock().expect("no panic");
+    let mut blocks = PORTS.step_by(BLOCK_PORTS.into());
+    loop {
+        if left.len() < ports.into() {
+            let claim = |first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
+            let (first, socket) = blocks.find_map(claim).expect("a free block of ports");
+            claims.push(socket);
+            *left = first..first + BLOCK_PORTS;
+        }
+        let first = left.start;
+        left.start += ports;
+        if (first..left.start).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()) {
+            return (Ipv4Addr::LOCALHOST, first).into();
         }
     }
-    panic!("no free ports");
 }
 
 /// Returns the nodes with the ids 1 to `count`, each with a free port for each of its cores.

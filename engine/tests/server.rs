@@ -6,9 +6,12 @@ use engine::changes::ChangesError;
 use engine::config::ConfigError;
 use engine::{Account, ChangeKind, EngineError, GroupId, Layout, NodeAddress, Server, Transfer};
 
+use crate::cluster::quick_options;
+
 fn start(folder: &Path, layout: &Layout) -> Result<Server, EngineError> {
     Server::builder(folder)
         .format_if_new(layout.clone(), 1)
+        .configure(|options| *options = quick_options(options.io))
         .start()
 }
 

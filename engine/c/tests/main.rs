@@ -111,6 +111,8 @@ fn node(dir: &Path, security: &Security, groups: u64) -> (Node, SocketAddr) {
         format(&dir, &options).expect("an empty folder");
         let options = Options {
             io: Io::Threads,
+            election_timeout_ms: 300,
+            awake_us: 0,
             tigerbeetle: Some(GatewayOptions {
                 address: SocketAddr::new(address.ip(), 0),
                 anywhere: false,

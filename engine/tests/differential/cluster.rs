@@ -1,4 +1,4 @@
-//! A client's coordinator and the ledgers of its groups, connected without I/O.
+//! A gateway's coordinator and the ledgers of its groups, connected without I/O.
 
 use std::sync::Arc;
 
@@ -50,14 +50,13 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster, and registers its only client. Groups at format level 0 behave as in a
-    /// cluster whose founding nodes have not yet contacted each other.
-    pub(super) fn new(groups: u64, level: u8) -> Self {
-        Self::with_transfers_max(groups, level, LIMITS.transfers_max)
+    /// Creates a cluster, and registers its only client.
+    pub(super) fn new(groups: u64) -> Self {
+        Self::with_transfers_max(groups, LIMITS.transfers_max)
     }
 
     /// Acts as [`Self::new`], with this limit on the transfers of each group.
-    pub(super) fn with_transfers_max(groups: u64, level: u8, transfers_max: usize) -> Self {
+    pub(super) fn with_transfers_max(groups: u64, transfers_max: usize) -> Self {
         let limits = Limits {
             transfers_max,
             ..LIMITS
@@ -66,7 +65,7 @@ impl Cluster {
             let ledger = Ledger::new(limits).expect("sound limits");
             let mut machine = with_sessions(GroupId(group), ledger);
             machine.assign_group(group, groups);
-            machine.raise(level);
+            machine.raise(raft::levels::LEVEL_MAX);
             machine
         };
         let node = NodeAddress {
@@ -77,7 +76,7 @@ impl Cluster {
         let mut cluster = Self {
             groups: (0..groups).map(group).collect(),
             wall: 1_000_000_000_000,
-            coordinator: Coordinator::of_client(layout.clone(), Arc::default()),
+            coordinator: Coordinator::new(layout.clone(), 0, Arc::default()),
             layout,
             context: 0,
             parent: 0,
@@ -90,6 +89,15 @@ impl Cluster {
         let registered = cluster.send(REGISTER, vec![0; REGISTER_BYTES]);
         cluster.session = registered.expect("a session").0;
         cluster
+    }
+
+    /// Replaces the coordinator by a ledger client's, which relies on beginning each request only once.
+    pub(super) fn of_client(self) -> Self {
+        let coordinator = Coordinator::of_client(self.layout.clone(), Arc::default());
+        Self {
+            coordinator,
+            ..self
+        }
     }
 
     /// Sends a new request with these batches, and returns the results of all batches.
@@ -144,9 +152,8 @@ impl Cluster {
         };
         let mut out = Vec::new();
         // Sometimes start a new coordinator, because a repeated request may reach a gateway that knows
-        // of no split yet. It must be a gateway's coordinator: from format level 6 on, a ledger
-        // client's coordinator relies on beginning each request only once.
-        if self.splitter.is_some() && (self.number == 1 || self.index.is_multiple_of(5)) {
+        // of no split yet.
+        if self.splitter.is_some() && self.index.is_multiple_of(5) {
             self.coordinator = Coordinator::new(self.layout.clone(), 0, Arc::default());
         }
         (self.coordinator).request(from, envelope, request, body.into(), self.now, &mut out);
@@ -204,17 +211,10 @@ impl Cluster {
             }
             Ok(Admission::Read) => group.query(operation, payload, &mut body),
             Ok(_) => group.apply_for(sender, command, &mut body),
-            Err(_) if group.level() == 0 => reply.status = Status::Unavailable,
             Err(refusal) => panic!("operation {operation} is refused: {refusal:?}"),
         }
         (reply.leader, reply.index) = (1, self.index);
         (self.coordinator).answer(0, &reply, body.into(), self.now, out);
-    }
-
-    /// Sends a new request, and returns whether it gets a reply.
-    pub(super) fn answers<T: IntoBytes + Immutable>(&mut self, operation: u8, all: &[T]) -> bool {
-        (self.number, self.parent) = (self.number + 1, self.context);
-        self.repeat::<T, [u8; 16]>(operation, &[all]).is_some()
     }
 
     /// Returns all changes of all groups, without their timestamps.

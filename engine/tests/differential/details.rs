@@ -10,7 +10,6 @@ use ledger::filter::AccountFilter;
 use ledger::instruction::operation as op;
 use ledger::pieces::{self, Subject};
 use ledger::value_dates::ValueDates;
-use raft::levels::ORIGINS_LEVEL;
 use zerocopy::{FromBytes, FromZeros};
 
 use super::cluster::{Cluster, LIMITS};
@@ -92,8 +91,8 @@ impl Run {
             )
         };
         let statuses = fold(self.cluster.call(operation, &[events]));
-        // Only a gateway's coordinator may be sent a request twice, and the test cluster uses one only in runs with
-        // group splits.
+        // Only a gateway's coordinator may be sent a request twice, and only the runs with group splits
+        // have one.
         if self.cluster.splitter.is_some() && self.random.below(4) == 0 {
             assert_eq!(
                 self.cluster.repeat(operation, &[events]).map(fold).as_ref(),
@@ -290,42 +289,22 @@ fn compare_with_the_model(make: fn(u64) -> Cluster) {
 
 #[test]
 fn four_groups_treat_details_as_the_model_does() {
-    compare_with_the_model(|_| Cluster::new(4, ORIGINS_LEVEL));
+    compare_with_the_model(|_| Cluster::new(4).of_client());
 }
 
 #[test]
 fn details_survive_splits_at_random_moments() {
     compare_with_the_model(|seed| {
-        let mut cluster = Cluster::new(1, ORIGINS_LEVEL);
+        let mut cluster = Cluster::new(1);
         cluster.splitter = Some(Splitter::new(seed, 1));
         cluster
     });
 }
 
 #[test]
-fn details_are_refused_below_level_6_and_leave_their_id_free() {
-    let mut run = Run::new(0, Cluster::new(2, ORIGINS_LEVEL - 1));
-    run.create_accounts(&[1, 2].map(|id| (Account::new(id, 1, 1), Details::default())));
-    let mut body = pieces::Events::default();
-    for attachment in ["rent", ""] {
-        body.transfer(
-            &Transfer::new(1, 1, 1).between(1, 2),
-            &Details::attaching(attachment),
-        );
-    }
-    assert_eq!(
-        run.send(op::CREATE_TRANSFERS, &body),
-        [
-            ledger::status::DetailStatus::DetailsNeedUpgrade.number(),
-            u32::MAX
-        ]
-    );
-}
-
-#[test]
 fn damaged_pieces_get_one_result_each_and_leave_no_transaction_open() {
     for seed in 0..events_wanted() as u64 / 1_000 {
-        let mut run = Run::new(seed, Cluster::new(4, ORIGINS_LEVEL));
+        let mut run = Run::new(seed, Cluster::new(4).of_client());
         for operation in [
             op::CREATE_TRANSFERS,
             op::CREATE_TRANSFERS,

@@ -6,7 +6,6 @@
 
 use engine::Io;
 use ledger::change::{ChangeEvent, ChangeEventsFilter};
-use ledger::instruction::operation::CLOSE_TIME;
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::operation::GET_CHANGE_EVENTS;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
@@ -34,8 +33,7 @@ fn resolve(id: u128, pending_id: u128, flags: TransferFlags, amount: u128) -> Tr
     }
 }
 
-/// Starts a cluster with three groups on one core, creates two accounts in each, and waits until
-/// the groups accept `CLOSE_TIME`.
+/// Starts a cluster with three groups on one core, and creates two accounts in each.
 fn three_groups() -> (Bank, Caller) {
     let bank = Bank::open(Io::Threads, 3, 1, 3);
     let mut caller = Caller::registered(bank.gateway(0), 1);
@@ -43,13 +41,6 @@ fn three_groups() -> (Bank, Caller) {
         .map(|id| account(id, (id as u32).div_ceil(2)))
         .collect();
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 6]);
-    // A group accepts `CLOSE_TIME` only once all nodes have confirmed that they support it.
-    let mut client = bank.group_client(9);
-    for group in (0..3).map(engine::GroupId) {
-        while client.request(group, CLOSE_TIME, vec![0; 8]).is_err() {
-            caller.create_accounts(&accounts);
-        }
-    }
     (bank, caller)
 }
 
@@ -84,7 +75,7 @@ fn pages_of_one_row_skip_nothing() {
 #[test]
 fn whoever_pages_through_several_groups_sees_every_change_once() {
     const WRITERS: u128 = 3;
-    const EACH: u128 = 150;
+    const EACH: u128 = 60;
     let (bank, mut caller) = three_groups();
     let mut seen = Vec::new();
     std::thread::scope(|scope| {

@@ -7,7 +7,7 @@ use engine::{GroupId, Io};
 use ledger::Ledger;
 use ledger::capacity::{Capacity, TableRows};
 use ledger::instruction::operation::RAISE_LIMITS;
-use ledger::limits::{LONG_BOOKS_LEVEL, Limits};
+use ledger::limits::Limits;
 use net::tigerbeetle::operation::CREATE_ACCOUNTS;
 use raft::ids::Index;
 use raft::state_machine::{Asker, Command, StateMachine};
@@ -26,7 +26,7 @@ fn requests_wait_whole_at_a_full_table_until_its_limit_is_raised() {
         let accounts: Vec<_> = (first..first + 8000).map(|id| account(id, 1)).collect();
         caller.send(&caller.bytes_of(1, CREATE_ACCOUNTS, &batch(accounts.as_bytes(), 128)));
     }
-    let mut operator = bank.group_client(3);
+    let mut operator = bank.group_client();
     let mut raise = |accounts: u64| {
         let most = TableRows {
             accounts: accounts.into(),
@@ -54,7 +54,7 @@ fn a_request_whose_room_was_taken_after_its_admission_is_not_remembered() {
         ..Limits::default()
     };
     let mut machine = with_sessions(GroupId(0), Ledger::new(limits).expect("valid limits"));
-    machine.raise(LONG_BOOKS_LEVEL);
+    machine.raise(raft::levels::LEVEL_MAX);
     let mut apply = |client: u32, request, operation, payload: &[u8]| {
         let sender = Asker {
             client: client.into(),

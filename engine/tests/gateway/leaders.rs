@@ -8,7 +8,7 @@ use ledger::filter::QueryFilter;
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, QUERY_ACCOUNTS};
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::cluster::wait_until;
+use crate::cluster::{STABLE_MS, wait_until};
 use crate::gateway::caller::{Caller, account, batch, statuses, transfer};
 use crate::gateway::{Bank, CREATED};
 
@@ -27,7 +27,7 @@ fn leader(bank: &Bank, queried: usize) -> usize {
 
 #[test]
 fn a_follower_leaves_a_request_to_the_leader_and_takes_up_what_comes_twice() {
-    let bank = Bank::open(Io::Threads, 3, 1, 1);
+    let bank = Bank::electing(STABLE_MS, Io::Threads, 3, 1, 1);
     let leads = leader(&bank, 0);
     let follower = (leads + 1) % 3;
     assert_eq!(
@@ -41,8 +41,10 @@ fn a_follower_leaves_a_request_to_the_leader_and_takes_up_what_comes_twice() {
     let body = batch(account(1, 1).as_bytes(), 128);
     let bytes = other.bytes_of(1, net::tigerbeetle::operation::CREATE_ACCOUNTS, &body);
     other.send(&bytes);
-    assert!(other.hears_nothing_for(Duration::from_millis(300)));
-    assert_eq!(bank.count(follower, "left_to_leader"), 1);
+    wait_until("it is left to the leader", || {
+        bank.count(follower, "left_to_leader") == 1
+    });
+    assert!(other.hears_nothing_for(Duration::from_millis(100)));
     other.send(&bytes);
     assert_eq!(statuses(&other.reply().1), [CREATED]);
     // A client with an old view is served at once.
@@ -60,7 +62,7 @@ fn a_follower_leaves_a_request_to_the_leader_and_takes_up_what_comes_twice() {
 
 #[test]
 fn a_client_that_knows_a_follower_alone_never_has_to_ask_twice() {
-    let bank = Bank::open(Io::Threads, 3, 1, 1);
+    let bank = Bank::electing(STABLE_MS, Io::Threads, 3, 1, 1);
     let follower = (leader(&bank, 0) + 1) % 3;
     assert_ne!(leader(&bank, follower), follower);
     let mut caller = Caller::registered(bank.gateway(follower), 7);
@@ -77,7 +79,7 @@ fn a_client_that_knows_a_follower_alone_never_has_to_ask_twice() {
 
 #[test]
 fn a_query_that_reaches_all_gateways_is_executed_by_one() {
-    let bank = Bank::open(Io::Threads, 3, 1, 2);
+    let bank = Bank::electing(STABLE_MS, Io::Threads, 3, 1, 2);
     let mut caller = Caller::registered(bank.gateway(leader(&bank, 0)), 7);
     let accounts = [account(1, 1), account(2, 2)];
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 2]);

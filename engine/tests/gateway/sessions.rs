@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::Io;
+use engine::clock::SystemClock;
+use engine::gateway::limits::KNOWN_NS;
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::Reason;
@@ -12,6 +14,7 @@ use net::tigerbeetle::operation::{
 };
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
+use crate::cluster::wait_until;
 use crate::gateway::caller::{Caller, account, batch, statuses, transfer};
 use crate::gateway::{Bank, CREATED};
 
@@ -296,8 +299,10 @@ fn forgets_only_who_is_gone(cores: u16) {
             assert_eq!(reader.balance(1), (0, 0), "reads leave no trace");
         }
     }
-    // Wait until the gateway's cache of the session, which lasts one second, has expired.
-    std::thread::park_timeout(Duration::from_millis(1100));
+    let cache_expires = SystemClock.now().plus(KNOWN_NS);
+    wait_until("the session is not cached", || {
+        SystemClock.now() > cache_expires
+    });
     let ids = batch(&1_u128.to_le_bytes(), 16);
     let mut gone = gone.reconnect(address);
     let bytes = gone.bytes_of(1, LOOKUP_ACCOUNTS, &ids);
