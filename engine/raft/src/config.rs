@@ -1,8 +1,6 @@
 //! The inputs for starting a replica: its limits, its timing, and the state restored from storage.
 //!
-//! - All limits are positive. A proposal of one entry always fits when nothing else is uncommitted.
-//! - Leader leases need pre-vote and check-quorum. Without them, a voter could help elect a new
-//!   leader while the old leader's lease still runs.
+//! All limits are positive. A proposal of one entry always fits when nothing else is uncommitted.
 
 use crate::effects::HardState;
 use crate::ids::{EntryId, Index, NodeId};
@@ -29,12 +27,6 @@ pub struct Config {
     /// A deliberate bug, which mutation tests inject to show that the checks detect it.
     #[cfg(feature = "testing")]
     pub mutant: Option<crate::mutants::Mutant>,
-    /// Deprecated: the product uses no leases.
-    ///
-    /// Enables leader leases, and bounds how far two nodes' clocks may drift apart, in nanoseconds
-    /// per election timeout. With `None`, a round of messages confirms every read.
-    #[deprecated(since = "0.1.0", note = "the product uses no leases")]
-    pub lease_drift: Option<u64>,
     /// The maximum number of reads that may wait for confirmation.
     pub max_reads: usize,
     /// How long a leader may be silent before others campaign, in nanoseconds.
@@ -71,7 +63,6 @@ impl Default for Config {
             rank: 0,
             pre_vote: true,
             check_quorum: true,
-            lease_drift: None,
             #[cfg(feature = "testing")]
             mutant: None,
         }
@@ -88,8 +79,7 @@ impl Config {
         }
     }
 
-    /// Checks that all limits are positive and that the other settings make leases safe, if leases
-    /// are enabled.
+    /// Checks that all limits are positive.
     pub fn check(&self) -> Result<(), ConfigError> {
         let limits = [
             self.election_timeout,
@@ -104,14 +94,6 @@ impl Config {
         ];
         if limits.contains(&0) {
             return Err(ConfigError::ZeroLimit);
-        }
-        if let Some(drift) = self.lease_drift {
-            if !self.check_quorum || !self.pre_vote {
-                return Err(ConfigError::LeaseUnprotected);
-            }
-            if drift >= self.election_timeout {
-                return Err(ConfigError::LeaseTooShort);
-            }
         }
         Ok(())
     }
@@ -185,12 +167,6 @@ pub enum ConfigError {
     /// A limit or the election timeout is zero.
     #[error("a Raft limit or the election timeout is zero; all of them must be positive")]
     ZeroLimit,
-    /// Leases are enabled, but pre-vote or check-quorum is not.
-    #[error("leases need pre-vote and check-quorum")]
-    LeaseUnprotected,
-    /// The allowed clock drift is at least one election timeout, so a lease would have no duration.
-    #[error("the clock drift allowed for leases must be less than the election timeout")]
-    LeaseTooShort,
     /// The restored term runs do not describe a valid log.
     #[error(transparent)]
     Log(#[from] LogError),

@@ -5,14 +5,14 @@
 //! - A voter whose leader is alive ignores candidates, unless the leader is transferring leadership
 //!   to the candidate.
 //! - A pre-vote request never changes the term of its sender or its receiver.
-//! - Learners, witnesses and replicas that have lost durable state never campaign.
+//! - Learners and replicas that have lost durable state never campaign.
 
 use crate::alarm::{Alarm, Alarms};
 use crate::effects::{ReadAborted, Role};
 use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::liveness::Liveness;
-use crate::membership::{Member, Membership};
-use crate::message::{AppendOutcome, Body, Successors};
+use crate::membership::Membership;
+use crate::message::{AppendOutcome, Body};
 use crate::quorum::VoteResult;
 use crate::raft::Raft;
 
@@ -39,7 +39,7 @@ impl Raft {
     /// 4.2.2).
     pub(crate) fn may_lead(&self) -> bool {
         let id = self.config.id;
-        let leads = |membership: &Membership| membership.member(id).is_some_and(Member::may_lead);
+        let leads = |membership: &Membership| membership.is_voter(id);
         let at = self.configurations.latest_index();
         let open = at > self.commit;
         let allowed = leads(self.membership()) || open && leads(self.configurations.at(at.prev()));
@@ -156,12 +156,9 @@ impl Raft {
         leader.and_then(of_node).unwrap_or((spoke, 0))
     }
 
-    /// Returns whether this replica must ignore candidates (leader stickiness): it leads, its
-    /// leader is alive, or a lease from before its restart may still run.
+    /// Returns whether this replica must ignore candidates (leader stickiness): it leads, or its
+    /// leader is alive.
     fn ignores_candidates(&self, liveness: &Liveness) -> bool {
-        if self.now < self.silent_until {
-            return true;
-        }
         if !self.config.check_quorum {
             return false;
         }
@@ -363,8 +360,7 @@ impl Raft {
             && self.role == Role::Follower
             && self.leader.is_none_or(|leader| leader == from)
             && self.log_is_not_ahead_of(last)
-            && self.may_vote()
-            && (transfer || self.now >= self.silent_until);
+            && self.may_vote();
         if granted {
             if self.vote != Some(from) {
                 self.vote = Some(from);
@@ -431,13 +427,6 @@ impl Raft {
         self.election.resigned = self.term;
         if self.leader.is_some() {
             self.follow(self.term, None);
-        }
-    }
-
-    pub(crate) fn on_successors(&mut self, from: NodeId, ranked: &Successors) {
-        if self.leader == Some(from) {
-            let unlisted = ranked.as_slice().len() as u32;
-            self.election.rank = ranked.rank(self.config.id).unwrap_or(unlisted);
         }
     }
 }

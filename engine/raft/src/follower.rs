@@ -66,11 +66,10 @@ impl Raft {
     ///
     /// If `node` is the leader, this replica campaigns without waiting for the full election
     /// timeout. If only this connection broke, the other voters refuse the pre-vote. The call does
-    /// nothing without pre-vote, or with leases, which rely on the full timeout.
+    /// nothing without pre-vote.
     pub fn peer_closed(&mut self, node: NodeId, now: Time) {
         self.now = self.now.max(now);
-        let is_harmless = self.config.pre_vote && self.config.lease_drift.is_none();
-        if !is_harmless || !self.follows(node, self.term) {
+        if !self.config.pre_vote || !self.follows(node, self.term) {
             return;
         }
         let timeout = self.config.election_timeout;

@@ -14,7 +14,7 @@ use crate::ids::{EntryId, Index, NodeId, Time};
 use crate::leader_state::LeaderState;
 use crate::liveness::Liveness;
 use crate::membership::Membership;
-use crate::message::{AppendOutcome, AppendReply, Body, Message, Successors};
+use crate::message::{AppendOutcome, AppendReply, Body, Message};
 use crate::progress::Flow;
 use crate::raft::Raft;
 
@@ -141,11 +141,10 @@ impl Raft {
             return;
         };
         let candidates = leader_state.peers.iter().filter(|progress| {
-            let member = self.membership().member(progress.node);
             progress.live
                 && !progress.damaged
                 && progress.node != self.config.id
-                && member.is_some_and(crate::membership::Member::may_lead)
+                && self.membership().is_voter(progress.node)
         });
         let best = candidates
             .max_by_key(|progress| progress.matched)
@@ -320,27 +319,6 @@ impl Raft {
             leader_state.dirty = true;
             if let Some(progress) = leader_state.peer(to) {
                 progress.urge();
-            }
-        }
-    }
-
-    /// Deprecated: the product ranks candidates with `set_rank`.
-    ///
-    /// Sends the members the order in which they should campaign if this leader fails. Does nothing
-    /// on other replicas.
-    #[deprecated(since = "0.1.0", note = "the product ranks candidates with `set_rank`")]
-    pub fn publish_successors(&mut self, ranked: &[NodeId]) {
-        let Some(leader_state) = self.leader_state.as_deref() else {
-            return;
-        };
-        let ranked = Successors::new(ranked);
-        for progress in &leader_state.peers {
-            if progress.node != self.config.id {
-                let message = Message {
-                    term: self.term,
-                    body: Body::Successors { ranked },
-                };
-                self.mail.post(progress.node, message);
             }
         }
     }

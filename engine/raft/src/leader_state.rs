@@ -113,7 +113,6 @@ impl LeaderState {
         self.commit_incoming = small(membership.quorum().commit());
         let outgoing = membership.outgoing_quorum();
         self.commit_outgoing = outgoing.map_or(0, |quorum| small(quorum.commit()));
-        self.reads.forget_lease();
         self.dirty = true;
     }
 

@@ -12,38 +12,23 @@
 //!
 //! | modules | subject |
 //! |---|---|
-//! | [`quorum`], [`membership`], [`change`], [`durability`] | voters, quorum sizes, and their changes |
+//! | [`quorum`], [`membership`], [`change`] | voters, quorum sizes, and their changes |
 //! | `target`, `steering` | a desired membership, and the steps that reach it |
 //! | [`term_log`], `configurations`, `storage` | the log's terms and configurations, and durability |
 //! | `election`, `election_state` | election timeouts, pre-vote and voting |
 //! | `follower`, `follower_state` | replication on a follower |
 //! | `leader`, `leader_state`, `progress`, `cut`, `tail` | replication and flow control on a leader |
 //! | `recovery` | recovery of a replica that lost durable state |
-//! | `reads`, [`quorum_read`], [`freshness`] | read index, leases, quorum reads, bounded staleness |
+//! | `reads`, [`quorum_read`] | read index and quorum reads |
 //! | [`requests`] | calls that start reads, leadership transfers and configuration changes |
 //! | [`message`], [`wire`] | messages and their encoding |
 //! | [`liveness`] | failure detection, with one table for all groups |
 //! | [`raft`], `mail`, `alarm`, `prefetch` | the replica, its outbox and timers, and cache prefetching |
 //! | `machine`, with [`state_machine`] | the interface of a state machine, which is not part of consensus |
 
-#![allow(
-    deprecated,
-    reason = "the deprecated features keep working for the programs that use them"
-)]
-
 pub mod change;
 pub mod config;
-#[deprecated(
-    since = "0.1.0",
-    note = "unused; the shard holds replies until they are durable enough"
-)]
-pub mod durability;
 pub mod effects;
-#[deprecated(
-    since = "0.1.0",
-    note = "unused; the shard serves reads of bounded staleness itself"
-)]
-pub mod freshness;
 pub mod ids;
 pub mod invariants;
 pub mod liveness;
@@ -51,7 +36,6 @@ pub mod membership;
 pub mod message;
 #[cfg(feature = "testing")]
 pub mod mutants;
-#[doc(hidden)]
 pub mod pool;
 pub mod progress;
 pub mod quorum;
@@ -83,7 +67,7 @@ mod status;
 mod storage;
 mod tail;
 
-#[doc(hidden)]
-pub use crate::machine::ownership;
-pub use crate::machine::{caller, levels, old_history, residency, sender, state_machine};
+pub use crate::machine::{
+    caller, levels, old_history, ownership, residency, sender, state_machine,
+};
 pub use crate::raft::Raft;

@@ -11,7 +11,6 @@
 
 use std::sync::Arc;
 
-use crate::durability::{CLASSES_MAX, Class};
 use crate::ids::{Index, NodeId};
 use crate::pool::Pool;
 use crate::quorum::{Quorum, QuorumError, VOTERS_MAX, VoteResult, committed};
@@ -27,11 +26,6 @@ pub const RETIRED_MAX: usize = 256;
 pub enum Kind {
     /// Votes, stores the log, and may lead.
     Voter,
-    /// Deprecated: the product has no witnesses.
-    ///
-    /// Votes and stores the log, but never leads.
-    #[deprecated(since = "0.1.0", note = "the product has no witnesses")]
-    Witness,
     /// Stores the log, but counts in no quorum.
     Learner,
 }
@@ -79,17 +73,10 @@ impl Member {
     pub fn votes_incoming(&self) -> bool {
         self.incoming.is_some_and(Kind::votes)
     }
-
-    /// Returns whether the member may campaign: it votes, and is a witness in neither half.
-    #[must_use]
-    pub fn may_lead(&self) -> bool {
-        let witness = Some(Kind::Witness);
-        self.votes() && self.incoming != witness && self.outgoing != witness
-    }
 }
 
-/// A group's configuration: its members, quorum sizes and durability classes, and the target
-/// configuration that an operator has requested.
+/// A group's configuration: its members and quorum sizes, and the target configuration that an
+/// operator has requested.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub(crate) generation: u64,
@@ -97,7 +84,6 @@ pub struct Membership {
     pub(crate) quorum: Quorum,
     pub(crate) outgoing: Option<Quorum>,
     pub(crate) auto_leave: bool,
-    pub(crate) classes: Vec<Class>,
     pub(crate) retired: Vec<NodeId>,
     pub(crate) target: Option<Box<Target>>,
     pub(crate) pool: Option<Arc<Pool>>,
@@ -119,9 +105,6 @@ pub enum MembershipError {
     /// The quorum sizes were chosen for a different number of voters.
     #[error("quorum sizes do not fit the number of voters")]
     QuorumMismatch,
-    /// There are too many durability classes, or one requires more than `MEMBERS_MAX` copies.
-    #[error("a durability class is malformed")]
-    Class,
     /// More than `RETIRED_MAX` nodes are listed as removed, or one of them is still a member.
     #[error("the list of removed nodes is malformed")]
     Retired,
@@ -169,21 +152,12 @@ impl Membership {
             quorum,
             outgoing: None,
             auto_leave: false,
-            classes: Vec::new(),
             retired: Vec::new(),
             target: None,
             pool: None,
         };
         membership.check()?;
         Ok(membership)
-    }
-
-    /// Returns this configuration with the given durability classes, which are numbered from 1.
-    /// Class 0 is always the commit quorum.
-    pub fn with_classes(mut self, classes: Vec<Class>) -> Result<Self, MembershipError> {
-        self.classes = classes;
-        self.check()?;
-        Ok(self)
     }
 
     /// Checks the invariants that the module's documentation lists.
@@ -224,10 +198,6 @@ impl Membership {
                 .is_some_and(|quorum| quorum.voters() != outgoing)
         {
             return Err(MembershipError::QuorumMismatch);
-        }
-        let weak = |class: &Class| usize::from(class.count) > MEMBERS_MAX;
-        if self.classes.len() > CLASSES_MAX || self.classes.iter().any(weak) {
-            return Err(MembershipError::Class);
         }
         if self.retired.len() > RETIRED_MAX
             || self.retired.iter().any(|&node| self.member(node).is_some())
@@ -289,12 +259,6 @@ impl Membership {
     #[must_use]
     pub fn auto_leave(&self) -> bool {
         self.auto_leave
-    }
-
-    /// Returns the durability classes, beginning with class 1.
-    #[must_use]
-    pub fn classes(&self) -> &[Class] {
-        &self.classes
     }
 
     /// Returns the most recently removed nodes, which cannot be added again.

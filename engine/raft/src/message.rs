@@ -20,8 +20,6 @@ pub const RUNS_MAX: usize = 2;
 /// The largest plausible term or index. No group reaches it in a thousand years, so messages with
 /// larger numbers are ignored.
 pub const NUMBER_MAX: u64 = (1 << 62) - 1;
-/// The maximum number of nodes in a leader's list of preferred successors.
-pub const SUCCESSORS_MAX: usize = 7;
 
 /// A message of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -135,11 +133,6 @@ pub enum Body {
         /// The read index, which the follower must apply before it serves the read. `None` means
         /// that the read was refused and may be retried.
         index: Option<Index>,
-    },
-    /// The order of campaigns after this leader fails. It affects timers only.
-    Successors {
-        /// The nodes that should campaign, the preferred one first.
-        ranked: Successors,
     },
 }
 
@@ -304,40 +297,5 @@ impl Runs {
     #[must_use]
     pub fn last_term(&self) -> Option<Term> {
         self.as_slice().last().map(|run| run.term)
-    }
-}
-
-/// The nodes that should succeed a leader, in order of preference and stored inline.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Successors {
-    len: u8,
-    nodes: [NodeId; SUCCESSORS_MAX],
-}
-
-impl Successors {
-    /// Returns a list of the first `SUCCESSORS_MAX` of `nodes`.
-    #[must_use]
-    pub fn new(nodes: &[NodeId]) -> Self {
-        let mut list = Self::default();
-        for (to, &node) in list.nodes.iter_mut().zip(nodes) {
-            *to = node;
-            list.len += 1;
-        }
-        list
-    }
-
-    /// Returns the nodes in order of preference.
-    #[must_use]
-    pub fn as_slice(&self) -> &[NodeId] {
-        &self.nodes[..usize::from(self.len)]
-    }
-
-    /// Returns the node's position in the list, where 0 is the preferred successor.
-    #[must_use]
-    pub fn rank(&self, node: NodeId) -> Option<u32> {
-        self.as_slice()
-            .iter()
-            .position(|&listed| listed == node)
-            .map(|at| at as u32)
     }
 }

@@ -6,7 +6,6 @@
 //! - The model checker in `tests/model.rs` finds most of them by exhaustive search.
 //! - `StaleAcknowledgement` and `CommitUnverified` need longer schedules than the search reaches,
 //!   so that file spells their schedules out.
-//! - The two bugs in bounded staleness need clocks, and `tests/freshness.rs` catches them.
 //! - `MatchedNeverFalls` needs two processes with the same node id, which the simulator and a test
 //!   of the shard provide.
 
@@ -87,11 +86,6 @@ pub enum Mutant {
     /// A new leader serves reads before it has committed an entry of its own term, so its read
     /// index can be too low.
     ReadBeforeOwnEntry,
-    /// A leader publishes closed timestamps without a confirmed round or a lease, so a deposed
-    /// leader declares stale state fresh.
-    ClosedWithoutRound,
-    /// A follower converts the leader's closed timestamps as if clocks did not drift.
-    DriftForgotten,
     /// A leader never lowers a match index that another process with the same node id has
     /// acknowledged, so the real member never catches up.
     MatchedNeverFalls,

@@ -103,7 +103,6 @@ impl Assignment {
 
 impl Membership {
     /// Returns the cluster's pool, or `None` if every node has every group.
-    #[doc(hidden)]
     #[must_use]
     pub fn pool(&self) -> Option<&Pool> {
         self.pool.as_deref()
@@ -128,7 +127,6 @@ impl Membership {
 
 impl Raft {
     /// Acts as [`Raft::set_target`] for this group's part of an assignment.
-    #[doc(hidden)]
     pub fn assign(
         &mut self,
         target: &Target,

@@ -17,7 +17,6 @@ use crate::cut::{AppendRange, View};
 use crate::effects::{Effects, HardState, Install, Role, RoleChange};
 use crate::election_state::ElectionState;
 use crate::follower_state::FollowerState;
-use crate::freshness::Freshness;
 use crate::ids::{EntryId, Index, NodeId, PersistSeq, Term, Time};
 use crate::leader_state::LeaderState;
 use crate::liveness::Liveness;
@@ -63,21 +62,16 @@ pub struct Raft {
     // These fields are rarely used.
     pub(crate) vote: Option<NodeId>,
     pub(crate) next_read: u64,
-    /// The replica grants no votes before this time, because a lease that it confirmed before its
-    /// restart may still run.
-    pub(crate) silent_until: Time,
+    reported_role: RoleChange,
     // One more cache line on a leader: its limits, and the index of the newest configuration.
     pub(crate) config: Config,
     pub(crate) configurations: Configurations,
     // The remaining fields are rarely used.
     pub(crate) election: ElectionState,
     pub(crate) recovery: Recovery,
-    reported_role: RoleChange,
     reported_configuration: u64,
     /// A snapshot that the shard is installing, and the node that offered it.
     pub(crate) installing: Option<Box<(NodeId, EntryId, Membership)>>,
-    /// The closed timestamps received from leaders, which bound the staleness of the applied state.
-    pub(crate) freshness: Option<Box<Freshness>>,
 }
 
 /// The reason why a proposal or read was refused. The replica's state is unchanged.
@@ -134,7 +128,6 @@ impl Raft {
                 vote: None,
             };
         }
-        let fresh = hard_state.term == Term(0);
         let mut raft = Self {
             term: hard_state.term,
             vote: hard_state.vote,
@@ -161,12 +154,7 @@ impl Raft {
             next_read: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) & (u64::MAX << 32 >> 1),
             configurations,
             installing: None,
-            freshness: None,
             install_wanted: false,
-            silent_until: match config.lease_drift {
-                Some(_) if !fresh => now.plus(config.election_timeout),
-                _ => now,
-            },
             config,
         };
         if behind {
@@ -252,7 +240,6 @@ impl Raft {
             Body::Resign => self.on_resign(from),
             Body::Read { id } => self.on_read(from, *id),
             Body::ReadReply { id, index } => self.on_read_reply(*id, *index),
-            Body::Successors { ranked } => self.on_successors(from, ranked),
             Body::PreVote { .. } | Body::PreVoteReply { .. } | Body::Vote { .. } => {}
         }
     }
@@ -294,7 +281,7 @@ impl Raft {
     pub fn drain(&mut self, effects: &mut Effects) {
         if let Some(leader_state) = self.leader_state.as_deref_mut() {
             if leader_state.reads.wants_round() {
-                leader_state.reads.open_round(self.now, self.commit);
+                leader_state.reads.open_round();
                 leader_state.dirty = true;
                 self.settle_reads();
             }

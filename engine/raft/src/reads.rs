@@ -1,4 +1,4 @@
-//! Linearizable reads by read index or leader lease (Raft dissertation, section 6.4).
+//! Linearizable reads by read index (Raft dissertation, section 6.4).
 //!
 //! The leader confirms that it still leads in numbered rounds. Every `Append` carries the latest
 //! round number, and followers return it in their replies.
@@ -7,16 +7,12 @@
 //!   commit index until an entry of its own term is committed, so reads wait for that.
 //! - Once a commit quorum has answered a round, all reads that began before the round was sent are
 //!   confirmed. The election quorum of any later leader would share a voter with that quorum.
-//! - A lease runs from the time at which its round was sent, and ends before any voter may vote for
-//!   another leader. A leadership transfer revokes leases for the rest of the term.
 
 use core::hash::{Hash, Hasher};
 use std::collections::VecDeque;
 
 use crate::effects::ReadAborted;
-use crate::freshness::Closed;
 use crate::ids::{Index, NodeId, ReadId, Time};
-use crate::ring::Ring;
 
 /// A read that waits for a round to confirm the leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,29 +25,20 @@ pub(crate) struct Waiting {
     round: u64,
 }
 
-/// A leader's pending reads, read-index rounds and lease.
+/// A leader's pending reads and read-index rounds.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub(crate) struct Reads {
     round: u64,
     wanted: bool,
-    /// True if a leadership transfer has revoked leases for the rest of the term.
-    revoked: bool,
-    /// True if a round was confirmed since the last configuration change, which a lease requires.
-    earned: bool,
     waiting: VecDeque<Waiting>,
-    /// The unconfirmed rounds, each with the time at which it was sent and the commit index at that
-    /// time.
-    sent: Ring<(u64, Closed), 2>,
-    /// The closed timestamp of the latest confirmed round: when the round was sent, and the commit
-    /// index at that time. It stays valid even if the lease is revoked.
-    closed: Option<Closed>,
 }
 
 impl Hash for Reads {
-    /// Hashes the state without the times of rounds and leases, which the model checker ignores.
+    /// Hashes the state with rounds relative to the current one, so that the model checker merges
+    /// states that differ only in their number.
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.wanted, self.revoked, self.waiting.len()).hash(state);
+        (self.wanted, self.waiting.len()).hash(state);
         for waiting in &self.waiting {
             (waiting.from, waiting.index, self.round + 1 - waiting.round).hash(state);
         }
@@ -91,18 +78,6 @@ impl Reads {
         }
     }
 
-    /// Requests a round although no read waits for it. The caller has checked that the commit index
-    /// is known.
-    pub(crate) fn renew(&mut self) {
-        self.wanted = true;
-    }
-
-    /// Returns the closed timestamp of the latest confirmed round, which is its send time and the
-    /// commit index at that time.
-    pub(crate) fn closed(&self) -> Option<Closed> {
-        self.closed
-    }
-
     /// Returns whether a round must start when the replica's effects are next drained.
     #[inline]
     pub(crate) fn wants_round(&self) -> bool {
@@ -110,16 +85,9 @@ impl Reads {
     }
 
     /// Starts the next round, which the following appends will carry.
-    pub(crate) fn open_round(&mut self, now: Time, commit: Index) {
+    pub(crate) fn open_round(&mut self) {
         self.wanted = false;
         self.round += 1;
-        self.sent.push((
-            self.round,
-            Closed {
-                at: now,
-                index: commit,
-            },
-        ));
     }
 
     /// Records that a commit quorum has answered `round`, and calls `answer` for each read that
@@ -129,16 +97,6 @@ impl Reads {
         round: u64,
         mut answer: impl FnMut(Option<NodeId>, ReadId, Index),
     ) {
-        while let Some((_, closed)) = self
-            .sent
-            .front()
-            .copied()
-            .filter(|(sent, _)| *sent <= round)
-        {
-            self.closed = Some(closed);
-            self.earned = true;
-            self.sent.pop();
-        }
         while let Some(waiting) = self.waiting.front().copied() {
             if waiting.round == 0 || waiting.round > round {
                 return;
@@ -152,25 +110,6 @@ impl Reads {
     /// confirmed.
     pub(crate) fn abort(&mut self) -> impl Iterator<Item = Waiting> + '_ {
         self.waiting.drain(..)
-    }
-
-    /// Returns the start of the lease, which is when the latest confirmed round was sent. Returns
-    /// `None` if there is no lease.
-    pub(crate) fn lease_from(&self) -> Option<Time> {
-        let leases = self.earned && !self.revoked;
-        self.closed.filter(|_| leases).map(|closed| closed.at)
-    }
-
-    /// Disables leases for the rest of this term.
-    pub(crate) fn revoke(&mut self) {
-        self.revoked = true;
-    }
-
-    /// Drops the lease after a configuration change. A round under the new quorums must establish
-    /// it again.
-    pub(crate) fn forget_lease(&mut self) {
-        self.earned = false;
-        self.sent.clear();
     }
 }
 

@@ -72,7 +72,6 @@ impl Raft {
 
     /// Returns whether this replica is the only member that its group has ever had, as far as it knows, and has
     /// written entries beyond the first as its leader. No other node can then be a rightful leader of its log.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_led_alone(&self) -> bool {
         let (membership, last) = (self.membership(), self.log.last_id());
@@ -83,7 +82,6 @@ impl Raft {
     }
 
     /// Gives up the leadership, and neither campaigns nor votes afterwards.
-    #[doc(hidden)]
     pub fn withdraw(&mut self, now: Time) {
         self.now = self.now.max(now);
         self.follow(self.term, None);
@@ -168,7 +166,6 @@ impl Raft {
     /// Discards the log of a replica that its group has removed, which then starts again from the
     /// group's `founding` configuration. Like a replica on a new disk, it counts in no quorum until a
     /// leader has repaired it. No persist request may be in flight.
-    #[doc(hidden)]
     pub fn discard_log(&mut self, founding: Membership, seed: u64) {
         let mut restored = Restored {
             damage: Damage::Votes,
@@ -351,7 +348,6 @@ impl Raft {
 
     /// If the replica has lost its votes, keeps it marked as damaged until the index `applied` is
     /// applied. The caller thus still sees the loss while applying the earlier entries.
-    #[doc(hidden)]
     pub fn delay_repair_until(&mut self, applied: Index) {
         self.recovery.applied_min = self.recovery.applied_min.max(applied);
     }

@@ -18,11 +18,10 @@
 //!   requires.
 
 use crate::change::{Change, ChangeError, Transition};
-use crate::durability::Class;
 use crate::effects::Made;
 use crate::ids::{Index, NodeId, ReadId, Time};
 use crate::leader_state::Transfer;
-use crate::membership::{Member, Membership};
+use crate::membership::Membership;
 use crate::message::{Body, Message};
 use crate::quorum::Quorum;
 use crate::raft::{ProposeError, Raft};
@@ -81,8 +80,6 @@ impl Raft {
     pub fn read(&mut self, now: Time) -> Result<ReadId, ProposeError> {
         self.now = self.now.max(now);
         let id = ReadId(self.next_read);
-        let covered =
-            self.lease_until().is_some_and(|until| self.now < until) || self.reads_at_once();
         match self.leader_state.as_deref_mut() {
             Some(leader_state) => {
                 if leader_state.reads.len() >= self.config.max_reads {
@@ -92,13 +89,15 @@ impl Raft {
                 #[cfg(feature = "testing")]
                 let known =
                     known || self.config.mutant == Some(crate::mutants::Mutant::ReadBeforeOwnEntry);
-                if known && covered {
+                #[cfg(feature = "testing")]
+                if known && self.config.mutant == Some(crate::mutants::Mutant::ReadWithoutRound) {
                     self.mail.open().answers.push((id, Ok(self.commit)));
-                } else {
-                    leader_state
-                        .reads
-                        .begin(None, id, known.then_some(self.commit));
+                    self.next_read += 1;
+                    return Ok(id);
                 }
+                leader_state
+                    .reads
+                    .begin(None, id, known.then_some(self.commit));
             }
             None => {
                 let leader = self
@@ -120,21 +119,6 @@ impl Raft {
         }
         self.next_read += 1;
         Ok(id)
-    }
-
-    fn reads_at_once(&self) -> bool {
-        #[cfg(feature = "testing")]
-        return self.is_mutant(crate::mutants::Mutant::ReadWithoutRound);
-        #[cfg(not(feature = "testing"))]
-        false
-    }
-
-    /// Returns when the leader's lease expires, or `None` if it has no lease. Until then, reads
-    /// need no round of messages.
-    pub(crate) fn lease_until(&self) -> Option<Time> {
-        let drift = self.config.lease_drift?;
-        let from = self.leader_state.as_deref()?.reads.lease_from()?;
-        Some(from.plus(self.config.election_timeout - drift))
     }
 
     pub(crate) fn on_read(&mut self, from: NodeId, id: ReadId) {
@@ -193,7 +177,7 @@ impl Raft {
     pub fn transfer(&mut self, to: NodeId, now: Time) -> Result<(), TransferError> {
         self.now = self.now.max(now);
         let leader = self.leader;
-        let fit = self.membership().member(to).is_some_and(Member::may_lead);
+        let fit = self.membership().is_voter(to);
         let deadline = self.now.plus(self.config.election_timeout);
         let Some(leader_state) = self.leader_state.as_deref_mut() else {
             return Err(TransferError::NotLeader { leader });
@@ -232,7 +216,6 @@ impl Raft {
         };
         if transfer.to == node && !transfer.is_timeout_now_sent && matched == Some(last) {
             transfer.is_timeout_now_sent = true;
-            leader_state.reads.revoke();
             self.mail.post(
                 node,
                 Message {
@@ -286,16 +269,6 @@ impl Raft {
         self.reconfigure(|newest| newest.with_quorum(quorum))
     }
 
-    /// Proposes a configuration with new durability classes, which are requirements that a write can
-    /// ask for in addition to the commit quorum.
-    pub fn change_classes(&mut self, classes: &[Class]) -> Result<Index, ReconfigureError> {
-        self.reconfigure(|newest| {
-            let mut next = newest.clone().with_classes(classes.to_vec())?;
-            next.generation += 1;
-            Ok(next)
-        })
-    }
-
     pub(crate) fn reconfigure(
         &mut self,
         next: impl FnOnce(&Membership) -> Result<Membership, ChangeError>,
@@ -316,31 +289,5 @@ impl Raft {
         let index = self.append_made(Made::Configuration(next));
         self.on_own_log_durable();
         Ok(index)
-    }
-
-    /// Returns the highest index that this leader knows to be stored as widely as durability class
-    /// `class` requires.
-    ///
-    /// The result is the commit index for class 0 and for unknown classes. It is also the commit
-    /// index on a follower, which sends no replies to writes.
-    #[must_use]
-    pub fn durable_index(&self, class: u8) -> Index {
-        let Some(leader_state) = self.leader_state.as_deref() else {
-            return self.commit;
-        };
-        let Some(at) = usize::from(class).checked_sub(1) else {
-            return self.commit;
-        };
-        let Some(class) = self.membership().classes().get(at) else {
-            return self.commit;
-        };
-        let held = |node: NodeId| {
-            let found = leader_state
-                .peers
-                .iter()
-                .find(|progress| progress.node == node);
-            found.map_or(Index(0), crate::progress::Progress::held)
-        };
-        class.durable_index(self.membership(), self.config.id, self.commit, held)
     }
 }

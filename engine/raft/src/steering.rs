@@ -14,7 +14,7 @@
 use crate::change::{Change, Transition};
 use crate::effects::Role;
 use crate::ids::{Index, NodeId};
-use crate::membership::{Member, Membership};
+use crate::membership::Membership;
 use crate::progress::Flow;
 use crate::quorum::Quorum;
 use crate::raft::Raft;
@@ -91,11 +91,9 @@ impl Raft {
         step(membership, target, self.id(), &is_fit, is_steady)
     }
 
-    /// Changes the election timeout, unless leases rely on it.
+    /// Changes the election timeout.
     pub fn set_election_timeout(&mut self, timeout: u64) {
-        if self.config.lease_drift.is_none() {
-            self.config.election_timeout = timeout.max(1);
-        }
+        self.config.election_timeout = timeout.max(1);
     }
 }
 
@@ -129,10 +127,9 @@ fn step(
     if !learners.is_empty() {
         return change(learners, None);
     }
-    let may_lead = |node: NodeId| membership.member(node).is_some_and(Member::may_lead);
     if !target.lets_lead(leader) {
-        let successors =
-            wanted().filter(|&node| target.lets_lead(node) && may_lead(node) && is_fit(node));
+        let successors = wanted()
+            .filter(|&node| target.lets_lead(node) && membership.is_voter(node) && is_fit(node));
         let successors: Vec<NodeId> = successors.collect();
         if !successors.is_empty() {
             return Step::HandOver(successors);

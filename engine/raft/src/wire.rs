@@ -24,12 +24,10 @@
 //! 10 Resign
 //! 11 Read        id u64
 //! 12 ReadReply   id u64 | bits u8 | index u64 if bit 0
-//! 13 Successors  count u8 | node u32 *
 //! id             term u64 | index u64
 //! membership     generation u64 | bits u8 | sizes 3 u8 | outgoing sizes 3 u8 if joint
 //!                | members u8 | (node u32, site u16, region u16, kinds u8)*
-//!                | classes u8 | (count u8, sites u8, regions u8, witnesses u8)*
-//!                | retired u16 | node u32 * | target if bit 2 | pool if bit 3
+//!                | 0 u8 | retired u16 | node u32 * | target if bit 2 | pool if bit 3
 //! target         number u64 | level u8 | election u8 | commit u8 (0 0: majorities, 0 1: automatic)
 //!                | voters u8 | node u32 * | resting u8 | node u32 *
 //!                | addresses u8 | (node u32, bytes u16, UTF-8)*
@@ -39,12 +37,9 @@
 
 use std::sync::Arc;
 
-use crate::durability::Class;
 use crate::ids::{EntryId, Index, NodeId, ReadId, Term};
 use crate::membership::{Kind, Member, Membership, MembershipError, Place};
-use crate::message::{
-    Append, AppendOutcome, AppendReply, Body, Message, RUNS_MAX, Runs, SUCCESSORS_MAX, Successors,
-};
+use crate::message::{Append, AppendOutcome, AppendReply, Body, Message, RUNS_MAX, Runs};
 use crate::pool::{self, Assignment, Pool};
 use crate::quorum::Quorum;
 use crate::target::{Sizes, Target};
@@ -110,12 +105,6 @@ pub fn encode(message: &Message, to: &mut Vec<u8>) {
                 to.u64(index.0);
             }
         }
-        Body::Successors { ranked } => {
-            to.u8(ranked.as_slice().len() as u8);
-            for node in ranked.as_slice() {
-                to.u32(node.0);
-            }
-        }
     }
 }
 
@@ -133,7 +122,6 @@ fn kind(body: &Body) -> u8 {
         Body::Resign => 10,
         Body::Read { .. } => 11,
         Body::ReadReply { .. } => 12,
-        Body::Successors { .. } => 13,
     }
 }
 
@@ -192,19 +180,6 @@ pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
             };
             Body::ReadReply { id, index }
         }
-        13 => {
-            let count = usize::from(from.u8()?);
-            if count > SUCCESSORS_MAX {
-                return Err(WireError::Field);
-            }
-            let mut nodes = [NodeId(0); SUCCESSORS_MAX];
-            for node in &mut nodes[..count] {
-                *node = NodeId(from.u32()?);
-            }
-            Body::Successors {
-                ranked: Successors::new(&nodes[..count]),
-            }
-        }
         unknown => return Err(WireError::UnknownKind(unknown)),
     };
     from.end()?;
@@ -234,12 +209,7 @@ impl Membership {
             to.u16(member.place.region);
             to.u8(kind_code(member.incoming) | kind_code(member.outgoing) << 2);
         }
-        to.u8(self.classes.len() as u8);
-        for class in &self.classes {
-            for part in [class.count, class.sites, class.regions, class.witnesses] {
-                to.u8(part);
-            }
-        }
+        to.u8(0);
         to.u16(self.retired.len() as u16);
         for node in &self.retired {
             to.u32(node.0);
@@ -360,17 +330,16 @@ fn kind_code(kind: Option<Kind>) -> u8 {
     match kind {
         None => 0,
         Some(Kind::Voter) => 1,
-        Some(Kind::Witness) => 2,
         Some(Kind::Learner) => 3,
     }
 }
 
-fn kind_of(code: u8) -> Option<Kind> {
+fn kind_of(code: u8) -> Result<Option<Kind>, WireError> {
     match code & 3 {
-        0 => None,
-        1 => Some(Kind::Voter),
-        2 => Some(Kind::Witness),
-        _ => Some(Kind::Learner),
+        0 => Ok(None),
+        1 => Ok(Some(Kind::Voter)),
+        3 => Ok(Some(Kind::Learner)),
+        _ => Err(WireError::Field),
     }
 }
 
@@ -640,7 +609,7 @@ impl Reader<'_> {
             if kinds >> 4 != 0 {
                 return Err(WireError::Field);
             }
-            let (incoming, outgoing) = (kind_of(kinds), kind_of(kinds >> 2));
+            let (incoming, outgoing) = (kind_of(kinds)?, kind_of(kinds >> 2)?);
             members.push(Member {
                 node,
                 place: location,
@@ -648,15 +617,8 @@ impl Reader<'_> {
                 outgoing,
             });
         }
-        let mut classes = Vec::new();
-        for _ in 0..self.u8()? {
-            let [count, sites, regions, witnesses] = self.take()?;
-            classes.push(Class {
-                count,
-                sites,
-                regions,
-                witnesses,
-            });
+        if self.u8()? != 0 {
+            return Err(WireError::Field);
         }
         let retired = self.u16().and_then(|count| self.nodes(count))?;
         let target = has_target.then(|| self.target()).transpose()?;
@@ -677,7 +639,6 @@ impl Reader<'_> {
             quorum: incoming,
             outgoing,
             auto_leave,
-            classes,
             retired,
             target: target.map(Box::new),
             pool: pool.map(Arc::new),

@@ -5,10 +5,9 @@
 
 use proptest::prelude::*;
 use raft::change::Change;
-use raft::durability::Class;
 use raft::ids::{EntryId, Index, NodeId, ReadId, Term};
 use raft::membership::{Kind, Membership, Place};
-use raft::message::{Append, AppendOutcome, AppendReply, Body, Message, Runs, Successors};
+use raft::message::{Append, AppendOutcome, AppendReply, Body, Message, Runs};
 use raft::rare::Rare;
 use raft::wire::{WireError, decode, encode};
 
@@ -27,11 +26,11 @@ pub(crate) fn id_below(terms: u64, indexes: u64) -> impl Strategy<Value = EntryI
 }
 
 fn membership() -> impl Strategy<Value = Membership> {
-    let member = (1..20_u32, 0..3_u8, any::<u16>(), any::<u16>());
+    let member = (1..20_u32, 0..2_u8, any::<u16>(), any::<u16>());
     let members = proptest::collection::btree_map(1..30_u32, member, 0..8);
-    (members, any::<bool>(), any::<bool>(), any::<[u8; 4]>()).prop_map(
-        |(members, joint, auto, [count, sites, regions, witnesses])| {
-            let kind = |kind| [Kind::Voter, Kind::Witness, Kind::Learner][usize::from(kind)];
+    (members, any::<bool>(), any::<bool>(), any::<bool>()).prop_map(
+        |(members, joint, auto, stays_joint)| {
+            let kind = |kind| [Kind::Voter, Kind::Learner][usize::from(kind)];
             let mut list: Vec<_> = members
                 .iter()
                 .map(|(id, (_, of, site, region))| {
@@ -47,13 +46,6 @@ fn membership() -> impl Strategy<Value = Membership> {
                 .collect();
             list.push((NodeId(1), Kind::Voter, Place::default()));
             let first = Membership::new(list, None).expect("a voter");
-            let class = Class {
-                count: count % 32,
-                sites,
-                regions,
-                witnesses,
-            };
-            let first = first.with_classes(vec![class]).expect("a class");
             if !joint {
                 return first;
             }
@@ -62,7 +54,7 @@ fn membership() -> impl Strategy<Value = Membership> {
                 Change::Remove { node: NodeId(1) },
             ];
             let next = first.enter_joint(&changes, None, auto).expect("a voter");
-            if count % 2 == 0 {
+            if stays_joint {
                 next
             } else {
                 next.leave_joint().expect("joint")
@@ -122,7 +114,6 @@ pub(crate) fn outcome(is_accepted: bool, index: Index, hint: EntryId) -> AppendO
 }
 
 pub(crate) fn body() -> impl Strategy<Value = Body> {
-    let nodes = proptest::collection::vec(any::<u32>().prop_map(NodeId), 0..=7);
     prop_oneof![
         id().prop_map(|last| Body::PreVote { last }),
         (any::<u64>(), any::<bool>(), any::<Option<u32>>()).prop_map(|(asked, granted, leader)| {
@@ -156,9 +147,6 @@ pub(crate) fn body() -> impl Strategy<Value = Body> {
         (any::<u64>(), any::<Option<u64>>()).prop_map(|(id, index)| Body::ReadReply {
             id: ReadId(id),
             index: index.map(Index)
-        }),
-        nodes.prop_map(|nodes| Body::Successors {
-            ranked: Successors::new(&nodes)
         }),
     ]
 }

@@ -45,8 +45,6 @@ fn event() -> impl Strategy<Value = Event> {
         1 => any::<u8>().prop_map(Event::LoseDisk),
         1 => any::<u8>().prop_map(Event::PutAside),
         1 => any::<u8>().prop_map(Event::PutBack),
-        2 => Just(Event::Renew),
-        4 => any::<u16>().prop_map(Event::DeliverClosedTimestamp),
     ]
 }
 
@@ -73,10 +71,10 @@ proptest! {
     #[test]
     fn any_schedule_is_safe_and_recovers(
         count in 1..=5_u32,
-        leases in any::<bool>(),
+        drifts in any::<bool>(),
         events in proptest::collection::vec(event(), 0..400).prop_map(Events),
     ) {
-        schedule::check(count, leases, &events.0);
+        schedule::check(count, drifts, &events.0);
     }
 
     #[test]

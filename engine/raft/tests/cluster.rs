@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::config::{Config, Damage, Restored};
 use raft::effects::{Effects, HardState, Made, Persist, Role};
-use raft::freshness::Closed;
 use raft::ids::{EntryId, Index, NodeId, ReadId, Term, Time};
 use raft::invariants::RaftInvariants;
 use raft::liveness::Liveness;
@@ -147,16 +146,6 @@ pub(crate) struct Packet {
     pub(crate) entries: Vec<Entry>,
 }
 
-/// A closed timestamp (a time, and an index that covers all commits before it) in flight from one
-/// incarnation of a leader to another node.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClosedTimestampMessage {
-    pub(crate) from: NodeId,
-    pub(crate) incarnation: u64,
-    pub(crate) to: NodeId,
-    pub(crate) closed: Closed,
-}
-
 /// The simulated group: its nodes, the network and the clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
@@ -168,12 +157,6 @@ pub(crate) struct Cluster {
     pub(crate) next_command: u64,
     pub(crate) sent: u64,
     pub(crate) watch: bool,
-    /// The sender's clock reading in the latest heartbeat, for each pair of sender and receiver.
-    beats: BTreeMap<(NodeId, NodeId), Time>,
-    /// The closed timestamps that are in flight, oldest first.
-    pub(crate) closed_timestamps: VecDeque<ClosedTimestampMessage>,
-    /// The simulated time at which each index was first seen committed on any node.
-    committed_at: Vec<Time>,
 }
 
 pub(crate) fn node(id: u32) -> NodeId {
@@ -208,20 +191,13 @@ impl Cluster {
             next_command: 1,
             sent: 0,
             watch: true,
-            beats: BTreeMap::new(),
-            closed_timestamps: VecDeque::new(),
-            committed_at: Vec::new(),
         }
     }
 
     /// Returns the current time on the node's own, drifting clock.
     pub(crate) fn local(&self, id: NodeId) -> Time {
-        self.local_at(id, self.now)
-    }
-
-    fn local_at(&self, id: NodeId, world: Time) -> Time {
         let rate = self.nodes.get(&id).map_or(0, |node| node.rate);
-        let fast = i128::from(world.0) * i128::from(1000 + rate) / 1000;
+        let fast = i128::from(self.now.0) * i128::from(1000 + rate) / 1000;
         Time(u64::try_from(fast).expect("clocks run forward"))
     }
 
@@ -297,7 +273,6 @@ impl Cluster {
     /// Starts the node's process from its disk.
     pub(crate) fn start(&mut self, id: NodeId, damage: Damage) -> Result<(), ConfigError> {
         let now = self.local(id);
-        self.beats.retain(|(from, to), _| *from != id && *to != id);
         let node = self.nodes.get_mut(&id).expect("known");
         if damage != Damage::None {
             node.disk.damage = damage;
@@ -464,28 +439,6 @@ impl Cluster {
             panic!("{violation}");
         }
         self.check_applied();
-        self.check_freshness();
-    }
-
-    /// Checks that no replica reports its state as fresher than it is.
-    fn check_freshness(&mut self) {
-        let committed = self.invariants.committed().0 as usize;
-        self.committed_at
-            .resize(committed.max(self.committed_at.len()), self.now);
-        for (&id, node) in &self.nodes {
-            let Some(raft) = &node.raft else { continue };
-            let Some(reflects) = raft.reflects(self.local(id)) else {
-                continue;
-            };
-            let missed = self.committed_at[raft.applied_index().0 as usize..]
-                .iter()
-                .find(|at| self.local_at(id, **at) < reflects);
-            assert!(
-                missed.is_none(),
-                "node {id} has applied {} and claims to reflect {reflects:?}: {missed:?}",
-                raft.applied_index()
-            );
-        }
     }
 
     pub(crate) fn check_applied(&self) {
@@ -615,71 +568,17 @@ impl Cluster {
         !self.cut.contains(&(from, to)) && self.nodes[&from].raft.is_some()
     }
 
-    /// Exchanges heartbeats between all connected, running nodes. Each heartbeat carries the
-    /// sender's clock and echoes the last one received. Leaders also send their closed timestamp.
+    /// Exchanges heartbeats between all connected, running nodes.
     pub(crate) fn exchange_heartbeats(&mut self) {
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let mut arrived = Vec::new();
         for &from in &ids {
-            let closed = self.nodes[&from].raft.as_ref();
-            let closed = closed.and_then(|raft| raft.closed(self.local(from)));
             for &to in ids.iter().filter(|&&to| to != from) {
                 if self.connected(from, to) {
-                    let incarnation = self.nodes[&from].incarnation;
-                    let (here, there) = (self.local(to), self.local(from));
-                    let echo = self.beats.get(&(to, from)).copied();
+                    let (incarnation, now) = (self.nodes[&from].incarnation, self.local(to));
                     let node = self.nodes.get_mut(&to).expect("known");
-                    node.liveness.heard(from, incarnation, here);
-                    if let Some(sent) = echo {
-                        node.liveness.clock(from, sent, there);
-                    }
-                    arrived.push(((from, to), there));
-                    if let Some(closed) = closed {
-                        self.state(ClosedTimestampMessage {
-                            from,
-                            incarnation,
-                            to,
-                            closed,
-                        });
-                    }
+                    node.liveness.heard(from, incarnation, now);
                 }
             }
-        }
-        self.beats.extend(arrived);
-    }
-
-    /// Queues a closed timestamp for later delivery, and drops the oldest if too many are in
-    /// flight.
-    fn state(&mut self, statement: ClosedTimestampMessage) {
-        if self.closed_timestamps.len() == 32 {
-            self.closed_timestamps.pop_front();
-        }
-        self.closed_timestamps.push_back(statement);
-    }
-
-    pub(crate) fn deliver_closed_timestamp(&mut self, at: usize) {
-        let Some(ClosedTimestampMessage {
-            from,
-            incarnation,
-            to,
-            closed,
-        }) = self.closed_timestamps.remove(at)
-        else {
-            return;
-        };
-        if self.nodes[&to].raft.is_some() {
-            self.mutate(to, |raft, _, liveness| {
-                raft.closed_at(from, incarnation, closed, liveness);
-            });
-        }
-    }
-
-    /// Exchanges heartbeats, and delivers the closed timestamps that they carry.
-    pub(crate) fn exchange_closed_timestamps(&mut self) {
-        self.closed_timestamps.clear();
-        self.exchange_heartbeats();
-        while !self.closed_timestamps.is_empty() {
-            self.deliver_closed_timestamp(0);
         }
     }
 

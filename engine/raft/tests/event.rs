@@ -24,8 +24,6 @@ pub(crate) enum Event {
     LoseDisk(u8),
     PutAside(u8),
     PutBack(u8),
-    Renew,
-    DeliverClosedTimestamp(u16),
 }
 
 impl Event {
@@ -34,7 +32,7 @@ impl Event {
     pub(crate) fn read(bytes: &mut impl Iterator<Item = u8>) -> Option<Self> {
         let kind = bytes.next()?;
         let mut byte = || bytes.next();
-        let event = match kind % 97 {
+        let event = match kind % 91 {
             0..30 => Event::Deliver(u16::from(byte()?)),
             30..32 => Event::Duplicate(u16::from(byte()?)),
             32..34 => Event::Lose(u16::from(byte()?)),
@@ -53,11 +51,9 @@ impl Event {
             83 => Event::Campaign(byte()?),
             84..87 => Event::QuorumRead(u16::from(byte()?)),
             87 => Event::LoseEntries(byte()?, byte()?),
-            88..90 => Event::Renew,
-            94 => Event::LoseDisk(byte()?),
-            95 => Event::PutAside(byte()?),
-            96 => Event::PutBack(byte()?),
-            _ => Event::DeliverClosedTimestamp(u16::from(byte()?)),
+            88 => Event::LoseDisk(byte()?),
+            89 => Event::PutAside(byte()?),
+            _ => Event::PutBack(byte()?),
         };
         Some(event)
     }

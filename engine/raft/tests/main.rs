@@ -1,7 +1,6 @@
 //! The integration tests of the Raft crate: simulated groups, scripted scenarios, test data of
 //! other Raft libraries, and a model checker.
 
-#![allow(deprecated, reason = "deprecated features are tested too")]
 #![allow(
     clippy::print_stdout,
     reason = "what was run, and what does not apply, is part of the result"
@@ -16,7 +15,6 @@ mod datadriven;
 mod election;
 mod etcd_spec;
 mod etcd_trace;
-mod freshness;
 mod model;
 mod peers;
 mod peers_quorum;

@@ -1,6 +1,6 @@
-//! Runs the test data of etcd-raft and raft-rs against Quorate's Raft.
+//! Runs the test data of etcd-raft against Quorate's Raft.
 //!
-//! - Every text file in the two folders is either run, or listed here with the reason why it does
+//! - Every text file in its folder is either run, or listed here with the reason why it does
 //!   not apply.
 //! - New files are run automatically, and a file of an unknown kind fails the test.
 //! - The result of each file is printed with its name.
@@ -12,7 +12,7 @@ use crate::peers_quorum::{run_changes, run_quorums};
 use crate::peers_scenarios::{facts, run_scenario};
 
 /// The files that do not apply to Quorate, each with the reason. A listed file may be absent,
-/// because only some versions of those libraries have it.
+/// because only some versions of that library have it.
 const NOT_APPLICABLE: &[(&str, &str)] = &[
     (
         "etcd-raft/testdata/confchange_disable_validation",
@@ -54,9 +54,7 @@ fn walk(root: &Path, folder: &Path, found: &mut Vec<(String, String)>) {
 fn every_file_of_the_peers_is_run_or_named() {
     let Some(root) = folder() else { return };
     let mut files = Vec::new();
-    for peer in ["etcd-raft", "raft-rs"] {
-        walk(&root, &root.join(peer), &mut files);
-    }
+    walk(&root, &root.join("etcd-raft"), &mut files);
     files.sort();
     let facts = std::fs::read_to_string(root.join("etcd-raft/facts.jsonl"));
     let facts = self::facts(&facts.expect("the facts of the interaction scenarios"));
@@ -68,7 +66,7 @@ fn every_file_of_the_peers_is_run_or_named() {
         }
         let (folder, name) = path.rsplit_once('/').expect("a file in a folder");
         let (kind, cases, what) = match folder {
-            "etcd-raft/quorum/testdata" | "raft-rs/quorum" => (0, run_quorums(path, text), "cases"),
+            "etcd-raft/quorum/testdata" => (0, run_quorums(path, text), "cases"),
             "etcd-raft/confchange/testdata" => (1, run_changes(path, text), "changes"),
             "etcd-raft/testdata" => (2, run_scenario(name, text, &facts), "facts"),
             _ => panic!("{path}.txt: nobody runs such a file, and no reason is given"),

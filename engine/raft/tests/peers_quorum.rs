@@ -1,10 +1,9 @@
-//! Runs the quorum and configuration-change cases of etcd-raft and raft-rs against Quorate's
+//! Runs the quorum and configuration-change cases of etcd-raft against Quorate's
 //! implementation.
 
 use std::collections::BTreeMap;
 
 use raft::change::{Change, ChangeError};
-use raft::durability::{Held, zoned_index};
 use raft::ids::{Index, NodeId};
 use raft::membership::{Kind, Membership, Place};
 use raft::quorum::{Quorum, VoteResult, committed};
@@ -92,40 +91,6 @@ fn vote_of(directive: &Directive) -> VoteResult {
         .expect("a half")
 }
 
-/// Computes what raft-rs calls group commit: the highest committed index that is stored in two
-/// different zones ("groups") of voters.
-fn group_committed_of(directive: &Directive) -> Index {
-    let indexes = case(directive, "idx");
-    let groups = case(directive, "gid");
-    let of = |half: &Vec<u64>| {
-        let value = |id: &u64| {
-            Index(
-                indexes
-                    .values
-                    .get(id)
-                    .copied()
-                    .flatten()
-                    .unwrap_or_default(),
-            )
-        };
-        let zone = |id: &u64| groups.values.get(id).copied().flatten().unwrap_or_default() as u16;
-        let mut held: Vec<Index> = half.iter().map(value).collect();
-        let quorum = committed(&mut held, majority(half.len()).map_or(0, Quorum::commit));
-        if half.is_empty() {
-            return quorum;
-        }
-        let held: Vec<Held> = half
-            .iter()
-            .map(|id| Held {
-                index: value(id),
-                zone: zone(id),
-            })
-            .collect();
-        zoned_index(quorum, &held, 2)
-    };
-    indexes.halves.iter().map(of).min().expect("a half")
-}
-
 fn answer(directive: &Directive) -> String {
     let index = |index: Index| {
         if index.0 == u64::MAX {
@@ -136,7 +101,6 @@ fn answer(directive: &Directive) -> String {
     };
     match directive.command.as_str() {
         "committed" => index(committed_of(&case(directive, "idx"))),
-        "group_committed" => index(group_committed_of(directive)),
         "vote" => format!("Vote{:?}", vote_of(directive)),
         other => panic!("unknown command {other}"),
     }

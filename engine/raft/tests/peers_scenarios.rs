@@ -418,7 +418,7 @@ fn etcd_name(body: &Body) -> &'static str {
         Body::TimeoutNow => "MsgTimeoutNow",
         Body::Read { .. } => "MsgReadIndex",
         Body::ReadReply { .. } => "MsgReadIndexResp",
-        Body::Resign | Body::Successors { .. } => "",
+        Body::Resign => "",
     }
 }
 

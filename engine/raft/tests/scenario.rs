@@ -34,12 +34,6 @@ scenarios! {
     damage_lost_votes_matter_until_a_later_entry_is_committed
     damage_old_disk_catches_up_and_counts_again
     damage_second_disk_soon_after_the_first_counts_in_an_idle_group
-    durability_a_weak_entry_inherits_what_it_touched
-    durability_class_delays_the_answer
-    durability_class_never_weakens_commit
-    durability_count_and_regions
-    durability_witness_outside_the_region
-    durability_zones_are_the_group_commit_of_raft_rs
     election_first_rank_leads
     election_learner_counts_in_no_quorum
     election_non_voters_disturb_no_term
@@ -47,9 +41,7 @@ scenarios! {
     election_rank_never_refuses_a_vote
     election_refuses_a_shorter_log
     election_removed_node_disturbs_no_term
-    election_successors_order_the_campaign
     election_two_candidates_one_winner
-    election_witness_never_leads
     flow_a_turn_sends_a_bounded_amount
     flow_proposals_are_refused_when_too_many_are_open
     flow_proposals_are_refused_when_too_many_bytes_are_open
@@ -66,7 +58,6 @@ scenarios! {
     membership_removed_node_does_not_return
     membership_single_step
     membership_waits_for_an_own_entry
-    membership_witness_stores_and_votes
     prevote_cut_off_node_raises_no_term
     quorum_change_rules_from_the_log_on
     quorum_commit_is_not_lowered_while_voters_lag
@@ -78,12 +69,6 @@ scenarios! {
     quorum_small_commit_large_election
     quorum_wrong_order_of_steps_is_refused
     read_at_a_follower_asks_the_leader
-    read_lease_ends_before_voters_may_leave
-    read_lease_ends_with_a_membership_change
-    read_lease_ends_with_a_quorum_change
-    read_lease_ends_with_a_transfer
-    read_lease_needs_no_round
-    read_lease_waits_after_a_restart
     read_of_an_isolated_leader_is_not_answered
     read_waits_for_an_entry_of_the_own_term
     replication_acknowledgements_out_of_order
@@ -104,8 +89,6 @@ scenarios! {
     snapshot_overlaps_with_the_log
     snapshot_that_is_lost_is_offered_again
     snapshot_to_a_follower_behind_the_log
-    stale_read_a_follower_knows_the_age_of_its_state
-    stale_read_waits_for_what_is_not_applied
     stickiness_a_vote_is_refused_while_the_leader_is_heard
     stickiness_live_leader_is_not_disturbed
     transfer_moves_leadership_at_once

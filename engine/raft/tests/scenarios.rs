@@ -6,15 +6,13 @@
 //! review the difference before you keep it.
 //!
 //! ```text
-//! cluster nodes=3 [learners=(..)] [witnesses=(..)] [sites=(1,1,2)] [election=n commit=n] [lease]
+//! cluster nodes=3 [learners=(..)] [election=n commit=n]
 //!         [nocheckquorum] [noprevote] [inflight=n] [entries=n] [bytes=n] [append=n]
 //!         [uncommitted=n] [uncommittedbytes=n]
 //! elect | campaign N | pass TENTHS | settle [most=n] [skip=N] | deliver N.. [most=n]
 //! drop [N..] | reverse | complete N.. [most=n] | sent
-//! propose N [count] | read N | reads N | transfer FROM TO
-//! change N vI lI wI rI [transition=..] | leave N | add N | sizes N election=n commit=n
-//! class N count=n sites=n regions=n witnesses=n | durable N class
-//! waits N index class [touched=index/class] | ask N.. | renew N | tell | age N
+//! propose N [count] | read N | reads N | ask N.. | transfer FROM TO
+//! change N vI lI rI [transition=..] | leave N | add N | sizes N election=n commit=n
 //! crash N | start N [damage=entries|votes] [known=end] | forget N index | unreadable N index
 //! suspect N | losevotes N | isolate N | sever N M | heal | compact N
 //! state [N..] | peers N | members N | quiet
@@ -24,7 +22,6 @@ use std::path::Path;
 
 use raft::change::{Change, Transition};
 use raft::config::{Config, Damage};
-use raft::durability::{Class, Waits};
 use raft::ids::{Index, NodeId};
 use raft::membership::{Kind, Membership, Place};
 use raft::progress::Flow;
@@ -54,7 +51,6 @@ fn adjust(config: &mut Config, setup: &Directive) {
     let has = |flag: &str| setup.plain.iter().any(|word| word == flag);
     config.check_quorum = !has("nocheckquorum");
     config.pre_vote = !has("noprevote");
-    config.lease_drift = has("lease").then_some(TIMEOUT / 10);
     if let Some(inflight) = setup.number("inflight") {
         config.max_inflight_messages = inflight;
     }
@@ -92,11 +88,7 @@ impl Scenario {
             "deliver" => self.deliver(&ids, directive.number("most")),
             "reverse" => cluster.network.make_contiguous().reverse(),
             "sent" => return format!("{} in all", cluster.sent),
-            "waits" => return self.waits(directive),
             "ask" => return self.quorum_read(&ids),
-            "renew" => cluster.mutate(ids[0], |raft, now, _| raft.renew(now)),
-            "tell" => cluster.exchange_closed_timestamps(),
-            "age" => return self.age(ids[0]),
             "drop" => {
                 let all = ids.is_empty();
                 cluster
@@ -120,14 +112,6 @@ impl Scenario {
             "change" => return self.change(ids[0], directive),
             "leave" => return show(cluster.mutate(ids[0], |raft, _, _| raft.leave_joint())),
             "sizes" => return self.sizes(ids[0], directive),
-            "class" => return self.class(ids[0], directive),
-            "durable" => {
-                let class = directive.numbers()[1] as u8;
-                return cluster.raft(ids[0].0).durable_index(class).to_string();
-            }
-            "successors" => {
-                cluster.mutate(ids[0], |raft, _, _| raft.publish_successors(&ids[1..]));
-            }
             "add" => self.add(ids[0]),
             "crash" => cluster.crash(ids[0]),
             "start" => self.start(ids[0], directive),
@@ -151,22 +135,13 @@ impl Scenario {
     fn found(&mut self, directive: &Directive) {
         self.setup = directive.clone();
         let count = directive.number("nodes").expect("nodes=n") as u32;
-        let (learners, witnesses) = (directive.ids("learners"), directive.ids("witnesses"));
-        let (sites, regions) = (directive.ids("sites"), directive.ids("regions"));
-        let location = |id: u32| {
-            let of = |list: &[u64]| list.get(id as usize - 1).copied().unwrap_or_default() as u16;
-            Place {
-                site: of(&sites),
-                region: of(&regions),
-            }
-        };
-        let kind = |id: u32| match u64::from(id) {
-            id if learners.contains(&id) => Kind::Learner,
-            id if witnesses.contains(&id) => Kind::Witness,
-            _ => Kind::Voter,
+        let learners = directive.ids("learners");
+        let kind = |id: u32| match learners.contains(&u64::from(id)) {
+            true => Kind::Learner,
+            false => Kind::Voter,
         };
         let members: Vec<_> = (1..=count)
-            .map(|id| (NodeId(id), kind(id), location(id)))
+            .map(|id| (NodeId(id), kind(id), Place::default()))
             .collect();
         let voters = members.iter().filter(|(_, kind, _)| kind.votes()).count();
         let quorum = directive.number("election").map(|election| {
@@ -203,20 +178,6 @@ impl Scenario {
         format!("{} messages", self.cluster.settle_within(most, skipped))
     }
 
-    fn waits(&self, directive: &Directive) -> String {
-        let numbers = directive.numbers();
-        let mut waits = Waits::of(Index(u64::from(numbers[1])), numbers[2] as u8);
-        if let Some((index, class)) = directive.get("touched").and_then(|of| of.split_once('/')) {
-            let index = Index(index.parse().expect("an index"));
-            waits.inherit(&Waits::of(index, class.parse().expect("a class")));
-        }
-        let leader = self.cluster.raft(numbers[0]);
-        match waits.released(|class| leader.durable_index(class)) {
-            true => "answered".into(),
-            false => "waits".into(),
-        }
-    }
-
     /// Runs a quorum read that queries these nodes in order, until it has enough answers.
     fn quorum_read(&self, ids: &[NodeId]) -> String {
         let mut read = QuorumRead::new();
@@ -227,17 +188,6 @@ impl Scenario {
             }
         }
         "not enough answers".into()
-    }
-
-    fn age(&self, id: NodeId) -> String {
-        let now = self.cluster.local(id);
-        match self.cluster.raft(id.0).reflects(now) {
-            Some(at) => format!(
-                "{} thousandths of a timeout",
-                now.since(at) * 1000 / TIMEOUT
-            ),
-            None => "not known".into(),
-        }
     }
 
     fn deliver(&mut self, ids: &[NodeId], most: Option<usize>) {
@@ -278,11 +228,6 @@ impl Scenario {
             match &word[..1] {
                 "v" => Change::voter(node),
                 "l" => Change::learner(node),
-                "w" => Change::Add {
-                    node,
-                    kind: Kind::Witness,
-                    place: Place::default(),
-                },
                 "r" => Change::Remove { node },
                 other => panic!("unknown change {other}"),
             }
@@ -314,20 +259,6 @@ impl Scenario {
             ),
             Err(error) => format!("impossible: {error}"),
         }
-    }
-
-    fn class(&mut self, id: NodeId, directive: &Directive) -> String {
-        let part = |key| directive.number(key).unwrap_or(0) as u8;
-        let class = Class {
-            count: part("count"),
-            sites: part("sites"),
-            regions: part("regions"),
-            witnesses: part("witnesses"),
-        };
-        show(
-            self.cluster
-                .mutate(id, |raft, _, _| raft.change_classes(&[class])),
-        )
     }
 
     fn start(&mut self, id: NodeId, directive: &Directive) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use raft::change::{Change, Transition};
-use raft::config::{Config, Damage};
+use raft::config::Damage;
 use raft::ids::NodeId;
 use raft::quorum::Quorum;
 use raft::quorum_read::QuorumRead;
@@ -25,8 +25,7 @@ pub(crate) use self::event::Event;
 /// more time and find nothing more.
 const EVENTS_MAX: usize = 1_000;
 
-/// The drift of each node's clock, in thousandths. Any two differ by less than the configured bound
-/// of a tenth.
+/// The drift of each node's clock, in thousandths.
 const RATES: [i64; 6] = [0, 45, -45, 20, -30, 10];
 
 struct Chaos {
@@ -41,20 +40,13 @@ struct Chaos {
 }
 
 impl Chaos {
-    fn new(count: u32, leases: bool) -> Self {
-        let lease_drift = leases.then_some(TIMEOUT / 10);
-        let mut cluster = Cluster::with(count, |config| config.lease_drift = lease_drift);
+    fn new(count: u32, drifts: bool) -> Self {
+        let mut cluster = Cluster::of(count);
         // Start one extra node, which a membership change may add to the group.
         let membership = cluster.raft(1).membership().clone();
-        cluster.add(
-            Config {
-                lease_drift,
-                ..config(count + 1)
-            },
-            &membership,
-        );
+        cluster.add(config(count + 1), &membership);
         for (node, rate) in cluster.nodes.values_mut().zip(RATES) {
-            node.rate = if leases { rate } else { 0 };
+            node.rate = if drifts { rate } else { 0 };
         }
         let disks = cluster.nodes.iter();
         let first = disks.map(|(id, node)| (*id, node.disk.clone())).collect();
@@ -172,17 +164,6 @@ impl Chaos {
                 let id = self.any(who);
                 if let Some(disk) = self.aside.remove(&id) {
                     self.exchange(id, disk);
-                }
-            }
-            Event::Renew => {
-                if let Some(id) = cluster.leader() {
-                    cluster.mutate(id, |raft, now, _| raft.renew(now));
-                }
-            }
-            Event::DeliverClosedTimestamp(at) => {
-                let waiting = cluster.closed_timestamps.len();
-                if waiting > 0 {
-                    cluster.deliver_closed_timestamp(usize::from(at) % waiting);
                 }
             }
             Event::QuorumRead(order) => self.quorum_read(order),
@@ -352,8 +333,8 @@ impl Chaos {
 
 /// Runs a schedule on a group of `count` voters, then lets it recover. Shared by the property test
 /// and the fuzz target.
-pub(crate) fn check(count: u32, leases: bool, events: &[Event]) {
-    let mut chaos = Chaos::new(count, leases);
+pub(crate) fn check(count: u32, drifts: bool, events: &[Event]) {
+    let mut chaos = Chaos::new(count, drifts);
     for event in events {
         chaos.happen(*event);
     }

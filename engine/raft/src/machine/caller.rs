@@ -18,9 +18,6 @@ use crate::machine::state_machine::StateMachine;
 /// requests names may use the number for anything else.
 pub const NAMED: u8 = 245;
 
-/// The maximum number of bytes that a name adds to a payload.
-pub const TRAILER_BYTES_MAX: usize = Caller::BYTES_MAX + 2;
-
 /// The name of whoever has sent a request, such as `client/cards`, `peering` or `local`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Caller {
@@ -68,7 +65,6 @@ impl Caller {
 
     /// Returns the client of this name if the name has no role and is none of the constants. The rules
     /// limit only clients, so such a name would otherwise have every right.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_role(self) -> Self {
         const CLIENT: &[u8] = b"client/";

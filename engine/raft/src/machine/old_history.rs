@@ -57,7 +57,6 @@ pub enum FileOrder {
     /// Lists the chapters in the object store, from this file on. The answer consists of
     /// little-endian u64s: the number of the file before which the listing ends, and then the numbers
     /// of the files that the store has, in ascending order. It may lack recent uploads.
-    #[doc(hidden)]
     List,
 }
 
@@ -111,24 +110,18 @@ pub struct Conditions {
     /// The number of the first chapter that a snapshot on the disk still needs.
     pub needed_chapter: u64,
     /// The number of members that are not connected, and whose disks therefore cannot be read.
-    #[doc(hidden)]
     pub absent_peers: usize,
     /// True while the store fails, or is not known to be this cluster's.
-    #[doc(hidden)]
     pub doubts_store: bool,
     /// True if this replica may replace a file that the store has lost, whether or not it leads.
-    #[doc(hidden)]
     pub may_repair: bool,
     /// The nanoseconds between two passes of the scrub that verifies the store's files. The value 0
     /// turns that off.
-    #[doc(hidden)]
     pub store_scrub_every: u64,
     /// The bytes that the store's scrub may read per `store_scrub_every`.
-    #[doc(hidden)]
     pub store_scrub_bytes: u64,
     /// The cluster's number, if the group must record that its history begins a new fork (timeline) in
     /// that cluster.
-    #[doc(hidden)]
     pub origin_in: Option<u64>,
 }
 
@@ -221,21 +214,16 @@ pub struct Report {
     pub is_complete: bool,
     /// True while some old history is not on this node's disk, and the store has not shown that it
     /// has that history.
-    #[doc(hidden)]
     pub is_unconfirmed: bool,
     /// The number of files that the store lacks and that could not be uploaded again, although a
     /// node has them.
-    #[doc(hidden)]
     pub files_unrepaired: u64,
     /// The number of rows that no source has, and whose loss nobody has accepted.
-    #[doc(hidden)]
     pub rows_lost: u64,
     /// The number of rows whose loss an operator has accepted.
-    #[doc(hidden)]
     pub rows_given_up: u64,
     /// The number of the cluster in which this fork (timeline) of the history began, and the time at
     /// which it began. The time distinguishes it from other forks with the same cluster number.
-    #[doc(hidden)]
     pub origin: Option<(u64, u64)>,
 }
 

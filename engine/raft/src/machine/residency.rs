@@ -14,7 +14,6 @@ pub trait Residency {
 
     /// Returns whether every copy must be encrypted. That may hold even while `permits_node` lets a
     /// node without encryption keys receive entries, as in a cluster that was restored.
-    #[doc(hidden)]
     fn demands_keys(&self) -> bool {
         false
     }

@@ -1,10 +1,5 @@
 //! The interface between a shard and the replicated state machine of a group.
 
-#![allow(
-    deprecated,
-    reason = "machines may implement the former names of methods"
-)]
-
 use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
@@ -194,7 +189,6 @@ pub trait StateMachine {
     }
 
     /// Returns the interface that is told of commands which have to wait, if there is one.
-    #[doc(hidden)]
     fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
         None
     }
@@ -238,7 +232,6 @@ pub trait StateMachine {
 
     /// Estimates what [`StateMachine::take_sites`] would return if this request were applied now. While fewer sites
     /// are alive, the leader defers the request instead of executing it without a reply.
-    #[doc(hidden)]
     fn expected_sites(&self, _operation: u8, _payload: &[u8]) -> u8 {
         0
     }
@@ -337,19 +330,18 @@ pub trait StateMachine {
     /// snapshot refers to those chapters but does not contain them; see
     /// [`StateMachine::due_chapter`].
     fn begin_snapshot(&mut self) -> bool {
-        self.begin_image()
+        false
     }
 
     /// Appends the next piece of the snapshot, of at most about `budget` bytes. Returns true if it
     /// was the last piece.
     fn next_snapshot_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
-        self.next_image_piece(budget, piece)
+        let _ = (budget, piece);
+        true
     }
 
     /// Discards the snapshot, finished or not.
-    fn abandon_snapshot(&mut self) {
-        self.abandon_image();
-    }
+    fn abandon_snapshot(&mut self) {}
 
     /// Drops all state, including attached chapters, and prepares to receive the pieces of a
     /// snapshot.
@@ -423,7 +415,8 @@ pub trait StateMachine {
         chapter: u64,
         bytes: Arc<dyn ChapterBytes>,
     ) -> Result<(), RestoreError> {
-        self.shelve(chapter, bytes)
+        let _ = (chapter, bytes);
+        Err(RestoreError::Unsupported)
     }
 
     /// Acts as [`StateMachine::attach_chapter`] for bytes that are known to be unchanged since they
@@ -449,7 +442,8 @@ pub trait StateMachine {
         chapter: u64,
         bytes: Arc<dyn ChapterBytes>,
     ) -> Result<(), RestoreError> {
-        self.reshelve(chapter, bytes)
+        let _ = (chapter, bytes);
+        Err(RestoreError::Unsupported)
     }
 
     /// Returns whether this entire chapter will be read again to build a later one, so that it
@@ -496,64 +490,23 @@ pub trait StateMachine {
 
     /// Returns the record of the keys that were reassigned to or from this group, or `None` if it still
     /// has exactly its initial keys.
-    #[doc(hidden)]
     fn ownership(&self) -> Option<&dyn Ownership> {
         None
     }
 
     /// Returns the interface through which the load of ledgers is measured, if there is one.
-    #[doc(hidden)]
     fn transfer_rows(&self) -> Option<&dyn TransferRows> {
         None
-    }
-
-    /// Former name of [`StateMachine::begin_snapshot`], which calls this one in state machines that
-    /// implement it.
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.0", note = "renamed to `begin_snapshot`")]
-    fn begin_image(&mut self) -> bool {
-        false
-    }
-
-    /// Former name of [`StateMachine::next_snapshot_piece`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.0", note = "renamed to `next_snapshot_piece`")]
-    fn next_image_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
-        let _ = (budget, piece);
-        true
-    }
-
-    /// Former name of [`StateMachine::abandon_snapshot`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.0", note = "renamed to `abandon_snapshot`")]
-    fn abandon_image(&mut self) {}
-
-    /// Former name of [`StateMachine::attach_chapter`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.0", note = "renamed to `attach_chapter`")]
-    fn shelve(&mut self, chapter: u64, bytes: Arc<dyn ChapterBytes>) -> Result<(), RestoreError> {
-        let _ = (chapter, bytes);
-        Err(RestoreError::Unsupported)
-    }
-
-    /// Former name of [`StateMachine::replace_chapter`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.1.0", note = "renamed to `replace_chapter`")]
-    fn reshelve(&mut self, chapter: u64, bytes: Arc<dyn ChapterBytes>) -> Result<(), RestoreError> {
-        let _ = (chapter, bytes);
-        Err(RestoreError::Unsupported)
     }
 }
 
 /// The capability of learning which commands have to wait; see [`StateMachine::is_held`].
-#[doc(hidden)]
 pub trait HeldCommands {
     /// Is called instead of [`StateMachine::apply`] for a command whose events have to wait.
     fn note_held(&mut self, command: Command<'_>);
 }
 
 /// Gives access to the newest rows of a state machine that stores transfers.
-#[doc(hidden)]
 pub trait TransferRows {
     /// Returns the number of all stored transfers.
     fn transfer_count(&self) -> u64;
@@ -568,42 +521,6 @@ pub trait TransferRows {
     fn is_linked(&self, _row: u64) -> bool {
         false
     }
-}
-
-/// Implements the deprecated methods of `StateMachine` by calling their replacements, for callers
-/// that still use the former names.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! former_methods {
-    () => {
-        fn begin_image(&mut self) -> bool {
-            self.begin_snapshot()
-        }
-
-        fn next_image_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
-            self.next_snapshot_piece(budget, piece)
-        }
-
-        fn abandon_image(&mut self) {
-            self.abandon_snapshot();
-        }
-
-        fn shelve(
-            &mut self,
-            chapter: u64,
-            bytes: std::sync::Arc<dyn $crate::state_machine::ChapterBytes>,
-        ) -> Result<(), $crate::state_machine::RestoreError> {
-            self.attach_chapter(chapter, bytes)
-        }
-
-        fn reshelve(
-            &mut self,
-            chapter: u64,
-            bytes: std::sync::Arc<dyn $crate::state_machine::ChapterBytes>,
-        ) -> Result<(), $crate::state_machine::RestoreError> {
-            self.replace_chapter(chapter, bytes)
-        }
-    };
 }
 
 /// The work of writing one chapter, which can run on any thread.
@@ -660,9 +577,6 @@ pub trait ChapterBytes: Send + Sync {
     /// Returns the entire chapter.
     fn bytes(&self) -> &[u8];
 }
-
-#[doc(hidden)]
-pub use self::ChapterBytes as Shelved;
 
 impl<B: AsRef<[u8]> + Send + Sync> ChapterBytes for B {
     fn bytes(&self) -> &[u8] {
