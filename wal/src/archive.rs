@@ -23,11 +23,12 @@
 pub mod encrypting;
 pub mod folder;
 mod leaving;
+#[cfg(feature = "testing")]
 pub mod memory;
 pub mod retired;
 mod unchanged;
 
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub use unchanged::check_unchanged;
 
 use std::fmt;
@@ -195,7 +196,6 @@ pub struct Place {
 }
 
 /// The files that a new group inherits from its parent, the group from which it is split.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Inheritance {
     /// The parent's snapshot.
@@ -377,7 +377,6 @@ pub trait Archive {
     /// Starts to remove all finished files of a group, whether listed or retired. No completion
     /// follows, but the completion of a later [`Archive::remove`] implies that this removal has ended
     /// too. The default removes nothing.
-    #[doc(hidden)]
     fn remove_group(&mut self, now_ns: u64, group: u64) {
         let _ = (now_ns, group);
     }
@@ -386,14 +385,12 @@ pub trait Archive {
     /// runs a newly split group. `manifest` names the new group's first manifest, for which `Finished`
     /// or `Failed` follows. If no files are given, the call records that this node must never offer any
     /// to that group. The default returns false.
-    #[doc(hidden)]
     fn hand_down(&mut self, _now_ns: u64, _manifest: Name, _files: Option<Inheritance>) -> bool {
         false
     }
 
     /// Returns the groups to which `hand_down` has offered files, in ascending order. The call is cheap
     /// while there are none.
-    #[doc(hidden)]
     fn heirs_now(&mut self) -> Vec<u64> {
         Vec::new()
     }
@@ -403,7 +400,6 @@ pub trait Archive {
     ///
     /// # Errors
     /// Fails if the disk does. The call can be repeated.
-    #[doc(hidden)]
     fn inherit_now(&mut self, _group: u64, _accepts: bool) -> Result<(), ArchiveError> {
         Ok(())
     }

@@ -332,6 +332,7 @@ pub(crate) fn is_intact(header: &BlockHeader, seeds: Seeds, block: &[u8]) -> boo
 /// # Panics
 /// Panics only if it finds a bug, such as a valid header that does not encode to the bytes from
 /// which it was parsed.
+#[cfg(feature = "testing")]
 pub fn check(bytes: &[u8]) -> usize {
     let life = Life {
         identity: crate::identity::Identity {

@@ -9,6 +9,7 @@
 //! - This crate does not know the key provider that wraps the data keys.
 
 pub mod file;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod keyring;
 pub mod log;

@@ -12,6 +12,7 @@
 //! - Every offset and length is a multiple of [`ALIGNMENT`].
 
 pub mod file;
+#[cfg(feature = "testing")]
 pub mod memory;
 #[cfg(target_os = "linux")]
 pub mod uring;
@@ -21,6 +22,7 @@ pub(crate) mod lock;
 
 mod ahead;
 mod filler;
+#[cfg(feature = "testing")]
 mod sparse;
 #[cfg(target_os = "linux")]
 mod watermarks;

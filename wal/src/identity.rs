@@ -56,6 +56,7 @@ pub struct Seeds(u32);
 
 impl Seeds {
     /// Returns arbitrary seeds, for fuzzing the parsers.
+    #[cfg(feature = "testing")]
     pub(crate) const fn of(seed: u32) -> Self {
         Self(seed)
     }

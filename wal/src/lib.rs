@@ -49,7 +49,6 @@ pub mod marks;
 pub mod mutants;
 #[cfg(not(feature = "testing"))]
 mod mutants;
-#[doc(hidden)]
 pub mod offline;
 pub mod record;
 pub mod recovery;

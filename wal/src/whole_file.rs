@@ -39,7 +39,6 @@ pub fn read_locked(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// Returns the system's error, or `FileTooLarge`.
-#[doc(hidden)]
 pub fn read_input(path: Option<&Path>, bytes_max: u64) -> io::Result<Vec<u8>> {
     let file = match path {
         Some(path) => open(path)?,

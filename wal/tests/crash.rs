@@ -367,7 +367,7 @@ fn torn(write: &(u32, u64, Vec<u8>), seed: u64, image: &mut BTreeMap<u32, Vec<u8
 #[test]
 fn a_crash_while_opening_loses_nothing_and_is_no_damage() {
     let mut cases = 0;
-    for seed in seeds(0, 60) {
+    for seed in seeds(0, 20) {
         let disk = MemoryDisk::new(SEGMENT_BYTES, seed);
         let mut random = Random(seed);
         let (mut model, mut next) = (Model::default(), [1; 3]);

@@ -14,6 +14,8 @@
 //!   to it.
 //! - After a crash at any step, the next leader starts again. Nothing is lost, because the inputs
 //!   of a merge are deleted only after the manifest references the merged segment.
+//! - If two leaders merge the same segments, their files may differ in their compressed bytes. The later
+//!   file then replaces the earlier one, which has the same entries.
 //! - A failed run is counted, and is repeated after the next interval.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -80,7 +80,6 @@ pub trait KeyKeeper: Send {
 
     /// Returns whether calls are slow or cost money. A store then derives the keys of many objects
     /// from one data key, and keeps unwrapped keys for an hour.
-    #[doc(hidden)]
     fn is_service(&self) -> bool {
         false
     }

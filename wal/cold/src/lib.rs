@@ -40,10 +40,10 @@
 //! ```
 
 pub mod chores;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod jobs;
 pub mod key;
-#[doc(hidden)]
 pub mod kinds;
 pub mod limits;
 pub mod location;
@@ -63,14 +63,7 @@ pub mod retry;
 pub mod rewrap;
 pub mod scheduler;
 pub mod store;
-mod store_port;
+pub mod store_port;
 pub mod tier;
 mod unfinished;
 mod workflow;
-
-/// The items that only Quorate's own crates use.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::jobs::download::Depth;
-    pub use crate::store_port::StorePort;
-}

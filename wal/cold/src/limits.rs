@@ -94,8 +94,3 @@ pub(crate) fn list_max(prefix: &str, after: &str) -> usize {
 
 const _: () = assert!(PUT_BYTES_MAX.is_multiple_of(PART_BYTES) && PART_BYTES >= 5 << 20);
 const _: () = assert!(GET_BYTES.is_multiple_of(CHUNK_BYTES as u64));
-
-/// Has no effect. It was the fraction of a sweep's grace period within which a stored file had to
-/// be referenced.
-#[deprecated(note = "the age of an object decides nothing any more")]
-pub const NAMED_WITHIN: u64 = 2;

@@ -14,7 +14,6 @@ pub enum Mutant {
     /// are reused.
     NonceOfIndexAlone,
     /// The rotation and the check of keys leave out the index volumes.
-    #[doc(hidden)]
     RotationSkipsVolumes,
 }
 

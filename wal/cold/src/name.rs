@@ -115,13 +115,6 @@ impl Segment {
         }
     }
 
-    /// Returns the same file with the next copy number.
-    #[deprecated(note = "use `Manifest::free_name`: a sweep may have given up the next copy, too")]
-    #[must_use]
-    pub fn next_copy(self) -> Option<Self> {
-        self.copy.checked_add(1).map(|copy| self.as_copy(copy))
-    }
-
     /// Returns the same file with this copy number.
     #[must_use]
     pub const fn as_copy(self, copy: u64) -> Self {

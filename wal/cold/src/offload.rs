@@ -10,6 +10,10 @@
 //!
 //! - Entries that the manifest already has are not stored again in another range. The caller gets a
 //!   receipt for the existing, verified segment, and seals the remaining entries again.
+//! - An existing segment may hold the same entries in other compressed bytes, so it is never compared
+//!   with the file. The caller compares entries, and reports the result with [`Offloads::trust_upto`].
+//! - A lost segment is replaced only by the same file, because nothing but its hash is left to show
+//!   which entries it held.
 //! - After a crash at any step, a new upload finds the earlier work, because names are derived from
 //!   content.
 //! - A receipt says how far back the manifest reaches without a gap.
@@ -266,11 +270,6 @@ impl<S: ObjectStore> Offloads<S> {
         self.known.manifests.get(&group)
     }
 
-    /// Returns the tier together with the group's cached manifest.
-    pub fn tier_and_known(&mut self, group: u64) -> (&mut Tier<S>, Option<&Manifest>) {
-        (&mut self.tier, self.known.manifests.get(&group))
-    }
-
     /// Drops the group's cached manifest, so that the next use reads it again.
     pub fn forget(&mut self, group: u64) {
         self.known.manifests.remove(&group);
@@ -347,11 +346,10 @@ impl Offload {
             None => self.manifest.free_name(self.segment(), None),
             Some(existing) => match self.scope.download(existing, Depth::Verify).await {
                 Ok(_) => return Ok(Some(existing)),
-                // The referenced object is lost or corrupt. We have the same file, so store it as
-                // another copy.
-                Err(JobError::Store(StoreError::NotFound) | JobError::Object { .. })
-                    if existing.is_same_file(&self.segment()) =>
-                {
+                Err(JobError::Store(StoreError::NotFound) | JobError::Object { .. }) => {
+                    if !existing.is_same_file(&self.segment()) {
+                        return Err(JobError::Irreplaceable(existing.object()));
+                    }
                     self.manifest.free_name(existing, Some(existing.copy))
                 }
                 Err(error) => return Err(error),

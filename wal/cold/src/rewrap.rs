@@ -35,7 +35,6 @@ pub(crate) const BYTES_MAX: usize = MAGIC.len() + NONCE_LEN + SECRET_BYTES + WRA
 pub type Perform<'a> = &'a mut dyn FnMut(Task) -> Result<Outcome, StoreError>;
 
 /// Returns the name prefix of all rewrapped forms of the wrapped key `original`.
-#[doc(hidden)]
 #[must_use]
 pub fn prefix(original: &WrappedKey) -> String {
     let directory = Kind::RewrappedKey.row().place;
@@ -65,7 +64,6 @@ pub(crate) fn encode(
 }
 
 /// Recovers the data key from a rewrapped form of `original`.
-#[doc(hidden)]
 pub fn open(
     bytes: &[u8],
     original: &WrappedKey,

@@ -11,6 +11,7 @@ mod bucket;
 mod deadline;
 mod folder;
 mod keys;
+#[cfg(feature = "testing")]
 pub mod memory;
 pub mod remote;
 mod task_summary;
@@ -20,6 +21,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use thiserror::Error;
 
+#[cfg(feature = "testing")]
 pub(crate) use self::bucket::fuzz_page as fuzz_versions;
 use crate::key::{DataKey, KeyError, WrappedKey};
 use crate::kinds::Kind;

@@ -142,22 +142,6 @@ impl<S: ObjectStore> Tier<S> {
         self.jobs.upload(segment, file, resume, locked_until)
     }
 
-    /// Starts an upload exactly like [`Tier::upload_locked`].
-    ///
-    /// # Errors
-    /// Fails if the tier is busy.
-    #[deprecated(note = "the age of an object decides nothing any more: use `upload_locked`")]
-    pub fn upload_since(
-        &mut self,
-        segment: Segment,
-        file: File,
-        resume: Option<Resume>,
-        _fresh_since: u64,
-        locked_until: Option<u64>,
-    ) -> Result<JobId, TierBusy> {
-        self.upload_locked(segment, file, resume, locked_until)
-    }
-
     /// Starts a job that downloads a file.
     ///
     /// # Errors
@@ -279,14 +263,12 @@ impl<S: ObjectStore> Tier<S> {
 
     /// Returns the port through which the owner's own procedures use the store. [`Self::turn`]
     /// delivers their results. The owner then polls them, and calls [`Self::submit_shared`].
-    #[doc(hidden)]
     pub fn shared_port(&mut self) -> &StorePort {
         self.shared
             .get_or_insert_with(|| StorePort::new(ATTEMPTS_MAX))
     }
 
     /// Submits the new requests of the shared port.
-    #[doc(hidden)]
     pub fn submit_shared(&mut self) {
         if let Some(port) = &self.shared {
             port.submit(|token, task| self.store.submit(SHARED_TOKENS + token, task));

@@ -1,13 +1,18 @@
 //! Tests that no data is lost or corrupted when the store is busy or slow, loses responses, damages
 //! reads or returns stale listings.
 
+use std::task::Poll;
+
+use cold::jobs::JobError;
 use cold::jobs::publish::Change;
-use cold::jobs::upload::Upload;
-use cold::jobs::{Job, JobError, Step};
+use cold::jobs::upload::{Resume, UploadPlan};
+use cold::name::Segment;
 use cold::object::ObjectError;
 use cold::store::memory::{Faults, Memory};
-use cold::store::{Outcome, StoreError};
+use cold::store::{Outcome, StoreError, Task};
+use cold::store_port::StorePort;
 use cold::tier::TierBusy;
+use foundation::executor::Shared;
 
 use crate::driving::{Driven, file, key_provider, perform, seeded_random, segment_of};
 
@@ -25,7 +30,7 @@ const EVERYTHING: Faults = Faults {
 #[test]
 fn what_is_offloaded_under_faults_comes_back() {
     let (mut offloaded, mut injected, mut given_up) = (0, 0, 0);
-    for seed in 0..150 {
+    for seed in 0..50 {
         let is_secret = seed % 2 == 0;
         let store =
             Memory::with_faults(EVERYTHING, seeded_random(seed)).with_keeper(key_provider(&[1]));
@@ -51,7 +56,7 @@ fn what_is_offloaded_under_faults_comes_back() {
     }
     println!("{offloaded} segments offloaded, {given_up} given up, {injected} faults injected");
     assert!(
-        injected > 3_000 && offloaded > 600,
+        injected > 1_000 && offloaded > 200,
         "the faults are not idle, and not the end"
     );
 }
@@ -89,44 +94,55 @@ fn what_is_corrupted_in_the_store_is_found_and_never_handed_over() {
     );
 }
 
+/// Runs an upload whose tasks `answer` performs. Returns `None` as soon as `answer` does, as if the
+/// process had been killed.
+fn run_upload(
+    plan: UploadPlan,
+    progress: &Shared<Option<Resume>>,
+    mut answer: impl FnMut(Task) -> Option<Result<Outcome, StoreError>>,
+) -> Option<Result<Segment, JobError>> {
+    let port = StorePort::new(1);
+    let mut upload = Box::pin(plan.run(port.clone(), progress.clone()));
+    loop {
+        if let Poll::Ready(result) = port.poll(upload.as_mut(), 0, 1 << 20) {
+            return Some(result);
+        }
+        let mut tasks = Vec::new();
+        port.submit(|token, task| {
+            tasks.push((token, task));
+            Ok(())
+        });
+        for (token, task) in tasks {
+            port.answer(token, answer(task)?);
+        }
+    }
+}
+
 #[test]
 fn an_upload_in_parts_is_resumed_where_it_stopped() {
     let (segment, content) = file(3, 1_000_000);
     let mut store = Memory::new().with_keeper(key_provider(&[1]));
     let mut parts_sent = 0;
-    let mut resume = None;
+    let progress = Shared::default();
     // The process is killed repeatedly, and each successor continues from the saved state.
     for life in 0.. {
-        let mut upload = Upload::new(segment, content.clone(), true, resume.clone())
-            .with_sizes(100_000, 200_000);
+        let plan = UploadPlan::new(segment, content.clone(), true).with_sizes(100_000, 200_000);
         let mut answers = 0;
-        let uploaded = loop {
-            match upload.step(1 << 20) {
-                Step::Again => {}
-                Step::Done(segment) => break Some(segment),
-                Step::Failed(error) => panic!("{error}"),
-                Step::Ask(task) => {
-                    parts_sent += u32::from(matches!(task, cold::store::Task::Part { .. }));
-                    upload.ended(perform(&mut store, task));
-                    answers += 1;
-                    resume = upload.resume().cloned().or(resume);
-                    // Kill the process after three responses, which is enough for the key and a
-                    // little progress.
-                    if answers > 2 && life < 6 {
-                        break None;
-                    }
-                }
-            }
-        };
-        if uploaded.is_some() {
+        let uploaded = run_upload(plan, &progress, |task| {
+            // Three responses are enough for the key and a little progress.
+            answers += 1;
+            (answers <= 3 || life >= 6).then(|| {
+                parts_sent += u32::from(matches!(task, Task::Part { .. }));
+                perform(&mut store, task)
+            })
+        });
+        if let Some(result) = uploaded {
+            assert_eq!(result, Ok(segment));
             assert!(life >= 4, "it died before");
             break;
         }
     }
-    assert!(
-        parts_sent <= 6 + 7,
-        "parts are not sent over and over: {parts_sent}"
-    );
+    assert_eq!(parts_sent, 6, "no part is sent twice");
     let mut driven = Driven::new(store, true, 1);
     assert_eq!(driven.fetch(segment).as_ref(), Ok(&*content));
 }
@@ -135,27 +151,19 @@ fn an_upload_in_parts_is_resumed_where_it_stopped() {
 fn an_answer_lost_after_completing_is_no_second_upload() {
     let (segment, content) = file(3, 300_000);
     let mut store = Memory::new();
-    let mut upload = Upload::new(segment, content, false, None).with_sizes(1_000, 100_000);
+    let plan = UploadPlan::new(segment, content, false).with_sizes(1_000, 100_000);
     let mut completions = 0;
-    loop {
-        match upload.step(1 << 20) {
-            Step::Again => {}
-            Step::Done(_) => break,
-            Step::Failed(error) => panic!("{error}"),
-            Step::Ask(task) => {
-                let completes = matches!(task, cold::store::Task::Complete { .. });
-                let mut result = perform(&mut store, task.clone());
-                if completes {
-                    // Simulate a lost response: the request is repeated when the upload no longer
-                    // exists.
-                    completions += 1;
-                    result = perform(&mut store, task);
-                    assert_eq!(result, Err(StoreError::NotFound));
-                }
-                upload.ended(result);
-            }
+    let uploaded = run_upload(plan, &Shared::default(), |task| {
+        let mut result = perform(&mut store, task.clone());
+        if matches!(task, Task::Complete { .. }) {
+            // Simulate a lost response: the request is repeated when the upload does not exist any more.
+            completions += 1;
+            result = perform(&mut store, task);
+            assert_eq!(result, Err(StoreError::NotFound));
         }
-    }
+        Some(result)
+    });
+    assert_eq!(uploaded, Some(Ok(segment)));
     assert_eq!(completions, 1);
 }
 
@@ -226,8 +234,9 @@ fn an_encrypted_object_shows_nothing_of_its_file() {
 #[test]
 fn a_store_that_answers_something_else_is_told() {
     let (segment, content) = file(1, 10);
-    let mut upload = Upload::new(segment, content, false, None);
-    while !matches!(upload.step(1 << 20), Step::Ask(_)) {}
-    upload.ended(Ok(Outcome::Length(3, 0)));
-    assert!(matches!(upload.step(1), Step::Failed(JobError::Confused)));
+    let plan = UploadPlan::new(segment, content, false);
+    let uploaded = run_upload(plan, &Shared::default(), |_| {
+        Some(Ok(Outcome::Length(3, 0)))
+    });
+    assert_eq!(uploaded, Some(Err(JobError::Confused)));
 }

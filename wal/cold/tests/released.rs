@@ -2,13 +2,12 @@
 //! manifest that outgrows that format's limit on segments.
 
 use std::fmt::Write as _;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use cold::chores::{Chores, Plan};
-use cold::jobs::publish::{Change, Publish};
-use cold::jobs::{self, JobError};
+use cold::chores::Plan;
+use cold::jobs::JobError;
+use cold::jobs::publish::Change;
 use cold::limits::MANIFEST_SEGMENTS_MAX;
-use cold::lookup::{Answer, Lookups};
+use cold::lookup::Answer;
 use cold::manifest::{Manifest, ManifestError, PageSizes};
 use cold::name::{self, ContentHash};
 use cold::offload::{Offloads, Policy};
@@ -126,18 +125,6 @@ fn a_check_of_keys_does_not_list_all_edits() {
     let objects = rewrap::check(&mut |task| perform(store, task));
     assert_eq!(objects.map(|objects| objects.clear), Ok(1));
     assert_eq!(store.tasks_done("list"), 2);
-}
-
-#[test]
-fn types_that_hold_procedures_keep_their_released_traits() {
-    fn is_send<T: Send + Unpin>() {}
-    fn is_sync<T: Send + Sync + Unpin>() {}
-    fn is_unwind_safe<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
-    is_send::<Chores>();
-    is_sync::<(jobs::upload::Upload, Offloads<()>, Lookups)>();
-    is_unwind_safe::<(Publish, jobs::download::Download, jobs::sweep::Sweep)>();
-    is_unwind_safe::<(jobs::abort::Abort, jobs::groups::Groups)>();
-    is_unwind_safe::<(jobs::inventory::Inventory, jobs::lock_of::LockOf)>();
 }
 
 const FULL: u64 = MANIFEST_SEGMENTS_MAX as u64;

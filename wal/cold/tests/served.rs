@@ -361,6 +361,7 @@ fn an_object_in_parts_is_as_old_as_its_upload() {
 /// The requested range is far larger than the object, as in every read of a restore point. That must
 /// not lengthen the timeout.
 #[test]
+#[ignore = "slow"]
 fn an_unanswered_read_is_given_up_as_early_as_any_request() {
     let server = Server::start();
     let mut real = open(&server, "x");

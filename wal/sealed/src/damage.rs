@@ -78,8 +78,8 @@ pub enum DamageKind {
 /// The action that an operator should take about damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Remedy {
-    /// Fetch the file from another replica. All replicas hold the same bytes.
-    #[error("fetch the file from a replica of the group, and compare its bytes")]
+    /// Get the entries from another replica, whose files may hold them in other bytes.
+    #[error("get its entries from another replica of the group, or from the object store")]
     Refetch,
     /// Read the file with a newer version.
     #[error("read it with a version at least as new as the one that wrote it")]

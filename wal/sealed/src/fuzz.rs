@@ -22,9 +22,9 @@ pub fn segment(bytes: &[u8]) {
     for index in [0, segment.first(), middle, segment.last(), u64::MAX] {
         let _ = segment.entry(index);
         let _ = segment.term_at(index);
-        let _ = segment.seek_time(index);
-        let _ = segment.block_of(index).map(|block| segment.prove(block));
+        let _ = segment.block_of(index);
     }
+    let _ = segment.entries_hash();
     let _ = segment.verify(0, usize::MAX);
     let layout = segment.spec().clone();
     if let Ok(mut join) = Merge::new(&[segment], layout) {

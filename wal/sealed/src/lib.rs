@@ -6,7 +6,8 @@
 //! which is a mapped file in production and a `Vec` in the simulator.
 //!
 //! - No input makes a reader panic, and every result comes from bytes whose checksum matched.
-//! - The same entries and settings give the same bytes on every replica.
+//! - The same entries may be compressed to other bytes by another release. Segments are therefore
+//!   compared by [`SegmentReader::entries_hash`].
 //! - The crate uses no log, disk, clock or thread.
 //!
 //! | module | purpose |
@@ -42,14 +43,11 @@
 //! let entry = segment.entry(150)?.expect("an entry of the segment");
 //! assert_eq!((entry.time, entry.payload), (1_500, vec![150; 1_280]));
 //! assert_eq!(segment.entries(190).count(), 10);
-//! let block = segment.block_of(150).expect("an entry of the segment");
-//! let (proof, bytes) = (segment.prove(block), segment.block_bytes(block));
-//! let (proof, bytes) = (proof.expect("a block"), bytes.expect("a block"));
-//! assert!(proof.holds(&segment.root(), segment.header_bytes(), bytes));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
 pub mod damage;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod kind;
 pub mod limits;
@@ -61,7 +59,7 @@ pub use crate::kind::is_sealed;
 pub use crate::segment::entries::SegmentEntries;
 pub use crate::segment::footer::TermRun;
 pub use crate::segment::merge::{Merge, MergeError};
-pub use crate::segment::read::{InclusionProof, SegmentReader};
+pub use crate::segment::read::SegmentReader;
 pub use crate::segment::record::{Entry, OwnedEntry};
 pub use crate::segment::write::{SegmentSummary, SegmentWriter, Taken};
 pub use crate::segment::{Codec, SegmentError, SegmentSpec};

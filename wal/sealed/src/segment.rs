@@ -14,7 +14,8 @@
 //! - Checksums cover both the stored and the canonical bytes of a block. They are seeded with the
 //!   header's checksum and the block's number, so a block from another position or file fails them.
 //! - The footer is parsed only after its length and checksum have been verified.
-//! - The same entries and settings give the same bytes.
+//! - The same entries and settings give the same blocks before compression. The compressed bytes
+//!   depend on the version of the compressor.
 
 use thiserror::Error;
 use zerocopy::little_endian::{U32, U64, U128};

@@ -1,8 +1,11 @@
-//! Tests that the writer produces the worked example in `tests/vectors.txt` byte for byte.
+//! Tests the format against the worked example in `tests/vectors.txt`, and against files with the
+//! compressed bytes of another release.
 
-use sealed::{Codec, OwnedEntry, SegmentSpec};
+use std::sync::Arc;
 
-use crate::support::segment_file;
+use sealed::{Codec, Merge, OwnedEntry, SegmentReader, SegmentSpec};
+
+use crate::support::{entries, segment_file, segment_spec};
 
 /// Returns the example: an uncompressed segment with two entries of different terms.
 fn segment() -> Vec<u8> {
@@ -27,30 +30,79 @@ fn the_examples_of_the_document_are_what_is_written() {
     crate::worked_example::check("a segment", &segment());
 }
 
-/// Compressed files must never change between versions, or replicas would differ. They are compared
-/// by hash.
-#[test]
-fn compressed_files_are_the_same_bytes_as_ever() {
-    let entries = crate::support::entries(99, 1, 40);
-    let hash = |bytes: &[u8]| blake3::hash(bytes).to_hex()[..16].to_owned();
-    let segment = |codec| {
-        let spec = crate::support::segment_spec(codec, true, 16 << 10);
-        hash(&segment_file(&spec, &entries, 1 << 20))
-    };
-    let found = [
-        segment(Codec::Plain),
-        segment(Codec::Lz4),
-        segment(Codec::Zstd(1)),
-        segment(Codec::Zstd(9)),
-    ];
-    assert_eq!(found, GOLDEN);
+/// The files that commit 7cfc63dd writes for [`released_entries`], with lz4_flex 0.14 and Zstandard 1.5.
+const RELEASED: [(Codec, &[u8]); 2] = [
+    (Codec::Lz4, include_bytes!("released/lz4.sealed")),
+    (Codec::Zstd(1), include_bytes!("released/zstd.sealed")),
+];
+
+fn released_entries() -> Vec<OwnedEntry> {
+    entries(99, 1, 12)
 }
 
-/// The expected hashes. If one changes, either the format or a compressor's output has changed. See
-/// decision 21.
-const GOLDEN: [&str; 4] = [
-    "5435d4db7188d533",
-    "3c38d8a9e6936fa0",
-    "eec82a1fda467e18",
-    "23cb96fc3c5ddc26",
-];
+fn file_of(codec: Codec, entries: &[OwnedEntry]) -> Vec<u8> {
+    segment_file(&segment_spec(codec, true, 16 << 10), entries, 1 << 20)
+}
+
+fn hash_of(file: &[u8]) -> [u8; 32] {
+    let segment = SegmentReader::open(file).expect("it is intact");
+    segment.entries_hash().expect("it is intact")
+}
+
+#[test]
+fn a_file_without_compression_has_the_same_bytes_in_every_release() {
+    let file = file_of(Codec::Plain, &entries(99, 1, 40));
+    assert_eq!(&blake3::hash(&file).to_hex()[..16], "5435d4db7188d533");
+}
+
+#[test]
+fn files_of_other_compressors_have_the_same_entries_and_the_same_hash_of_them() {
+    let expected = released_entries();
+    let plain = segment_file(&segment_spec(Codec::Plain, false, 1 << 10), &expected, 99);
+    for (codec, released) in RELEASED {
+        let own = file_of(codec, &expected);
+        assert!(own != released, "{codec:?} writes the released bytes");
+        let segment = SegmentReader::open(released).expect("it is intact");
+        assert_eq!(segment.verify(0, usize::MAX), Ok(None));
+        assert!(segment.entries(0).eq(expected.iter().cloned().map(Ok)));
+        assert_eq!([hash_of(released), hash_of(&own)], [hash_of(&plain); 2]);
+    }
+}
+
+#[test]
+fn any_difference_in_an_entry_changes_the_hash_of_the_entries() {
+    let changes: [fn(&mut OwnedEntry); 5] = [
+        |entry| entry.term += 1,
+        |entry| entry.time += 1,
+        |entry| entry.head[0] ^= 1,
+        |entry| entry.payload.push(0),
+        |entry| entry.payload.insert(0, entry.head.pop().expect("a head")),
+    ];
+    for change in changes {
+        let mut diverged = released_entries();
+        let last = diverged.last_mut().expect("an entry");
+        change(last);
+        last.payload_crc = crc32fast::hash(&last.payload);
+        for (codec, released) in RELEASED {
+            assert_ne!(hash_of(&file_of(codec, &diverged)), hash_of(released));
+        }
+    }
+}
+
+#[test]
+fn files_of_two_compressors_are_merged() {
+    let mut all = released_entries();
+    let next = OwnedEntry {
+        index: 13,
+        ..all[11].clone()
+    };
+    all.push(next);
+    for (codec, released) in RELEASED {
+        let parts = [released.to_vec(), file_of(codec, &all[12..])];
+        let parts = parts.map(|file| Arc::new(SegmentReader::open(file).expect("it is intact")));
+        let mut merge = Merge::new(&parts, parts[0].spec().clone()).expect("they are adjacent");
+        let mut merged = Vec::new();
+        while !merge.step(1 << 20, &mut merged).expect("they are intact") {}
+        assert!(merged == file_of(codec, &all));
+    }
+}

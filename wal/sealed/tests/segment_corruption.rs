@@ -3,7 +3,7 @@
 
 use sealed::{Codec, Damage, DamageKind, OwnedEntry, Part, Remedy, SegmentReader};
 
-use crate::support::{entries, segment_file, segment_spec};
+use crate::support::{Random, entries, segment_file, segment_spec, transfers};
 
 /// Reads a segment in every way, and asserts that each result is either correct or an error.
 /// Returns the reported damage.
@@ -36,11 +36,31 @@ fn check(bytes: &[u8], entries: &[OwnedEntry]) -> Vec<Damage> {
     found
 }
 
+/// Returns entries for three blocks of 3 KiB: one with columns, one of mostly random bytes and one of
+/// repeated bytes. Two of the entries span blocks.
+fn varied_entries() -> Vec<OwnedEntry> {
+    let mut random = Random::new(31);
+    let payloads = [
+        transfers(&mut random, 0, 20),
+        Vec::new(),
+        (0..3_300).map(|_| random.roll() as u8).collect(),
+        vec![7; 900],
+    ];
+    let entries = entries(31, 500, 4).into_iter().zip(payloads);
+    let entries = entries.map(|(entry, payload)| OwnedEntry {
+        payload_crc: crc32fast::hash(&payload),
+        payload,
+        ..entry
+    });
+    entries.collect()
+}
+
 #[test]
 fn every_changed_byte_is_named_by_its_part_and_entries() {
     for codec in [Codec::Plain, Codec::Lz4, Codec::Zstd(1)] {
-        let entries = entries(31, 500, 12);
-        let sound = segment_file(&segment_spec(codec, true, 4 << 10), &entries, 1 << 20);
+        let entries = varied_entries();
+        let sound = segment_file(&segment_spec(codec, true, 3 << 10), &entries, 1 << 20);
+        assert_eq!(SegmentReader::open(&sound).map(|it| it.blocks()), Ok(3));
         assert!(check(&sound, &entries).is_empty());
         let mut bytes = sound.clone();
         for at in 0..sound.len() {

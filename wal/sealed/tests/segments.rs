@@ -1,5 +1,5 @@
 //! Tests that a segment returns the entries that were sealed, by index and in order, with their
-//! terms, times and proofs.
+//! terms and times.
 
 use std::sync::Arc;
 
@@ -36,14 +36,6 @@ fn check(spec: &SegmentSpec, entries: &[OwnedEntry]) {
             segment.entry(entry.index).as_ref().map(Option::as_ref),
             Ok(Some(entry))
         );
-        let found = segment
-            .seek_time(entry.time)
-            .expect("an entry is not before it");
-        let model = entries.iter().find(|other| other.time >= entry.time);
-        assert!(
-            model.is_some_and(|model| found <= model.index),
-            "nothing is passed over"
-        );
     }
     for outside in [0, first - 1, last + 1, u64::MAX] {
         assert_eq!(
@@ -52,7 +44,6 @@ fn check(spec: &SegmentSpec, entries: &[OwnedEntry]) {
         );
         assert_eq!(segment.block_of(outside), None);
     }
-    assert_eq!(segment.seek_time(u64::MAX), None);
     let middle = first + (last - first) / 2;
     let rest: Vec<_> = segment
         .entries(middle)
@@ -68,26 +59,6 @@ fn check(spec: &SegmentSpec, entries: &[OwnedEntry]) {
         slices += 1;
     }
     assert!(slices > 1 || segment.blocks() < 6);
-    prove(&segment);
-}
-
-fn prove(segment: &SegmentReader<&[u8]>) {
-    for block in 0..segment.blocks() {
-        let proof = segment.prove(block).expect("a block");
-        let bytes = segment.block_bytes(block).expect("a block");
-        let holds = |bytes: &[u8]| proof.holds(&segment.root(), segment.header_bytes(), bytes);
-        assert!(holds(bytes));
-        let mut other = bytes.to_vec();
-        other[bytes.len() / 2] ^= 1;
-        assert!(!holds(&other));
-        let mut header = segment.header_bytes().to_vec();
-        header[33] ^= 1;
-        assert!(
-            !proof.holds(&segment.root(), &header, bytes),
-            "of another group"
-        );
-    }
-    assert_eq!(segment.prove(segment.blocks()), None);
 }
 
 #[test]

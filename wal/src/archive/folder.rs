@@ -23,7 +23,6 @@ mod idle;
 mod inheriting;
 mod making;
 
-#[doc(hidden)]
 pub use inheriting::OFFERED;
 
 use std::fs::{self, File};
@@ -380,7 +379,6 @@ impl FolderArchive {
     }
 
     /// Sets the archives of all cores of the node, of which there is at least one.
-    #[doc(hidden)]
     #[must_use]
     pub fn among(mut self, all_cores: Vec<PathBuf>) -> Self {
         self.all_cores = all_cores;

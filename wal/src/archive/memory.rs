@@ -77,8 +77,6 @@ struct Inner {
     /// The resource that the process lacks, and the number of opens that still succeed.
     shortage: Option<(Shortage, u64)>,
     set_aside: Vec<Name>,
-    written_bytes: u64,
-    read_bytes: u64,
 }
 
 /// The simulated disk that holds the files. Clones share it.
@@ -163,13 +161,6 @@ impl MemoryStore {
     #[must_use]
     pub fn steps(&self) -> u64 {
         self.lock().steps
-    }
-
-    /// Returns the total bytes written and the total bytes read by [`Archive::read`].
-    #[must_use]
-    pub fn moved_bytes(&self) -> (u64, u64) {
-        let inner = self.lock();
-        (inner.written_bytes, inner.read_bytes)
     }
 
     /// Returns when the next step completes, so that a simulator can advance its clock.
@@ -284,7 +275,6 @@ impl MemoryStore {
     }
 
     /// Adds those finished files of `other` whose names are wanted.
-    #[doc(hidden)]
     pub fn add_files_of(&self, other: &Self, is_wanted: impl Fn(Name) -> bool) {
         let (mut inner, other) = (self.lock(), other.lock());
         let files = other.files.iter().filter(|(name, _)| is_wanted(**name));
@@ -380,7 +370,6 @@ impl Inner {
                 if let Some(error) = failed.or(full).or(refused) {
                     return Some(Completion::Failed(name, error));
                 }
-                self.written_bytes += piece.len() as u64;
                 pieces.push(piece);
                 if !position.is_last {
                     self.partials.insert(name, pieces);
@@ -421,7 +410,6 @@ impl Inner {
             Pending::Read(name, offset, bytes, token, may_end) => {
                 let (offset, bytes) = self.within(name, offset, bytes, may_end);
                 let found = self.open().and_then(|()| self.read(name, offset, bytes));
-                self.read_bytes += found.as_ref().map_or(0, |found| found.len() as u64);
                 Some(Completion::Read(token, failed.map_or(found, Err)))
             }
         }
@@ -485,7 +473,6 @@ fn whole(mut pieces: Vec<Vec<u8>>) -> Vec<u8> {
 
 impl MemoryArchive {
     /// Sets the stores of all cores of the node, in their order.
-    #[doc(hidden)]
     #[must_use]
     pub fn among(self, all_cores: Vec<MemoryStore>) -> Self {
         Self { all_cores, ..self }

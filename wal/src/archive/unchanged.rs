@@ -241,7 +241,7 @@ fn record(name: Name, identity: Option<Identity>) -> [u8; RECORD] {
 
 /// Checks, for the fuzz target, that any bytes with a correct checksum can be parsed and survive a
 /// round trip.
-#[doc(hidden)]
+#[cfg(feature = "testing")]
 pub fn check_unchanged(bytes: &[u8]) {
     let (name, identity) = parse(&guarded(bytes)).expect("the checksum is right");
     assert_eq!(parse(&record(name, identity)), Some((name, identity)));

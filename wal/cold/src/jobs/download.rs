@@ -6,60 +6,15 @@
 
 use bytes::Bytes;
 
-use super::stepper::Stepper;
-use super::{Job, JobError, Step};
+use super::JobError;
 use crate::key::DataKey;
 use crate::limits::{GET_BYTES, SEGMENT_BYTES_MAX, WRAPPED_KEY_BYTES_MAX};
 use crate::name::Segment;
 use crate::object::{Decoder, Headed, ObjectError, object_bytes, read_head};
-use crate::store::{Outcome, StoreError, Task};
+use crate::store::Task;
 use crate::store_port::StorePort;
 
-/// The job that downloads or verifies one file.
-pub struct Download {
-    segment: Segment,
-    depth: Depth,
-    stepper: Stepper<Option<Vec<u8>>>,
-}
-
-impl Download {
-    /// Creates the job. It returns the file if `keep` is true, and otherwise only verifies it.
-    #[must_use]
-    pub const fn new(segment: Segment, keep: bool) -> Self {
-        Self {
-            segment,
-            depth: if keep { Depth::Keep } else { Depth::Verify },
-            stepper: Stepper::new(),
-        }
-    }
-
-    /// Returns the segment that is being downloaded.
-    #[must_use]
-    pub const fn segment(&self) -> &Segment {
-        &self.segment
-    }
-}
-
-impl Job for Download {
-    type Output = Option<Vec<u8>>;
-
-    fn step(&mut self, budget: usize) -> Step<Option<Vec<u8>>> {
-        let (segment, depth) = (self.segment, self.depth);
-        let start = |store: StorePort| async move {
-            store
-                .download(&segment.object(), Some(segment), depth)
-                .await
-        };
-        self.stepper.step(budget, Option::take, start)
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.stepper.ended(result);
-    }
-}
-
 /// The extent to which a download checks an object, and whether it returns the file.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
     /// It verifies the file and returns it.

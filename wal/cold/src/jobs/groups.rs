@@ -1,40 +1,11 @@
 //! Finds the groups that have any object in the store.
 
-use super::stepper::Stepper;
-use super::{Job, JobError, Step};
-use crate::store::{Outcome, StoreError};
+use super::JobError;
 use crate::store_port::StorePort;
 
-/// The job that finds all groups. After each group that it finds, it continues the listing after
-/// that group's objects.
-#[derive(Debug, Default)]
-pub struct Groups {
-    stepper: Stepper<Vec<u64>>,
-}
-
-impl Groups {
-    /// Creates the job.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-}
-
-impl Job for Groups {
-    type Output = Vec<u64>;
-
-    fn step(&mut self, budget: usize) -> Step<Vec<u64>> {
-        let start = |store: StorePort| async move { store.groups().await };
-        self.stepper.step(budget, std::mem::take, start)
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.stepper.ended(result);
-    }
-}
-
 impl StorePort {
-    /// Returns the groups that have any object in the store, ascending.
+    /// Returns the groups that have any object in the store, ascending. After each group that it finds,
+    /// it continues the listing after that group's objects.
     ///
     /// # Errors
     /// Fails if the store fails.

@@ -73,6 +73,8 @@ pub(super) struct Opener {
     on_damage: OnDamage,
     /// The names of the objects that were missing or damaged.
     pub(super) damaged: Vec<String>,
+    /// The number of the edit that the job's latest request read, if that request read an edit.
+    pub(super) last_edit: Option<u64>,
 }
 
 impl Opener {
@@ -81,6 +83,7 @@ impl Opener {
             remembered: VecDeque::new(),
             on_damage,
             damaged: Vec::new(),
+            last_edit: None,
         }
     }
 
@@ -131,6 +134,7 @@ impl Opener {
                 .is_some()
                 .then_some(bytes)
         };
+        self.last_edit = None;
         let (mut intact, mut lost) = (None, Vec::new());
         for name in link.objects(group) {
             intact = read_checked(store, &name, check).await?;
@@ -142,7 +146,7 @@ impl Opener {
         }
         let found = match intact {
             Some(bytes) => Found::Page(bytes),
-            None => rebuild(store, group, link).await?,
+            None => rebuild(store, group, link, &mut self.last_edit).await?,
         };
         if let (Found::Page(bytes), OnDamage::Repair) = (&found, self.on_damage) {
             // Errors are ignored, because these copies of the page are already lost and a failed
@@ -158,9 +162,15 @@ impl Opener {
 
 /// Rebuilds a lost page by replaying the manifest's edits, keeping only the segments in the page's
 /// range of indexes.
-async fn rebuild(store: &StorePort, group: u64, link: Link) -> Result<Found, JobError> {
+async fn rebuild(
+    store: &StorePort,
+    group: u64,
+    link: Link,
+    last_edit: &mut Option<u64>,
+) -> Result<Found, JobError> {
     let mut lines = BTreeMap::<u64, Stored>::new();
     for number in link.added.from..=link.number.max(link.added.from) {
+        *last_edit = Some(number);
         let edit = read_edit(store, group, number).await?;
         for first in &edit.gone {
             lines.remove(first);

@@ -21,9 +21,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use super::JobError;
 use super::opening::{OnDamage, Opener, read_checked, read_whole};
-use super::stepper::Stepper;
-use super::{Job, JobError, Step};
 use crate::limits::{GONE_PER_EDIT, MANIFEST_BYTES_MAX, MANIFEST_SEGMENTS_MAX};
 use crate::manifest::page::Link;
 use crate::manifest::{
@@ -31,7 +30,6 @@ use crate::manifest::{
 };
 use crate::merging::joinable;
 use crate::name::{self, ContentHash};
-use crate::store::{Outcome, StoreError};
 use crate::store_port::StorePort;
 
 /// A change to a group's manifest.
@@ -178,55 +176,6 @@ impl Wanted {
     }
 }
 
-/// The job that changes one group's manifest. Its result is the newest manifest.
-#[derive(Debug)]
-pub struct Publish {
-    /// The procedure, until the first step takes it.
-    publisher: Option<Publisher>,
-    stepper: Stepper<Manifest>,
-}
-
-impl Publish {
-    /// Creates the job for the group of `known`, which is any earlier state of the manifest or
-    /// [`Manifest::empty`]. To add a segment, `known` must have been read before the segment's
-    /// upload began.
-    #[must_use]
-    pub const fn new(change: Change, known: Manifest) -> Self {
-        Self::of(Publisher::new(change, known, Wanted::ALL, None))
-    }
-
-    /// Creates a job that changes nothing. Its result lists the segments that overlap `indexes`, and
-    /// may lack others.
-    #[must_use]
-    pub fn reading(known: Manifest, indexes: RangeInclusive<u64>) -> Self {
-        Self::of(Publisher::new(Change::Read, known, indexes.into(), None))
-    }
-
-    const fn of(publisher: Publisher) -> Self {
-        Self {
-            publisher: Some(publisher),
-            stepper: Stepper::new(),
-        }
-    }
-}
-
-impl Job for Publish {
-    type Output = Manifest;
-
-    fn step(&mut self, budget: usize) -> Step<Manifest> {
-        let start = |store: StorePort| {
-            let publisher = self.publisher.take().expect("a job starts only once");
-            async move { publisher.run(&store).await }
-        };
-        self.stepper
-            .step(budget, |manifest| manifest.clone(), start)
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.stepper.ended(result);
-    }
-}
-
 impl StorePort {
     /// Returns the newest manifest, which lists at least the segments that overlap `indexes`.
     ///
@@ -239,6 +188,36 @@ impl StorePort {
     ) -> Result<Manifest, JobError> {
         let publisher = Publisher::new(Change::Read, known, indexes.into(), None);
         Box::pin(publisher.run(self)).await
+    }
+
+    /// Acts as [`Self::manifest`], as if the edits from the number `end` on did not exist.
+    ///
+    /// # Errors
+    /// Fails like [`Self::manifest`]. If the failure followed the reading of an edit, the error comes
+    /// with the number of that edit.
+    pub async fn manifest_before(
+        &self,
+        known: Manifest,
+        indexes: RangeInclusive<u64>,
+        end: u64,
+    ) -> Result<Manifest, (JobError, Option<u64>)> {
+        let mut reader = Publisher::new(Change::Read, known, indexes.into(), None);
+        reader.end = end;
+        let result = Box::pin(reader.perform(self)).await;
+        result.map_err(|error| {
+            let is_of_edit = error != JobError::Confused;
+            (error, reader.opener.last_edit.filter(|_| is_of_edit))
+        })
+    }
+
+    /// Changes a manifest, and returns the newest one. To add a segment, `known` must have been read
+    /// before the segment's upload began.
+    ///
+    /// # Errors
+    /// Fails if the manifest is damaged or refuses the change, or if the store fails.
+    #[cfg(feature = "testing")]
+    pub async fn publish(&self, change: Change, known: Manifest) -> Result<Manifest, JobError> {
+        Box::pin(Publisher::new(change, known, Wanted::ALL, None).run(self)).await
     }
 }
 
@@ -265,6 +244,8 @@ pub(crate) struct Publisher {
     known: Manifest,
     /// The highest edit number that is known to exist.
     newest: u64,
+    /// The edits from this number on count as absent.
+    end: u64,
     wanted: Wanted,
     /// The sizes of new pages, if the caller allows pages.
     sizes: Option<PageSizes>,
@@ -284,6 +265,7 @@ impl Publisher {
         Self {
             change,
             newest: known.number,
+            end: u64::MAX,
             known,
             wanted,
             sizes,
@@ -297,6 +279,10 @@ impl Publisher {
 
     /// Makes the change, and returns the newest manifest.
     pub(crate) async fn run(mut self, store: &StorePort) -> Result<Manifest, JobError> {
+        self.perform(store).await
+    }
+
+    async fn perform(&mut self, store: &StorePort) -> Result<Manifest, JobError> {
         let mut result = loop {
             self.find_newest(store).await?;
             self.known.close();
@@ -307,14 +293,16 @@ impl Publisher {
         };
         let next_page = |copy: &Manifest| self.wanted.next_page(copy);
         self.opener.open(store, &mut result, next_page).await?;
-        result.present(&self.known, self.opener.damaged);
+        result.present(&self.known, std::mem::take(&mut self.opener.damaged));
         Ok(result)
     }
 
     /// Finds the number of the newest edit, with an exponential and then a binary search.
     async fn find_newest(&mut self, store: &StorePort) -> Result<(), JobError> {
-        let (group, mut step) = (self.known.group, 1);
-        let exists = |number| store.exists(name::edit(group, number));
+        let (group, end, mut step) = (self.known.group, self.end, 1);
+        let exists = |number| async move {
+            Ok::<_, JobError>(number < end && store.exists(name::edit(group, number)).await?)
+        };
         while exists(self.newest.saturating_add(step)).await? {
             self.newest += step;
             // A reader that follows the manifest is usually just one edit behind.
@@ -359,6 +347,7 @@ impl Publisher {
         number: u64,
     ) -> Result<Option<Manifest>, JobError> {
         let (group, name) = (self.known.group, name::snapshot(self.known.group, number));
+        self.opener.last_edit = None;
         if let Some(bytes) = read_whole(store, &name).await? {
             return match Manifest::decode(&bytes, group, number) {
                 Err(error @ ManifestError::Version(_)) => Err(JobError::Manifest { name, error }),
@@ -372,7 +361,8 @@ impl Publisher {
         }
     }
 
-    async fn read_edit(&self, store: &StorePort, number: u64) -> Result<Bytes, JobError> {
+    async fn read_edit(&mut self, store: &StorePort, number: u64) -> Result<Bytes, JobError> {
+        self.opener.last_edit = Some(number);
         let name = name::edit(self.known.group, number);
         store.get(&name, 0..MANIFEST_BYTES_MAX).await
     }
@@ -387,6 +377,7 @@ impl Publisher {
             self.known.group,
             name::root(self.known.group, number, &hash),
         );
+        self.opener.last_edit = None;
         let check = |bytes: Bytes| {
             let (found, manifest) = Manifest::decode_root(&bytes, group, number).ok()?;
             (found == hash).then_some(manifest)

@@ -24,14 +24,13 @@ use std::collections::BTreeSet;
 
 use foundation::executor::Shared;
 
+use super::JobError;
 use super::prune::prune;
 use super::publish::{Change, Publisher, Wanted, firsts_of};
-use super::stepper::Stepper;
-use super::{Job, JobError, Step};
 use crate::limits::{PASS_OBJECTS, REFUSALS_MAX};
 use crate::manifest::{Manifest, ManifestError, PageSizes, SNAPSHOT_EVERY};
 use crate::name::{self, ContentHash};
-use crate::store::{Listed, Outcome, StoreError};
+use crate::store::Listed;
 use crate::store_port::StorePort;
 
 /// The result of a sweep.
@@ -102,39 +101,6 @@ impl Passes {
         let start = *self.starts.get(self.nth).filter(|_| !is_all)?;
         (self.named, self.reached, self.young) = (0, start, None);
         Some(start)
-    }
-}
-
-/// The job that sweeps one group.
-pub struct Sweep {
-    group: u64,
-    before: u64,
-    stepper: Stepper<Swept>,
-}
-
-impl Sweep {
-    /// Creates the job for a sweep at the Unix time `now`. Objects that were written in the last
-    /// `grace` seconds, by the store's clock, are kept.
-    #[must_use]
-    pub fn new(group: u64, now: u64, grace: u64) -> Self {
-        Self {
-            group,
-            before: now.saturating_sub(grace),
-            stepper: Stepper::new(),
-        }
-    }
-}
-
-impl Job for Sweep {
-    type Output = Swept;
-
-    fn step(&mut self, budget: usize) -> Step<Swept> {
-        let start = |store| Sweeper::new(store, self.group, self.before, None).run(None);
-        self.stepper.step(budget, |swept| *swept, start)
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.stepper.ended(result);
     }
 }
 

@@ -16,9 +16,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foundation::executor::Shared;
 
+use super::JobError;
 use super::download::Depth;
-use super::stepper::Stepper;
-use super::{Job, JobError, Step};
 use crate::key::{DataKey, WrappedKey};
 use crate::limits::{PART_BYTES, PUT_BYTES_MAX, SEGMENT_BYTES_MAX};
 use crate::mutants;
@@ -41,87 +40,12 @@ pub struct Resume {
     pub parts: Vec<String>,
 }
 
-/// The job that uploads one file.
-pub struct Upload {
-    plan: UploadPlan,
-    /// The progress that the procedure reports. `resume` is a copy that can be borrowed without the
-    /// lock.
-    progress: Shared<Option<Resume>>,
-    resume: Option<Resume>,
-    stepper: Stepper<Segment>,
-}
-
-impl Upload {
-    /// Creates the job. The file is encrypted if `is_secret` is true. `resume` continues an
-    /// interrupted multipart upload.
-    #[must_use]
-    pub fn new(segment: Segment, file: File, is_secret: bool, resume: Option<Resume>) -> Self {
-        let plan = UploadPlan::new(segment, file, is_secret);
-        let resume = plan.usable(resume);
-        Self {
-            plan,
-            progress: Shared::new(resume.clone()),
-            resume,
-            stepper: Stepper::new(),
-        }
-    }
-
-    /// Sets the largest size for a single request and the size of a part, for tests and for stores
-    /// with other limits.
-    #[must_use]
-    pub const fn with_sizes(mut self, put_bytes_max: usize, part_bytes: usize) -> Self {
-        (self.plan.put_bytes_max, self.plan.part_bytes) = (put_bytes_max, part_bytes);
-        self
-    }
-
-    /// Returns the job unchanged. It exists only so that older callers still compile.
-    #[deprecated(note = "the age of an object decides nothing any more")]
-    #[must_use]
-    pub const fn relying_on_since(self, _second: u64) -> Self {
-        self
-    }
-
-    /// Requests a lock on the object until this Unix time, if the store supports locks.
-    #[must_use]
-    pub const fn locked_until(mut self, second: Option<u64>) -> Self {
-        self.plan.locked_until = second;
-        self
-    }
-
-    /// Returns the state with which a later process can continue the multipart upload, if one is in
-    /// progress.
-    #[must_use]
-    pub const fn resume(&self) -> Option<&Resume> {
-        self.resume.as_ref()
-    }
-
-    /// Returns the segment that is being uploaded.
-    #[must_use]
-    pub const fn segment(&self) -> &Segment {
-        &self.plan.segment
-    }
-}
-
-impl Job for Upload {
-    type Output = Segment;
-
-    fn step(&mut self, budget: usize) -> Step<Segment> {
-        let start = |store| self.plan.clone().run(store, self.progress.clone());
-        self.stepper.step(budget, |segment| *segment, start)
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.stepper.ended(result);
-        self.resume.clone_from(&self.progress.lock());
-    }
-}
-
 /// The number of times that an upload is started again before the job fails.
 const RESTARTS_MAX: u32 = 3;
 
 /// The file and the settings of one upload.
 #[derive(Clone)]
-pub(crate) struct UploadPlan {
+pub struct UploadPlan {
     segment: Segment,
     file: File,
     is_secret: bool,
@@ -131,7 +55,9 @@ pub(crate) struct UploadPlan {
 }
 
 impl UploadPlan {
-    pub(crate) const fn new(segment: Segment, file: File, is_secret: bool) -> Self {
+    /// Plans the upload of a file, which is encrypted if `is_secret` is true.
+    #[must_use]
+    pub const fn new(segment: Segment, file: File, is_secret: bool) -> Self {
         Self {
             segment,
             file,
@@ -142,6 +68,14 @@ impl UploadPlan {
         }
     }
 
+    /// Sets the largest size for a single request and the size of a part.
+    #[cfg(feature = "testing")]
+    #[must_use]
+    pub const fn with_sizes(mut self, put_bytes_max: usize, part_bytes: usize) -> Self {
+        (self.put_bytes_max, self.part_bytes) = (put_bytes_max, part_bytes);
+        self
+    }
+
     /// Returns `resume` if this plan can continue that interrupted upload.
     pub(crate) fn usable(&self, resume: Option<Resume>) -> Option<Resume> {
         resume.filter(|resume| resume.key.is_some() == self.is_secret && self.check_size().is_ok())
@@ -149,7 +83,10 @@ impl UploadPlan {
 
     /// Performs the upload. During a multipart upload, `progress` holds the state from which that
     /// upload can be resumed.
-    pub(crate) async fn run(
+    ///
+    /// # Errors
+    /// Fails if the store fails or returns another file.
+    pub async fn run(
         self,
         store: StorePort,
         progress: Shared<Option<Resume>>,

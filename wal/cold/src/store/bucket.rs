@@ -35,6 +35,7 @@ use object_store::{
 use tokio::time::Instant;
 
 use self::azure::Azure;
+#[cfg(feature = "testing")]
 pub(crate) use self::hidden::fuzz_page;
 use self::s3::S3;
 use super::deadline::{Deadline, locked};

@@ -56,7 +56,6 @@ fn environment() -> impl Iterator<Item = (String, String)> {
 /// Returns the address of a store with the endpoint that the environment gives it, so that the address
 /// alone says where its objects go.
 #[must_use]
-#[doc(hidden)]
 pub fn effective_address(address: &str) -> String {
     let endpoint = match address.parse() {
         Ok(Location::Bucket(bucket))
@@ -140,7 +139,6 @@ impl Remote {
 
     /// Makes the store find objects of every kind that were deleted while they were locked. Without
     /// this, it finds only those that Quorate never deletes, which keeps a node's listings cheap.
-    #[doc(hidden)]
     #[must_use]
     pub fn finding_all_hidden(self) -> Self {
         self.side.backend.find_all_hidden();

@@ -248,6 +248,7 @@ impl BlockHeader {
 
 /// Recomputes the checksums of block `number` at the start of `bytes`, for fuzzing. Returns the
 /// block's length, or `None` if it does not fit into `bytes`.
+#[cfg(feature = "testing")]
 pub(crate) fn reseal(bytes: &mut [u8], number: u32, seed: Seed) -> Option<usize> {
     let (mut header, rest) = BlockHeader::read_from_prefix(bytes).ok()?;
     let stored = rest.get(..header.stored_bytes.get() as usize)?;

@@ -109,6 +109,7 @@ pub(crate) fn archive(footer: &Footer) -> Vec<u8> {
 
 /// Copies the checksums from the block headers into a serialised footer, for fuzzing. Does nothing
 /// if the footer is invalid.
+#[cfg(feature = "testing")]
 pub(crate) fn copy_stored_crcs(blocks: &[u8], archive: &mut [u8]) {
     const STORED_CRC: usize = 40;
     let Ok(footer) = rkyv::access::<ArchivedFooter, Failure>(archive) else {

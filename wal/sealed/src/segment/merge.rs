@@ -1,6 +1,6 @@
 //! Merges small adjacent segments of a group into one, in steps of bounded work.
 //!
-//! - The result is byte for byte the segment that sealing all entries at once would have produced.
+//! - The result is the segment that this program would have produced by sealing all entries at once.
 //! - Damage in an input segment makes the merge fail with that damage.
 
 use std::sync::Arc;

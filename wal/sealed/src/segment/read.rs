@@ -1,4 +1,4 @@
-//! Reads a sealed segment in place, and provides its entries, terms, times and inclusion proofs.
+//! Reads a sealed segment in place, and provides its entries, terms and times.
 //!
 //! A block is verified each time it is read: its header against the footer, and its stored and
 //! decompressed bytes against their checksums. A damage report names the block and the entries that
@@ -20,29 +20,6 @@ pub struct SegmentReader<B> {
     pub(crate) spec: SegmentSpec,
     pub(crate) seed: Seed,
     pub(crate) footer: FooterArchive,
-}
-
-/// A Merkle proof that a block belongs to the segment with a given root hash.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InclusionProof {
-    /// The number of the block, counted from 0.
-    pub block: u32,
-    /// The number of blocks in the segment.
-    pub blocks: u32,
-    /// The sibling hashes on the path from the block's leaf to the root.
-    pub path: Vec<Hash>,
-}
-
-impl InclusionProof {
-    /// Returns whether the proof shows that `block` belongs to the segment with this `header` and
-    /// this `root`.
-    #[must_use]
-    pub fn holds(&self, root: &Hash, header: &[u8], block: &[u8]) -> bool {
-        let leaf = merkle::leaf(&[header, block]);
-        let (nth, leaves) = (self.block as usize, self.blocks as usize);
-        header.len() == SEGMENT_HEADER_BYTES
-            && merkle::root_of(leaf, nth, leaves, &self.path) == Some(*root)
-    }
 }
 
 impl<B: AsRef<[u8]>> SegmentReader<B> {
@@ -83,10 +60,30 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         (footer.time_least.to_native(), footer.time_most.to_native())
     }
 
-    /// Returns the root of the Merkle tree over the blocks.
+    /// Returns the root of the Merkle tree over the stored blocks, which identifies this file.
     #[must_use]
     pub fn root(&self) -> Hash {
         self.footer().root
+    }
+
+    /// Returns a hash of the cluster, the group and all entries. It depends neither on the compressor
+    /// nor on the size of the blocks, so it is equal on all replicas that have sealed this range.
+    ///
+    /// # Errors
+    /// Returns the first damage that it finds.
+    pub fn entries_hash(&self) -> Result<Hash, Damage> {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&self.spec.cluster.to_le_bytes());
+        hasher.update(&self.spec.group.to_le_bytes());
+        for entry in self.entries(0) {
+            let entry = entry?;
+            let (head, payload) = (entry.head.len() as u64, entry.payload.len() as u64);
+            for number in [entry.index, entry.term, entry.time, head, payload] {
+                hasher.update(&number.to_le_bytes());
+            }
+            hasher.update(&entry.head).update(&entry.payload);
+        }
+        Ok(*hasher.finalize().as_bytes())
     }
 
     /// Returns the number of blocks.
@@ -138,17 +135,6 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
             .terms
             .partition_point(|run| run.first.to_native() <= index);
         Some(footer.terms.get(past.checked_sub(1)?)?.term.to_native())
-    }
-
-    /// Returns an index from which to scan for the first entry with a time of at least `time`. That
-    /// is the first entry of the first block with such a time. Returns `None` if all entries are
-    /// older. The times of entries need not increase.
-    #[must_use]
-    pub fn seek_time(&self, time: u64) -> Option<u64> {
-        let mut blocks = self.footer().blocks.iter();
-        let row =
-            blocks.find(|row| row.begins.to_native() > 0 && row.time_most.to_native() >= time);
-        row.map(ArchivedBlockRow::first_begin)
     }
 
     /// Returns the entry at an index, or `None` if the index is outside the segment.
@@ -213,8 +199,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
     }
 
     /// Returns the file's header, which every leaf of the Merkle tree covers.
-    #[must_use]
-    pub fn header_bytes(&self) -> &[u8] {
+    fn header_bytes(&self) -> &[u8] {
         let bytes = self.bytes.as_ref();
         &bytes[..bytes.len().min(SEGMENT_HEADER_BYTES)]
     }
@@ -238,16 +223,6 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         let blocks = &self.footer().blocks;
         let past = blocks.partition_point(|row| row.first_begin() <= index);
         Some(past.checked_sub(1)? as u32)
-    }
-
-    /// Returns the inclusion proof for a block, or `None` if there is no such block.
-    #[must_use]
-    pub fn prove(&self, block: u32) -> Option<InclusionProof> {
-        Some(InclusionProof {
-            block,
-            blocks: self.blocks(),
-            path: merkle::path(&self.leaves(), block as usize)?,
-        })
     }
 
     fn leaves(&self) -> Vec<Hash> {

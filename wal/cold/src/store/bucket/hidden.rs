@@ -443,6 +443,7 @@ impl<'a> Walk<'a> {
 }
 
 /// Parses a text as a page of versions, whose objects must have ascending keys.
+#[cfg(feature = "testing")]
 pub(crate) fn fuzz_page(text: &str) {
     let objects = Walk::new("").take(text).unwrap_or_default();
     assert!(objects.is_sorted_by(|one, next| one.key < next.key));
