@@ -49,7 +49,6 @@ fn is_shared(split: &Split, file: u64) -> bool {
 
 impl Store {
     /// Makes this handle and its clones find the files that groups have inherited by these splits.
-    #[doc(hidden)]
     pub fn learn_splits(&self, splits: &[Split]) {
         self.splits
             .borrow_mut()
@@ -86,7 +85,6 @@ impl Store {
     }
 
     /// Acts as [`Self::learn_splits`] with the splits that are recorded in the store.
-    #[doc(hidden)]
     pub async fn find_splits(&self) -> Result<(), ObjectError> {
         let parse = |listed: &Listed| {
             let mut numbers = listed

@@ -27,7 +27,6 @@ use raft::ownership::Split;
 
 pub use self::error::{RouteError, utc};
 use self::group::{GroupObjects, Obstacle};
-#[doc(hidden)]
 pub use self::old_history::lost_chapters;
 pub use self::periods::Period;
 pub use self::restore_points::{newest_moment, oldest_moment};
@@ -56,7 +55,6 @@ pub struct Route {
     /// The missing or damaged objects that a better route would have used.
     pub passed_over: Vec<ObjectError>,
     /// The store's identity, unless an earlier release has founded the store or the object is lost.
-    #[doc(hidden)]
     pub identity: Option<Identity>,
     /// The time of the newest restore point that the search has seen, which may not be restorable.
     pub(crate) newest_restore_point: u64,

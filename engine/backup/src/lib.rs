@@ -20,10 +20,9 @@ pub mod cut;
 pub mod error;
 
 pub mod founding;
+#[cfg(feature = "testing")]
 pub mod fuzz;
-#[doc(hidden)]
 pub mod guard;
-#[doc(hidden)]
 pub mod identity;
 
 pub mod maker;

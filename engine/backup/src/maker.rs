@@ -63,7 +63,6 @@ pub struct Settings {
     pub every: u64,
     /// The nanoseconds between two restore points under a sustained light load. It has no effect unless
     /// it is longer than `every`.
-    #[doc(hidden)]
     pub light_every: u64,
     /// The age in nanoseconds at which the stored snapshot of a changing group is followed by a new one.
     pub state_every: u64,
@@ -130,7 +129,7 @@ impl MakerState<'_> {
 
 /// Makes restore points until it is dropped, and passes every change of its status to `on_report`.
 ///
-/// It writes nothing until all groups are at format level 5 and the store is this cluster's.
+/// It writes nothing until it knows that the store is this cluster's.
 pub async fn make_moments(
     store: &Store,
     groups: Groups,

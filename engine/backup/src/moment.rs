@@ -166,14 +166,12 @@ impl StoredMoment {
     }
 
     /// Returns the splits by which the cluster has gained groups, in their order.
-    #[doc(hidden)]
     #[must_use]
     pub fn splits(&self) -> Vec<Split> {
         parts(&self.0).expect("it was validated").0
     }
 
     /// Returns the number of groups that the cluster had at this time. The time 0 gives the founding ones.
-    #[doc(hidden)]
     #[must_use]
     pub fn groups_at(&self, time: u64) -> u64 {
         (self.marks().len()

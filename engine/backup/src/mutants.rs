@@ -1,5 +1,5 @@
 //! Deliberate bugs (mutants) that the simulator can enable in backup and restore, to prove that its
-//! judges detect them. Without the `mutants` feature, `is_planted` is the constant false.
+//! judges detect them. Without the feature `testing`, `is_planted` is the constant false.
 
 /// A deliberate bug in backup or restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -15,14 +15,11 @@ pub enum Mutant {
     BaseStateRemoved,
     /// A node uses any store that has its cluster's number, and creates a new store at any address that
     /// has none.
-    #[doc(hidden)]
     IdentityUnchecked,
     /// A restore gives up on a lost chapter file of the old history, although it could be rebuilt from
     /// the log.
-    #[doc(hidden)]
     OldChapterNotRebuilt,
     /// Retention computes the ages of ledger times and of objects from the node's own clock.
-    #[doc(hidden)]
     AgesByOwnClock,
 }
 

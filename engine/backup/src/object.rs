@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use cold::internal::Depth;
 use cold::jobs::JobError;
+use cold::jobs::download::Depth;
 use cold::key::DataKey;
 use cold::manifest::Manifest;
 use cold::name::{ContentHash, Segment};

@@ -44,25 +44,21 @@ pub enum ClaimError {
     #[error(
         "the store has the backup of another cluster {0}, which was formatted or restored separately; {NEW_PREFIX}"
     )]
-    #[doc(hidden)]
     OtherHistory(u64),
     /// The store has an identity, and the node cannot compare it yet.
     #[error(
         "the store has a backup at level 6, and this node does not know yet whether it is its own; if that lasts, {NEW_PREFIX}"
     )]
-    #[doc(hidden)]
     OriginUnknown,
     /// The store that the node knows from this address is no longer there.
     #[error(
         "the store that was at this address is gone; mount its share, or put its objects back. If they are lost, {NEW_PREFIX}"
     )]
-    #[doc(hidden)]
     Gone,
     /// The store that the node was using has been replaced by another store of the same cluster.
     #[error(
         "another store of this cluster has taken the place of the one at this address; put that one back, or restart the node"
     )]
-    #[doc(hidden)]
     Replaced,
     /// The owner could not be determined. A later attempt may succeed.
     #[error(transparent)]

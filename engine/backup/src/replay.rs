@@ -38,16 +38,14 @@ use sealed::{OwnedEntry, SegmentReader};
 use shard::group::chapter_list::ChapterList;
 use shard::group::entry::{Entry, EntryHead, EntryKind};
 use shard::group::fault::Fault;
+use shard::group::manifest::chapter_name;
 use shard::group::manifest::{FileId, Manifest};
-use shard::manifest::chapter_name;
 use shard::sessions::Sessions;
 use shard::turn::apply::raise;
 use wal::archive::{Archive, ArchiveError};
 
-#[doc(hidden)]
 pub use self::files::Finding;
 pub use self::files::{Files, remove_all_but};
-#[doc(hidden)]
 pub use self::rebuilding::{Rebuilder, store_chapter};
 use crate::catalog::{GroupRoute, Route};
 use crate::cut;
@@ -118,7 +116,6 @@ pub enum ReplayError {
     #[error(
         "{cause}; it has old transfers of group {group}, which the stored log cannot give either"
     )]
-    #[doc(hidden)]
     ChapterLost {
         /// The group whose old history is incomplete.
         group: u64,
@@ -144,7 +141,6 @@ pub enum ReplayError {
 impl ReplayError {
     /// Returns true if the backup lacks something, and the store and the disk themselves work.
     #[must_use]
-    #[doc(hidden)]
     pub const fn is_of_backup(&self) -> bool {
         match self {
             Self::Object(error) => error.is_permanent(),

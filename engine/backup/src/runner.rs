@@ -11,17 +11,13 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 
-use cold::internal::StorePort;
-use cold::jobs::{Job, JobError, Step};
 use cold::retry::ATTEMPTS_MAX;
 use cold::store::{Ended, ObjectStore, Outcome, StoreError, Task};
+use cold::store_port::StorePort;
 use foundation::executor;
 use raft::ownership::Split;
 
 use crate::clock::ClockReading;
-
-/// The bytes that a job of the cold tier processes in one step.
-const STEP_BYTES: usize = 8 << 20;
 
 /// A procedure that a [`Runner`] can poll.
 pub type Procedure<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -133,19 +129,11 @@ impl Store {
         self.port.perform(task).await
     }
 
-    /// Runs a job of the cold tier to its end.
-    ///
-    /// # Errors
-    /// Returns the job's error.
-    pub async fn run<J: Job>(&self, mut job: J) -> Result<J::Output, JobError> {
-        loop {
-            match job.step(STEP_BYTES) {
-                Step::Ask(task) => job.ended(self.perform(task).await),
-                Step::Again => {}
-                Step::Done(output) => return Ok(output),
-                Step::Failed(error) => return Err(error),
-            }
-        }
+    /// Returns the port, through which tests run the jobs of the cold tier.
+    #[cfg(feature = "testing")]
+    #[must_use]
+    pub const fn port(&self) -> &StorePort {
+        &self.port
     }
 }
 

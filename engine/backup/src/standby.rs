@@ -112,7 +112,6 @@ async fn onward(
 
 /// The schedule by which a standby decides when to look for a new restore point.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Pace {
     /// The monotonic times of the last change that was seen, and of the last listing and probe.
     changed_at: u64,
@@ -187,7 +186,6 @@ async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
 ///
 /// # Errors
 /// Fails if the store fails.
-#[doc(hidden)]
 pub async fn continues(
     store: &Store,
     (time, barriers): (u64, &[(u64, u64)]),

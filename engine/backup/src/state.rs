@@ -4,6 +4,9 @@
 //! Each file is cut into *blocks*, and each block is an object of its own. The stored snapshot's object
 //! has a table of these blocks. It is stored last, so a stored snapshot that exists is complete. No
 //! object needs a multipart upload, and an interrupted upload or download continues at the next block.
+//!
+//! A snapshot's blocks are compressed, and are named after their compressed bytes. Nodes with different
+//! compressors therefore store different blocks, and stored snapshots are compared by their files' hashes.
 
 use cold::name::ContentHash;
 use rkyv::rancor::Failure;
@@ -115,10 +118,34 @@ impl State {
     /// Writes the stored snapshot's object and reads it back. All its blocks must be in the store.
     ///
     /// # Errors
-    /// Fails if the store fails, or has another stored snapshot under this name.
+    /// Fails if the store fails, or has a stored snapshot with other files under this name.
     pub async fn put(&self, store: &Store) -> Result<(), ObjectError> {
         let (name, content) = (self.name().object(), self.encode());
-        store.put(&name, &content, ContentHash::of(&content)).await
+        let error = match store.put(&name, &content, ContentHash::of(&content)).await {
+            Err(error @ ObjectError::Damaged { .. }) => error,
+            result => return result,
+        };
+        // Another leader may have stored the same files in blocks of its own.
+        let stored = StoredState::get(store, self.name()).await?;
+        let stored = rkyv::deserialize::<Self, Failure>(stored.archive());
+        match stored.is_ok_and(|stored| stored.without_blocks() == self.without_blocks()) {
+            true => Ok(()),
+            false => Err(error),
+        }
+    }
+
+    /// Returns the part that describes the group's state, without the part that says how it is stored.
+    fn without_blocks(&self) -> Self {
+        let bare = |file: &File| File {
+            blocks: Vec::new(),
+            ..*file
+        };
+        Self {
+            chapters_locked_until: 0,
+            snapshot: bare(&self.snapshot),
+            chapters: self.chapters.iter().map(bare).collect(),
+            ..*self
+        }
     }
 }
 
@@ -174,7 +201,8 @@ impl Block {
         (owner, part): (Owner, u32),
         bytes: &[u8],
     ) -> Result<Self, ObjectError> {
-        let compressed = matches!(owner, Owner::Snapshot(_)).then(|| lz4_flex::compress(bytes));
+        let compressed =
+            matches!(owner, Owner::Snapshot(_)).then(|| lz4_flex::block::compress(bytes));
         let compressed = compressed.filter(|compressed| compressed.len() < bytes.len());
         let content = compressed.as_deref().unwrap_or(bytes);
         let hash = ContentHash::of(content);
@@ -258,7 +286,7 @@ impl Block {
         }
         let bytes = match self.stored_bytes == self.bytes {
             true => Ok(content),
-            false => lz4_flex::decompress(&content, self.bytes as usize),
+            false => lz4_flex::block::decompress(&content, self.bytes as usize),
         };
         match bytes.map_err(|error| ObjectError::damaged(&name, error))? {
             bytes if bytes.len() == self.bytes as usize => Ok(bytes),

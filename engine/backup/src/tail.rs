@@ -78,7 +78,7 @@ async fn from_tail(
 mod tests {
     use std::sync::Arc;
 
-    use cold::jobs::upload::Upload;
+    use cold::jobs::upload::UploadPlan;
     use cold::key::FileKeeper;
     use cold::name::ContentHash;
     use cold::store::memory::Memory;
@@ -136,7 +136,8 @@ mod tests {
                 is_encrypted,
             );
             let store = runner.store();
-            let upload = store.run(Upload::new(segment, file.clone(), is_encrypted, None));
+            let upload = UploadPlan::new(segment, file.clone(), is_encrypted);
+            let upload = upload.run(store.port.clone(), Default::default());
             runner.finish(upload, |_| (0, 0)).expect("it is stored");
             let read = |runner: &mut Runner<Memory>, index| {
                 let entry = runner.finish(entry_near_end(&store, segment, index), |_| (0, 0));

@@ -72,7 +72,6 @@ pub struct Settings {
     /// The multipart uploads that an earlier process left unfinished.
     pub resumes: Vec<(Segment, Resume)>,
     /// The facts by which the node recognizes its own store.
-    #[doc(hidden)]
     pub expectation: Option<Expectation>,
 }
 
@@ -242,6 +241,8 @@ impl<S: ObjectStore> Uploader<S> {
             self.answers.extend(answers.map(|answer| (group, answer)));
             return;
         }
+        let sizes = self.page_sizes;
+        self.tier().allow_pages(group, sizes);
         self.uploads.push_back(SegmentUpload {
             token: group,
             group,
@@ -249,12 +250,6 @@ impl<S: ObjectStore> Uploader<S> {
             last,
             file,
         });
-    }
-
-    /// Lets the manifest of this group have pages.
-    pub fn allow_pages(&mut self, group: u64) {
-        let sizes = self.page_sizes;
-        self.tier().allow_pages(group, sizes);
     }
 
     /// Starts to look for the stored segment that holds an entry. The result repeats `token`.

@@ -42,13 +42,10 @@ pub struct Verification<'a> {
     pub defects: Vec<ObjectError>,
     /// The stored snapshots that need lost chapter files, because they were taken before an operator
     /// accepted that loss.
-    #[doc(hidden)]
     pub outdated: Vec<StateName>,
     /// The counts of the files of old history.
-    #[doc(hidden)]
     pub old_history: OldHistory,
     /// True if some objects could not be decrypted, so that only their checksums were checked.
-    #[doc(hidden)]
     pub has_lacked_keys: bool,
 }
 
@@ -56,7 +53,6 @@ pub struct Verification<'a> {
 /// transfers, and volumes index the chapters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct OldHistory {
     /// The chapters that the store lists, including those that stored snapshots have.
     pub chapters: u64,
@@ -91,7 +87,6 @@ impl<'a> Verification<'a> {
     }
 
     /// Sets the number of rows in a chapter, which only tests and the simulator change.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_chapter_rows(mut self, rows: usize) -> Self {
         self.limits.chapter_rows = rows;
@@ -154,7 +149,6 @@ impl<'a> Verification<'a> {
     ///
     /// # Errors
     /// Fails if the store or the key provider fails.
-    #[doc(hidden)]
     pub async fn list_group(&mut self, group: u64) -> Result<(), ObjectError> {
         let mut states = state::list(self.store, group).await?;
         while let Some(newest) = states.last() {

@@ -8,8 +8,8 @@ use backup::moment::{Mark, Moment};
 use backup::name::{Owner, StateName};
 use backup::runner::{Runner, Store};
 use backup::state::{Block, File, State};
-use cold::jobs::publish::{Change, Publish};
-use cold::jobs::upload::Upload;
+use cold::jobs::publish::Change;
+use cold::jobs::upload::UploadPlan;
 use cold::key::FileKeeper;
 use cold::manifest::{Manifest, Retention, Stored};
 use cold::name::{ContentHash, Segment};
@@ -94,8 +94,10 @@ impl FakeBackup {
     }
 
     pub(crate) fn change(&mut self, group: u64, change: Change) {
-        let job = Publish::new(change, self.manifests[group as usize].clone());
-        self.manifests[group as usize] = self.run(async |store| store.run(job).await).unwrap();
+        let known = self.manifests[group as usize].clone();
+        self.manifests[group as usize] = self
+            .run(async |store| store.port().publish(change, known).await)
+            .unwrap();
     }
 
     /// Removes the segments up to this index, as expiry and the following sweep do.
@@ -134,8 +136,9 @@ impl FakeBackup {
 
     /// Uploads the file of a segment, and returns the segment.
     pub(crate) fn store_segment(&mut self, segment: Segment, file: Vec<u8>) -> Segment {
-        let job = Upload::new(segment, Arc::new(file), self.store.is_encrypted(), None);
-        self.run(async |store| store.run(job).await).unwrap();
+        let job = UploadPlan::new(segment, Arc::new(file), self.store.is_encrypted());
+        self.run(async |store| job.run(store.port().clone(), Default::default()).await)
+            .unwrap();
         segment
     }
 

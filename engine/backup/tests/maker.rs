@@ -8,7 +8,7 @@ use backup::maker::Obstacle;
 use backup::moment::StoredMoment;
 use backup::name;
 use backup::ownership::claim;
-use cold::jobs::publish::{Change, Publish};
+use cold::jobs::publish::Change;
 use cold::manifest::{Manifest, Retention, Stored};
 use cold::name::{ContentHash, Segment};
 use cold::offload::Policy;
@@ -25,7 +25,7 @@ const DAY: i64 = 86_400 * SECOND as i64;
 
 /// Returns a cluster whose groups have been busy and backed up for a while.
 fn running(groups: u64) -> Cluster {
-    let mut cluster = Cluster::new(groups, 5);
+    let mut cluster = Cluster::new(groups);
     cluster.start_maker();
     cluster.pass(9, &Vec::from_iter(0..groups as usize));
     assert!(cluster.age() < 3 * SECOND, "{:?}", cluster.report());
@@ -42,7 +42,7 @@ fn contains(restore_point: &StoredMoment, group: usize, entry: (u64, u64)) -> bo
 fn no_moment_has_an_effect_without_its_cause_whatever_makers_and_clocks_do() {
     let mut contained = 0;
     for seed in 0..6 {
-        let (mut cluster, mut pairs) = (Cluster::new(5, 5), Vec::new());
+        let (mut cluster, mut pairs) = (Cluster::new(5), Vec::new());
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut below = |bound: u64| random.next_u64() % bound;
         for step in 0..2_000 {
@@ -134,7 +134,7 @@ fn times_rise_over_a_change_of_leader_and_when_clocks_step() {
 
 #[test]
 fn the_age_stays_below_five_seconds_with_a_store_that_takes_100_ms() {
-    let mut cluster = Cluster::new(4, 5);
+    let mut cluster = Cluster::new(4);
     (cluster.store().latency, cluster.settings.policy) = (SECOND / 10, Policy::Lock(3_600));
     cluster.memory().has_locks = true;
     cluster.start_maker();
@@ -206,7 +206,7 @@ fn moments_wait_for_the_store_and_the_groups_and_go_on_without_help() {
 
 #[test]
 fn a_group_gets_a_state_when_it_has_no_base_and_an_hour_after_its_last() {
-    let mut cluster = Cluster::new(2, 5);
+    let mut cluster = Cluster::new(2);
     (0..50).for_each(|_| _ = cluster.write(1, 0));
     cluster.groups[1].borrow_mut().stored = 20;
     cluster.start_maker();
@@ -236,7 +236,7 @@ fn a_group_gets_a_state_when_it_has_no_base_and_an_hour_after_its_last() {
 
 #[test]
 fn an_idle_group_gets_a_state_when_its_stored_log_is_long() {
-    let mut cluster = Cluster::new(1, 5);
+    let mut cluster = Cluster::new(1);
     (0..20).for_each(|_| _ = cluster.write(0, 0));
     cluster.groups[0].borrow_mut().stored = 20;
     let segment = Segment {
@@ -262,15 +262,17 @@ fn an_idle_group_gets_a_state_when_its_stored_log_is_long() {
 
 #[test]
 fn the_first_restore_point_does_not_count_on_log_that_has_just_expired() {
-    let mut cluster = Cluster::new(1, 5);
+    let mut cluster = Cluster::new(1);
     cluster.write(0, 0);
     (cluster.groups[0].borrow_mut()).apply(EPOCH + 1, op::MARK_MOMENT, &[0; 8]);
     (0..50).for_each(|_| cluster.step(|_, _| {}));
     cluster.groups[0].borrow_mut().uploads = false;
     cluster.start_maker();
     cluster.pass(1, &[]);
-    let expiry = Publish::new(Change::Truncate { upto: 2, now: 0 }, Manifest::empty(0));
-    cluster.run(async |store| store.run(expiry).await).unwrap();
+    let expiry = Change::Truncate { upto: 2, now: 0 };
+    cluster
+        .run(async |store| store.port().publish(expiry, Manifest::empty(0)).await)
+        .unwrap();
     cluster.groups[0].borrow_mut().uploads = true;
     cluster.pass(5, &[]);
     let first = cluster.restore_points()[0].marks().next().unwrap();
@@ -280,7 +282,7 @@ fn the_first_restore_point_does_not_count_on_log_that_has_just_expired() {
 
 #[test]
 fn an_idle_group_whose_segment_is_lost_becomes_restorable_again() {
-    let mut cluster = Cluster::new(2, 5);
+    let mut cluster = Cluster::new(2);
     cluster.settings.thin_every = 20 * SECOND;
     cluster.write(1, 0);
     cluster.start_maker();
@@ -303,7 +305,7 @@ fn an_idle_group_whose_segment_is_lost_becomes_restorable_again() {
 #[test]
 fn idle_groups_cost_a_read_or_two_and_an_idle_cluster_a_moment_a_minute() {
     const GROUPS: u64 = 2_000;
-    let mut cluster = Cluster::new(GROUPS, 5);
+    let mut cluster = Cluster::new(GROUPS);
     cluster.start_maker();
     cluster.pass(10, &[7]);
     let (group_requests, requests) = (cluster.group_requests, cluster.store().requests);
@@ -330,7 +332,7 @@ fn idle_groups_cost_a_read_or_two_and_an_idle_cluster_a_moment_a_minute() {
 
 #[test]
 fn a_mark_of_somebody_else_gets_a_moment_with_every_change_at_once() {
-    let mut cluster = Cluster::new(3, 5);
+    let mut cluster = Cluster::new(3);
     cluster.settings.every = 3_600 * SECOND;
     cluster.start_maker();
     cluster.pass(2, &[]);
@@ -355,16 +357,10 @@ fn a_mark_of_somebody_else_gets_a_moment_with_every_change_at_once() {
 }
 
 #[test]
-fn nothing_is_written_below_level_five_or_into_the_store_of_another_cluster() {
-    let mut cluster = Cluster::new(2, 4);
-    cluster.groups[0].borrow_mut().ledger.raise(5);
-    cluster.start_maker();
-    cluster.pass(5, &[]);
-    assert_eq!(cluster.report().obstacle(), Some(&Obstacle::Level(1)));
-    assert_eq!(cluster.memory().objects().count(), 0);
-
+fn nothing_is_written_into_the_store_of_another_cluster() {
+    let mut cluster = Cluster::new(2);
     cluster.run(async |store| claim(store, 8).await).unwrap();
-    cluster.groups[1].borrow_mut().ledger.raise(5);
+    cluster.start_maker();
     cluster.pass(5, &[]);
     let obstacle = cluster.report().obstacle().unwrap().to_string();
     assert!(obstacle.contains("belongs to cluster 8"), "{obstacle}");
@@ -399,7 +395,7 @@ fn an_emptied_store_gets_no_further_moment_and_the_age_grows() {
 #[test]
 fn the_stored_log_of_another_history_completes_no_moment() {
     let mut first = running(1);
-    let mut copy = Cluster::new(1, 5);
+    let mut copy = Cluster::new(1);
     (copy.now, copy.store().memory) = (first.now, first.store().memory.take());
     copy.groups[0].borrow_mut().uploads = false;
     let restore_points = copy.restore_points().len();
@@ -413,7 +409,7 @@ fn the_stored_log_of_another_history_completes_no_moment() {
 #[test]
 fn an_idle_group_of_another_history_does_not_adopt_the_stores_mark() {
     let [mut first, mut copy] = [0, 1].map(|skew| {
-        let mut cluster = Cluster::new(1, 5);
+        let mut cluster = Cluster::new(1);
         cluster.groups[0].borrow_mut().skew = skew;
         cluster.write(0, 0);
         cluster.start_maker();
@@ -435,7 +431,7 @@ fn an_idle_group_of_another_history_does_not_adopt_the_stores_mark() {
 #[test]
 fn a_group_that_loses_entries_while_the_maker_runs_completes_no_moment() {
     let mut cluster = running(2);
-    cluster.groups[1].swap(&Cluster::new(2, 5).groups[1]);
+    cluster.groups[1].swap(&Cluster::new(2).groups[1]);
     cluster.groups[1].borrow_mut().uploads = false;
     let newest = cluster.report().newest;
     cluster.pass(6, &[0, 1]);

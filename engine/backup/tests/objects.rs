@@ -92,6 +92,46 @@ fn a_state_and_its_blocks_are_read_back_and_the_store_sees_none_of_their_bytes()
 }
 
 #[test]
+fn stored_snapshots_are_compared_by_their_files_and_not_by_their_compressed_blocks() {
+    // This LZ4 block has nine literals, a match of 86 bytes and five more literals.
+    let foreign = [&[0x9f][..], &[7; 9], &[1, 0, 67, 0x50], &[7; 5]].concat();
+    let (mut runner, file) = (encrypted(), [7; 100]);
+    let (store, owner) = (runner.store(), Owner::Snapshot(9));
+    finish(&mut runner, async {
+        let mut own = State::default();
+        (own.index, own.time, own.digest) = (9, EPOCH, 5);
+        (own.snapshot.bytes, own.snapshot.hash) = (100, xxhash_rust::xxh3::xxh3_128(&file));
+        own.snapshot.blocks = vec![Block::put(&store, 0, (owner, 0), &file).await.unwrap()];
+
+        let (mut first, hash) = (own.clone(), ContentHash::of(&foreign));
+        let block = &mut first.snapshot.blocks[0];
+        (block.hash, block.stored_bytes) = (hash.0, foreign.len() as u32);
+        let name = block.object(0, owner);
+        store.put(&name, &foreign, hash).await.unwrap();
+        assert_ne!(first, own);
+        first.put(&store).await.unwrap();
+
+        assert_eq!(own.put(&store).await, Ok(()));
+        let stored = StoredState::get(&store, own.name()).await.unwrap();
+        let block = stored.archive().snapshot.rows().next().unwrap();
+        assert_eq!(block.object(0, owner), name);
+        assert_eq!(block.get(&store, 0, owner).await.unwrap(), file);
+
+        let changes: [fn(&mut State); 3] = [
+            |state| state.snapshot.hash ^= 1,
+            |state| state.digest ^= 1,
+            |state| state.term ^= 1,
+        ];
+        for change in changes {
+            let mut diverged = own.clone();
+            change(&mut diverged);
+            let refused = diverged.put(&store).await;
+            assert!(matches!(refused, Err(ObjectError::Damaged { .. })));
+        }
+    });
+}
+
+#[test]
 fn a_damaged_block_is_reported_and_stored_again_under_another_name() {
     let mut runner = encrypted();
     let (store, owner) = (runner.store(), Owner::Chapter(0));

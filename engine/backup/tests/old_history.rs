@@ -20,7 +20,7 @@ use cold::store::{ObjectStore, Task};
 use raft::old_history::{Conditions, FileAnswer, FileError, FileOrder, Source};
 use raft::state_machine::StateMachine;
 use shard::group::entry::EntryKind;
-use shard::manifest::chapter_name;
+use shard::group::manifest::chapter_name;
 use wal::archive::Archive;
 use wal::archive::memory::MemoryStore;
 

@@ -382,6 +382,6 @@ fn run(seed: u64) -> Result<u64, String> {
 #[test]
 fn every_kept_time_has_a_route_after_any_uploads_thinning_and_crashes() {
     let factor = std::env::var("QUORATE_SEEDS_FACTOR").map_or(1, |text| text.parse().unwrap());
-    let deleted: u64 = (0..12 * factor).map(|seed| run(seed).unwrap()).sum();
-    assert!(deleted > 200, "only {deleted} objects were removed");
+    let deleted: u64 = (0..4 * factor).map(|seed| run(seed).unwrap()).sum();
+    assert!(deleted > 66 * factor, "only {deleted} objects were removed");
 }

@@ -1,5 +1,6 @@
 //! The uploader's surveys, stored snapshots and store maintenance, as the leader of group 0 drives them.
 
+mod compressors;
 mod identities;
 mod old_copies;
 
@@ -19,11 +20,11 @@ use cold::store::{ObjectStore, Outcome, Task};
 use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::Membership;
 use sealed::{Codec, Entry, SegmentSpec, SegmentWriter, Taken};
+use shard::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
+use shard::group::sealed_segments::History;
+use shard::history::merge::merge_segments;
+use shard::history::offload::Upload;
 use shard::history::orders::{Event, Fingerprint, Mismatch, Order, StoredLog};
-use shard::manifest::{FileId, Manifest, chapter_name, snapshot_name};
-use shard::merge::merge_segments;
-use shard::offload::Upload;
-use shard::sealed_segments::History;
 use wal::archive::Name;
 
 use crate::simulated_time::{EPOCH, finish};
@@ -45,11 +46,16 @@ struct Leader {
 }
 
 fn segment(first: u64, last: u64) -> Upload {
+    sealed_with(Codec::Plain, 7, first, last)
+}
+
+/// Returns a segment whose entries have heads that repeat the byte `fill`.
+fn sealed_with(codec: Codec, fill: u8, first: u64, last: u64) -> Upload {
     let mut spec = SegmentSpec::new(CLUSTER, 0);
-    spec.codec = Codec::Plain;
+    spec.codec = codec;
     let (mut writer, mut file) = (SegmentWriter::new(spec, first).unwrap(), Vec::new());
     for index in first..=last {
-        let (term, time, head) = (1, index, &[7; 48]);
+        let (term, time, head) = (1, index, &[fill; 48]);
         let entry = Entry {
             index,
             term,
@@ -72,9 +78,13 @@ fn segment(first: u64, last: u64) -> Upload {
 
 impl Leader {
     fn new(objects: Memory, policy: Policy, merge_bytes: u64) -> Self {
+        Self::merging_with(Codec::Plain, objects, policy, merge_bytes)
+    }
+
+    fn merging_with(codec: Codec, objects: Memory, policy: Policy, merge_bytes: u64) -> Self {
         let mut plan = Plan::usual();
         let mut shape = History::of(CLUSTER);
-        shape.codec = Codec::Plain;
+        shape.codec = codec;
         plan.merge = Box::new(move |files| merge_segments(files, &shape));
         plan.merge_bytes = merge_bytes;
         let mut settings = Settings::new(plan);

@@ -69,7 +69,6 @@ pub enum RouteError {
         .cause.as_ref().map_or("the store lacks its states or its log".to_owned(), ObjectError::to_string),
         offer(Some(*.nearest))
     )]
-    #[doc(hidden)]
     NewestUnusable {
         /// The time of the newest restore point in the store.
         newest: u64,
@@ -83,7 +82,6 @@ pub enum RouteError {
         "the stored log goes on until {}, but its restore points are lost or were never stored; {}",
         utc(*.marked), offer(Some(*.nearest))
     )]
-    #[doc(hidden)]
     MomentsMissing {
         /// The time of the last barrier (the entry written for a restore point) in the stored log.
         marked: u64,
@@ -107,7 +105,6 @@ impl RouteError {
     /// Replaces the error's cause by the one among `causes` that concerns the same object. The
     /// catalog knows only the names of the objects that it had to avoid, and not their defects.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_cause_among(self, causes: &[ObjectError]) -> Self {
         let Self::Lost { cause, nearest } = self else {
             return self;

@@ -5,11 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
-use cold::jobs::publish::Publish;
-use cold::jobs::{Job, JobError, Step};
 use cold::manifest::{Manifest, Stored};
-use cold::name::{Segment, edits_of, number_of_edit, segments_of};
-use cold::store::{Outcome, StoreError, Task};
+use cold::name::{Segment, edits_of, segments_of};
 use sealed::{OwnedEntry, SegmentReader};
 
 use super::listing::Listing;
@@ -475,19 +472,13 @@ impl<'a> GroupObjects<'a> {
         indexes: RangeInclusive<u64>,
     ) -> Result<Vec<Stored>, ObjectError> {
         self.manifest = loop {
-            let mut requested_edit = None;
             let end = self.lost_edit.as_ref().map_or(u64::MAX, |lost| lost.0);
-            let job = ReadBefore {
-                publish: Publish::reading(self.manifest.clone(), indexes.clone()),
-                group: self.group,
-                end,
-                requested_edit: &mut requested_edit,
-            };
-            let error = match self.store.run(job).await {
+            let (port, known) = (&self.store.port, self.manifest.clone());
+            let (error, edit) = match port.manifest_before(known, indexes.clone(), end).await {
                 Ok(manifest) => break manifest,
-                Err(error) => error,
+                Err(failure) => failure,
             };
-            let Some(number) = requested_edit.filter(|number| *number < end) else {
+            let Some(number) = edit.filter(|number| *number < end) else {
                 return Err(ObjectError::of_job(&edits_of(self.group), error));
             };
             let error = ObjectError::of_job(&cold::name::edit(self.group, number), error);
@@ -499,40 +490,5 @@ impl<'a> GroupObjects<'a> {
         let overlaps = |one: &Segment| one.first <= *indexes.end() && *indexes.start() <= one.last;
         let lines = self.manifest.segments().iter().copied();
         Ok(lines.filter(|line| overlaps(&line.segment)).collect())
-    }
-}
-
-/// The job that reads a manifest as if the edits from the number `end` on did not exist.
-struct ReadBefore<'a> {
-    publish: Publish,
-    group: u64,
-    end: u64,
-    /// The number of the edit that the last task read, if it read one.
-    requested_edit: &'a mut Option<u64>,
-}
-
-impl Job for ReadBefore<'_> {
-    type Output = Manifest;
-
-    fn step(&mut self, budget: usize) -> Step<Manifest> {
-        let step = self.publish.step(budget);
-        match &step {
-            Step::Ask(Task::Head { name })
-                if number_of_edit(self.group, name) >= Some(self.end) =>
-            {
-                self.publish.ended(Err(StoreError::NotFound));
-                return Step::Again;
-            }
-            Step::Ask(Task::Get { name, .. }) => {
-                *self.requested_edit = number_of_edit(self.group, name)
-            }
-            Step::Ask(_) | Step::Failed(JobError::Confused) => *self.requested_edit = None,
-            _ => {}
-        }
-        step
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.publish.ended(result);
     }
 }

@@ -24,7 +24,6 @@ impl Route {
     ///
     /// # Errors
     /// The error has both times.
-    #[doc(hidden)]
     pub fn check_listed(&self) -> Result<(), RouteError> {
         match self.newest_restore_point > self.time {
             true => Err(RouteError::NewestUnusable {
@@ -40,7 +39,6 @@ impl Route {
     ///
     /// # Errors
     /// Also fails if the store fails.
-    #[doc(hidden)]
     pub async fn check_newest(&self, store: &Store) -> Result<(), RouteError> {
         self.check_listed()?;
         // List the groups in the store, because the restore point does not name those that were split

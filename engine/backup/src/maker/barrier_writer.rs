@@ -16,7 +16,6 @@ use futures_lite::future::or;
 use ledger::directory::Listing;
 use ledger::instruction::operation::{CLOSE_TIME, GET_DIRECTORY, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
-use raft::levels::Features;
 use raft::ownership::Split;
 use transaction::Ask;
 use zerocopy::FromBytes;
@@ -225,9 +224,6 @@ impl<'a> BarrierWriter<'a> {
 
     /// Fails if a group was split before its barrier and the maker does not know the new group.
     async fn check_groups(&mut self) -> Result<(), Obstacle> {
-        if !Features::of(self.groups[0].barrier_status.level).directory {
-            return Ok(());
-        }
         let reply = self.request(0, GET_DIRECTORY, Vec::new()).await;
         let Listing {
             published,
@@ -328,9 +324,6 @@ impl<'a> BarrierWriter<'a> {
     async fn read(&mut self, groups: &[usize]) -> Result<(), Obstacle> {
         let answers: Vec<Marks> = self.send_to_each(groups, GET_MARKS, |_| None).await?;
         for (&group, barrier_status) in groups.iter().zip(answers) {
-            if !Features::of(barrier_status.level).backup {
-                return Err(Obstacle::Level(group as u64));
-            }
             let known = &mut self.groups[group];
             if barrier_status.snapshot_at != known.barrier_status.snapshot_at {
                 known.snapshot_requested_at = self.shared.store.now();

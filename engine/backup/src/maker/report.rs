@@ -6,9 +6,6 @@ use crate::error::ObjectError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// A group is below format level 5.
-    #[error("group {0} is below level 5; `quorate cluster upgrade` turns the backup on")]
-    Level(u64),
     /// A group did not answer.
     #[error("group {0} does not answer")]
     Silent(u64),

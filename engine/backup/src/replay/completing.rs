@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use raft::old_history::INDEX_FILES;
 use shard::group::chapter_list::ChapterList;
-use shard::manifest::chapter_name;
+use shard::group::manifest::chapter_name;
 
 use super::old_history::{Stop, Trust};
 use super::{Files, Finding, Machine, Rebuilder, Replay, ReplayError};
@@ -32,7 +32,6 @@ impl<M: Machine> Replay<M> {
     /// # Errors
     /// Fails with `ChapterLost` if neither the store nor its log has a chapter, and otherwise if the
     /// store or the archive fails.
-    #[doc(hidden)]
     pub async fn complete_old_history(
         &mut self,
         files: &mut Files<'_>,

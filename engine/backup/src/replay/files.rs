@@ -112,14 +112,12 @@ impl<'a> Files<'a> {
 
     /// Sets whether the old history that stays in the store may lack chapters.
     #[must_use]
-    #[doc(hidden)]
     pub const fn accepting_loss(mut self, accepts: bool) -> Self {
         self.accepts_loss = accepts;
         self
     }
 
     /// Returns what the replays have found since the last call.
-    #[doc(hidden)]
     pub fn take_findings(&mut self) -> Vec<Finding> {
         std::mem::take(&mut self.findings)
     }

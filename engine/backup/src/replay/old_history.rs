@@ -12,7 +12,7 @@ use raft::old_history::{
     Conditions, FileAnswer, FileError, FileOrder, INDEX_FILES, OldHistory, Source, Wait,
 };
 use raft::state_machine::{QuerySlice, StateMachine};
-use shard::manifest::chapter_name;
+use shard::group::manifest::chapter_name;
 use wal::archive::{ArchiveError, Completion, Name};
 
 use super::ReplayError;

@@ -12,7 +12,7 @@ use cold::offload::Policy;
 use ledger::inventory::{Link, Position, VolumeHead};
 use raft::old_history::PEER_READ_BYTES;
 use shard::group::chapter_list::ChapterList;
-use shard::manifest::chapter_name;
+use shard::group::manifest::chapter_name;
 use wal::archive::Contents;
 
 use super::{Files, Machine, Replay, ReplayError, remove_all_but};

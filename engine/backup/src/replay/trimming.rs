@@ -7,7 +7,7 @@
 
 use raft::old_history::INDEX_FILES;
 use shard::group::chapter_list::ChapterList;
-use shard::manifest::chapter_name;
+use shard::group::manifest::chapter_name;
 
 use super::{Files, Machine, Replay, ReplayError};
 use crate::old_history::PartReader;

@@ -15,8 +15,8 @@ use backup::moment::{Source, StoredMoment};
 use backup::name;
 use backup::runner::{Procedure, Runner, Store};
 use backup::state::State;
-use cold::jobs::publish::{Change, Publish};
-use cold::jobs::upload::Upload;
+use cold::jobs::publish::Change;
+use cold::jobs::upload::UploadPlan;
 use cold::manifest::{Manifest, Retention, Stored};
 use cold::name::Segment;
 use cold::store::memory::Memory;
@@ -133,11 +133,11 @@ async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
                 segment,
                 retention: Retention::Keep,
             });
-            if store
-                .run(Upload::new(segment, Arc::new(file), false, None))
+            if UploadPlan::new(segment, Arc::new(file), false)
+                .run(store.port().clone(), Default::default())
                 .await
                 .is_ok()
-                && let Ok(newer) = store.run(Publish::new(put, manifest.clone())).await
+                && let Ok(newer) = store.port().publish(put, manifest.clone()).await
             {
                 (manifest, group.borrow_mut().stored) = (newer, segment.last);
             }
@@ -178,12 +178,12 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn new(groups: u64, level: u8) -> Self {
+    pub(super) fn new(groups: u64) -> Self {
         let runner = Runner::new(Distant::default(), false);
         let new_group = |number| {
             let mut ledger = Ledger::new(Limits::default()).unwrap();
             ledger.assign_group(number, groups);
-            ledger.raise(level);
+            ledger.raise(raft::levels::LEVEL_MAX);
             let (log, is_silent, uploads) = (Vec::new(), false, true);
             Rc::new(RefCell::new(Group {
                 ledger,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use backup::uploader::{Answer, Settings, Uploader};
 use cold::chores::Plan;
 use ledger::instruction::operation as op;
+use shard::group::sealed_segments::History;
+use shard::history::merge::merge_segments;
+use shard::history::offload::Upload;
 use shard::history::orders::Order;
-use shard::merge::merge_segments;
-use shard::offload::Upload;
-use shard::sealed_segments::History;
 
 use super::cluster::{Cluster, Distant, SECOND};
 use crate::simulated_time::EPOCH;
@@ -33,7 +33,7 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        let (mut cluster, mut plan) = (Cluster::new(GROUPS as u64, 5), Plan::usual());
+        let (mut cluster, mut plan) = (Cluster::new(GROUPS as u64), Plan::usual());
         let shape = History::of(7);
         plan.merge_bytes = shape.file_bytes;
         plan.merge = Box::new(move |files| merge_segments(files, &shape));
@@ -45,7 +45,6 @@ impl Site {
             .unwrap();
         for (number, group) in (0..).zip(&cluster.groups) {
             group.borrow_mut().uploads = false;
-            uploader.allow_pages(number);
             uploader.order(number, Order::KeepForBackup);
         }
         cluster.start_maker();

@@ -17,7 +17,7 @@ const PERIOD: u64 = 200;
 /// Returns a cluster that stores a snapshot every ten seconds, and has run for half of its retention
 /// period.
 fn keeping(policy: Policy, has_store_clock: bool) -> Cluster {
-    let mut cluster = Cluster::new(1, 5);
+    let mut cluster = Cluster::new(1);
     (cluster.settings.policy, cluster.has_store_clock) = (policy, has_store_clock);
     (cluster.settings.thin_every, cluster.settings.state_every) = (5 * SECOND, 10 * SECOND);
     cluster.memory().has_locks = matches!(policy, Policy::Lock(_));
@@ -141,7 +141,7 @@ fn locks_follow_the_stores_clock_and_what_all_objects_need_stays_locked_longest(
 #[test]
 fn a_maker_removes_nothing_of_another_history_with_the_same_number() {
     let mut first = keeping(Policy::Keep, true);
-    let mut copy = Cluster::new(1, 5);
+    let mut copy = Cluster::new(1);
     (copy.now, copy.store().memory) = (first.now, first.store().memory.take());
     (copy.settings.policy, copy.settings.thin_every) = (Policy::Expire(1), SECOND);
     copy.groups[0].borrow_mut().uploads = false;

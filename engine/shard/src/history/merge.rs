@@ -1,8 +1,8 @@
 //! Merges adjacent sealed segments into one, which keeps the object store from filling with small
 //! files.
 //!
-//! - The result is the file that sealing all the entries at once would have produced, so every node
-//!   produces the same bytes.
+//! - The result is the file that this node would have produced by sealing all the entries at once,
+//!   whichever compressors wrote the parts.
 //! - Files that are damaged or not adjacent are not merged.
 
 use std::sync::Arc;

@@ -11,8 +11,9 @@
 //! - A leader without encryption keys uploads nothing while any peer encrypts its uploads.
 //! - The confirmation of an upload, called a *receipt*, is an ordinary log entry. A replica may delete
 //!   its local copies only after it has applied the receipt.
-//! - A step that fails or whose reply is lost is repeated. That is idempotent, because the names of
-//!   objects are derived from their content.
+//! - A step that fails or whose reply is lost is repeated. That is idempotent, because an upload
+//!   first looks for its entries in the store's manifest.
+//! - Nodes may compress the same entries to different bytes, so replicas compare entries and never files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
-use raft::levels::Features;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use wal::Device;
@@ -136,11 +136,6 @@ pub trait StoreClient {
     /// # Errors
     /// Returns the upload if too many are waiting. The caller should offer it again later.
     fn offer(&mut self, upload: Upload) -> Result<(), Upload>;
-
-    /// Informs the client that all nodes can read a manifest that is divided into pages, so this
-    /// group's manifest in the store may grow without a limit. It is called before each upload once the
-    /// group's format level allows pages.
-    fn allow_pages(&mut self, _group: u64) {}
 
     /// Appends the results of the uploads that have finished to `upload_results`.
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>);
@@ -479,9 +474,6 @@ impl ArchivedLogs {
             contents: file.contents.clone(),
         };
         let store_client = self.offloading.store_client().expect("who offers has one");
-        if Features::of(replica.level).manifest_pages {
-            store_client.allow_pages(upload.group);
-        }
         if store_client.offer(upload).is_ok() {
             self.offloading.under_way.insert(slot, ());
             self.offloading.first_slot = slot + 1;

@@ -70,14 +70,12 @@ pub enum Mismatch {
     /// confirms it.
     Unreadable(u64),
     /// The store lacks earlier uploads, and too many of the group's voters have another store.
-    #[doc(hidden)]
     OtherStore,
 }
 
 /// The result of a node's latest check of its store's identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Standing {
     /// The origin of the cluster's timeline, if the store's identity was found to name it.
     pub origin: Option<u64>,
@@ -152,10 +150,8 @@ pub enum Order {
     },
     /// Tells the client about the group's splits. Files from before a split are stored under the parent
     /// group's name.
-    #[doc(hidden)]
     LearnSplits(Vec<raft::ownership::Split>),
     /// Lists chapters, as [`raft::old_history::FileOrder::List`] describes.
-    #[doc(hidden)]
     ListOld {
         /// A number that the answer repeats.
         token: u64,
@@ -164,7 +160,6 @@ pub enum Order {
     },
     /// Checks whether the store is this cluster's. Every core sends this once a second, as a command of
     /// the core's first group.
-    #[doc(hidden)]
     Identify {
         /// The cluster's number.
         cluster: u64,
@@ -209,6 +204,5 @@ pub enum Event {
     /// The answer to the command about old history that has this token.
     Old(u64, raft::old_history::FileAnswer),
     /// The answer to [`Order::Identify`]. It is sent only when it has changed.
-    #[doc(hidden)]
     Identified(Standing),
 }

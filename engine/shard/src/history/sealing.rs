@@ -24,7 +24,7 @@ use crate::group::fault::{Fault, FaultKind};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::{History, SealCounts, SealedSegment};
 use crate::history::ArchivedLogs;
-use crate::history::segment_builder::{BuildStep, SegmentBuilder, options_with_mutant};
+use crate::history::segment_builder::{BuildStep, SegmentBuilder};
 use crate::io::LogRead;
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
@@ -230,7 +230,6 @@ impl ArchivedLogs {
             (first <= last).then_some(((first, last), Vec::new()))
         };
         let ((first, last), files) = cut.or_else(joined).or_else(of_log)?;
-        let options = &options_with_mutant(options, context.setup.node);
         SegmentBuilder::new(slot, group, first, last, files, options).ok()
     }
 

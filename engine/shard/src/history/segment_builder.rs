@@ -22,8 +22,6 @@ use crate::group::group_files::Lent;
 use crate::group::sealed_segments::{History, SealedSegment, sealed_segment_name};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
-use raft::ids::NodeId;
-use sealed::Codec;
 
 /// The byte range of the timestamp in an entry's head.
 const TIME_AT: std::ops::Range<usize> = 8..16;
@@ -320,21 +318,9 @@ impl SegmentBuilder {
     }
 }
 
-/// Returns the options of the archived log unchanged, unless a test has planted the fault that
-/// makes nodes seal with different codecs.
-pub(crate) fn options_with_mutant(options: &History, node: NodeId) -> History {
-    let mut options = *options;
-    if is_planted(Mutant::SealedByTaste) && node.0.is_multiple_of(2) {
-        options.codec = match options.codec {
-            Codec::Plain => Codec::Lz4,
-            _ => Codec::Plain,
-        };
-    }
-    options
-}
-
 #[cfg(test)]
 mod tests {
+    use sealed::Codec;
     use wal::archive::memory::MemoryStore;
 
     use super::*;

@@ -11,11 +11,10 @@
 //! - If the last stored entry matches the leader's entry at that index, so do all earlier ones.
 //! - If no copy of that entry is left on this node, only its term can be checked.
 //! - Upload receipts for entries beyond the end of the stored log refer to another store, and are
-//!   forgotten. From format level 6 on, the other voters must first accept the change of stores.
+//!   forgotten once the other voters have accepted the change of stores.
 
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
-use raft::levels::Features;
 use wal::ReadError;
 use zerocopy::IntoBytes;
 
@@ -219,10 +218,7 @@ impl ArchivedLogs {
     ) -> Survey {
         let replica = &context.groups[slot];
         let (group, mut mismatch) = (replica.group.0, mismatch(replica, log, own));
-        if mismatch.is_none()
-            && Features::of(replica.level).origins
-            && may_lack_uploads(replica, &context.io.wal, log)
-        {
+        if mismatch.is_none() && may_lack_uploads(replica, &context.io.wal, log) {
             match self.offloading.is_store_shared(context, slot, now) {
                 Some(true) => {}
                 Some(false) => mismatch = Some(Mismatch::OtherStore),

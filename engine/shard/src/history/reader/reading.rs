@@ -73,8 +73,7 @@ impl ArchivedRead {
             return self.give_plain(index, term, head, crc, payload);
         };
         let packed = entry_head.is_packed().then(|| Packed::parse(payload));
-        // Clients of the first release understand neither packed payloads nor format levels, so clear
-        // both from the head.
+        // A reader gets the entry as its client sent it, so the head shows neither packing nor a level.
         let head = entry_head.plain();
         match packed.flatten() {
             None => self.give_plain(index, term, head.as_bytes(), crc, payload),
