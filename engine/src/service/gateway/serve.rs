@@ -301,7 +301,7 @@ impl EventLoop {
                 Note::WrongCluster(_) => "client of another cluster",
                 Note::NotAClient => "client malformed",
                 Note::Evicted { .. } => "client evicted",
-                Note::ChainRefused(_) | Note::ChainTooEarly => "chain refused",
+                Note::ChainRefused(_) => "chain refused",
             };
             self.connections
                 .remark(connection, kind, &note.text(self.cluster));
