@@ -14,7 +14,6 @@ use cold::name::{ContentHash, Segment};
 use cold::offload::Policy;
 use cold::store::{Outcome, Task};
 use ledger::instruction::operation as op;
-use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 
@@ -248,12 +247,11 @@ fn an_idle_group_gets_a_state_when_its_stored_log_is_long() {
         copy: 0,
     };
     let retention = Retention::Keep;
-    let put = Publish::new(
-        Change::Put(Stored { segment, retention }),
-        Manifest::empty(0),
-    );
+    let put = Change::Put(Stored { segment, retention });
     cluster.run(async |store| claim(store, 7).await).unwrap();
-    cluster.run(async |store| store.run(put).await).unwrap();
+    cluster
+        .run(async |store| store.port().publish(put, Manifest::empty(0)).await)
+        .unwrap();
     cluster.start_maker();
     cluster.pass(130, &[]);
     let states = cluster.run(async |store| backup::state::list(store, 0).await);
