@@ -1,0 +1,156 @@
+//! Tests that the folders and stores which the releases wrote open whole, and can be used further.
+//!
+//! The fixtures are in the folder `old_data`, whose README says what they hold. Each test exists once
+//! for each release.
+
+mod expected;
+mod fixture;
+
+use std::fs;
+
+use raft::levels::LEVEL_MIN;
+use serde_json::Value;
+
+use crate::processes::{files_below, until};
+use fixture::Fixture;
+
+macro_rules! for_each_release {
+    ($($test:ident),+ $(,)?) => {
+        for_each_release!(@one level_0 "3cd7a42" $($test)+);
+        for_each_release!(@one level_4 "28e0af38" $($test)+);
+        for_each_release!(@one level_5 "30c56ba7" $($test)+);
+        for_each_release!(@one level_6 "7cfc63dd" $($test)+);
+    };
+    (@one $module:ident $commit:literal $($test:ident)+) => {
+        mod $module {
+            $(#[test]
+            fn $test() {
+                super::$test($commit);
+            })+
+        }
+    };
+}
+
+for_each_release!(
+    each_replica_replays_its_log_to_the_old_digest,
+    a_killed_cluster_rises_by_itself_and_ends_its_chains_whole,
+    kills_during_the_first_start_lose_nothing,
+    an_encrypted_folder_and_its_store_are_used_further,
+    a_cluster_goes_on_with_the_store_that_old_compressors_wrote,
+    both_upper_tiers_of_indexes_are_read,
+    a_replay_writes_the_old_chapters_again_byte_for_byte,
+);
+
+fn each_replica_replays_its_log_to_the_old_digest(release: &str) {
+    let mut fixture = Fixture::unpack(release, "cluster");
+    for node in 0..fixture.cluster.count() {
+        // A node without peers applies what it knows to be committed, and nothing is added to its log.
+        fixture.start(node, "");
+        fixture.assert_old_digests(node);
+        fixture.cluster.kill(node);
+    }
+}
+
+fn a_killed_cluster_rises_by_itself_and_ends_its_chains_whole(release: &str) {
+    let mut fixture = Fixture::unpack(release, "cluster");
+    let chapters = fixture.chapters(0);
+    fixture.use_further("");
+    // The third node was down while the others wrote some of these chapters.
+    fixture.await_chapters(2, &chapters);
+}
+
+fn kills_during_the_first_start_lose_nothing(release: &str) {
+    let mut fixture = Fixture::unpack(release, "cluster");
+    let ends = fixture.old_log_ends();
+    let end_of = |replica: &Value| Some(ends[replica["group"].as_u64()? as usize]);
+    let stages: [(&str, &dyn Fn(&Value) -> bool); 4] = [
+        ("a node has opened its folder", &|_| true),
+        ("a group has a leader", &|one| one["role"] == "leader"),
+        ("an entry is appended", &|one| {
+            one["last"].as_u64() > end_of(one)
+        }),
+        ("a new entry is applied", &|one| {
+            one["applied"].as_u64() > end_of(one) && one["level"] == LEVEL_MIN
+        }),
+    ];
+    for (stage, is_reached) in stages {
+        fixture.start_all("");
+        until(stage, || fixture.replicas().iter().any(is_reached));
+        fixture.cluster.kill_all();
+    }
+    fixture.start_all("");
+    fixture.check();
+    fixture.write_on();
+    fixture.await_equal_replicas();
+}
+
+fn an_encrypted_folder_and_its_store_are_used_further(release: &str) {
+    let mut fixture = Fixture::unpack(release, "encrypted");
+    let keys = format!("--keys=file:{}", fixture.cluster.path("keys").display());
+    if fixture.has_backup() {
+        fixture.check_restore(None, &keys);
+    }
+    fixture.use_further(&keys);
+    fixture.verify_store(&keys);
+}
+
+fn a_cluster_goes_on_with_the_store_that_old_compressors_wrote(release: &str) {
+    let mut fixture = Fixture::unpack(release, "store");
+    fixture.use_further("");
+    fixture.verify_store("");
+    // The nodes have dropped the first entries from their logs, and find them in the old segments.
+    let mut client = fixture.cluster.client(2);
+    for group in fixture.groups() {
+        let entries = client.history(group, 1).expect("an answer").entries;
+        assert_eq!(entries.first().map(|entry| entry.index), Some(1));
+    }
+}
+
+#[test]
+fn a_backup_of_level_5_is_restored() {
+    an_old_backup_is_restored("30c56ba7");
+}
+
+#[test]
+fn a_backup_whose_log_crosses_the_rise_to_level_6_is_restored() {
+    an_old_backup_is_restored("7cfc63dd");
+}
+
+fn an_old_backup_is_restored(release: &str) {
+    let mut fixture = Fixture::unpack(release, "store");
+    fixture.verify_store("");
+    fixture.check_restore(None, "");
+
+    // Without its snapshots, a restore replays the log from entry 1, across every rise since level 0.
+    let mut snapshots = files_below(&fixture.cluster.path("store"));
+    snapshots.retain(|path| path.parent().is_some_and(|it| it.ends_with("states")));
+    assert!(!snapshots.is_empty());
+    for snapshot in snapshots {
+        fs::remove_file(snapshot).expect("it exists");
+    }
+    fixture.check_restore(None, "");
+}
+
+fn both_upper_tiers_of_indexes_are_read(release: &str) {
+    let mut fixture = Fixture::unpack(release, "tiers");
+    let tier_of = |chapter: &Vec<u8>| chapter[chapter.len() - FOOTER_BYTES + TIER_OFFSET];
+    let tiers = Vec::from_iter(fixture.chapters(0).values().map(tier_of));
+    assert!(tiers.contains(&1) && tiers.iter().any(|tier| *tier >= 2));
+    fixture.use_further("");
+}
+
+const FOOTER_BYTES: usize = 256;
+/// The offset in a chapter's footer of its tier, which is 3 in a part of a tier-2 index.
+const TIER_OFFSET: usize = 12;
+
+fn a_replay_writes_the_old_chapters_again_byte_for_byte(release: &str) {
+    let mut fixture = Fixture::unpack(release, "tiers");
+    let chapters = fixture.chapters(0);
+    let archive = fixture.cluster.path("node-1/core-000/archive");
+    fs::remove_dir_all(&archive).expect("it exists");
+    fs::create_dir(archive).expect("its parent exists");
+    fixture.start(0, "");
+    fixture.assert_old_digests(0);
+    fixture.await_chapters(0, &chapters);
+    fixture.check();
+}
