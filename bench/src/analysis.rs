@@ -183,7 +183,6 @@ fn decode(text: &str) -> Option<Histogram<u64>> {
 }
 
 /// Parses any bytes, and merges, compares and draws the result. Returns whether they were a report.
-#[doc(hidden)]
 pub fn fuzz(bytes: &[u8]) -> bool {
     let Ok(report) = SavedReport::parse(&String::from_utf8_lossy(bytes)) else {
         return false;

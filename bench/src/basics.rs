@@ -4,7 +4,6 @@ pub mod clock;
 pub mod error;
 pub mod host;
 pub mod options;
-pub mod program;
 pub mod progress;
 pub(crate) mod random;
 pub mod schedule;

@@ -15,7 +15,10 @@
 pub(crate) mod audit;
 pub(crate) mod history;
 pub(crate) mod script;
-pub(crate) mod session;
+pub mod session;
+
+pub use self::audit::as_sent;
+pub use self::script::scatter;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -41,7 +44,7 @@ const FILL_WINDOW: usize = 5;
 
 /// Decides when the requests of a load are due, and sends them.
 #[derive(Clone, Debug)]
-pub(crate) struct Driver {
+pub struct Driver {
     queue: Arc<Mutex<Queue>>,
     clock: Clock,
     /// The period in which requests may be due. Scheduled times are relative to its start. By default
@@ -89,7 +92,7 @@ impl Driver {
     }
 
     /// Returns an open loop with equal gaps, whose window has no limit.
-    pub(crate) fn steady(clock: Clock, requests_per_s: f64) -> Self {
+    pub fn steady(clock: Clock, requests_per_s: f64) -> Self {
         let schedule = Schedule::new(0, 0, 1, Arrival::Uniform, requests_per_s);
         Self {
             window: usize::MAX,
@@ -98,13 +101,13 @@ impl Driver {
     }
 
     /// Makes the period in which requests are due last for `time`.
-    pub(crate) fn lasting(mut self, time: Duration) -> Self {
+    pub fn lasting(mut self, time: Duration) -> Self {
         self.period.end = self.period.start.saturating_add(nanos(time));
         self
     }
 
     /// Lets all sessions end as soon as their calls in flight have ended.
-    pub(crate) fn finish(&self) {
+    pub fn finish(&self) {
         self.queue().is_finished = true;
     }
 
@@ -122,7 +125,7 @@ impl Driver {
     }
 
     /// Sends a workload of which every transfer must be created, and returns the latencies.
-    pub(crate) fn latencies(
+    pub fn latencies(
         &self,
         session: &Session,
         mut workload: impl FnMut(u64) -> Result<Vec<Transfer>, BenchError>,
@@ -245,7 +248,7 @@ impl Queue {
 }
 
 /// Creates accounts or transfers as fast as possible. It ends early if `go_on` fails.
-pub(crate) fn fill<E: Event>(
+pub fn fill<E: Event>(
     session: &Session,
     events: impl IntoIterator<Item = E>,
     mut go_on: impl FnMut() -> Result<(), BenchError>,

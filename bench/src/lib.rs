@@ -1,4 +1,4 @@
-//! Benchmarks and fault tests that run real node processes and observe them from outside.
+//! Benchmarks that run real node processes and observe them from outside.
 //!
 //! [`run()`] starts a cluster, loads it, verifies every transfer on every replica, and returns a
 //! report. The source has these folders, each of which imports only from those listed before it:
@@ -13,39 +13,27 @@
 //! | `generator` | sends raw frames at the highest rate, and verifies each replica |
 //! | `throughput` | the main benchmark with either load, and its sweep |
 //! | `analysis` | merges, compares and draws saved reports |
-//! | `scenarios` | rolling changes, restores, regions, faults and the other benchmarks |
+//! | `scenarios` | rolling changes, restores, regions and the other benchmarks |
 //!
-//! The folders are private. Their public modules are exported at the root. The modules `faults` and
-//! `years` need the default feature `campaigns`.
+//! The folders are private, except `testbed`, `driver` and `analysis`. The public modules of the others
+//! are exported at the root.
 #![forbid(unsafe_code)]
-#![cfg_attr(
-    not(feature = "campaigns"),
-    allow(
-        dead_code,
-        reason = "some tools of the lower folders serve only the campaigns"
-    )
-)]
 
 pub mod analysis;
 mod basics;
-mod driver;
+pub mod driver;
 mod generator;
 mod measurement;
 mod nodes;
 mod scenarios;
-#[doc(hidden)]
 pub mod testbed;
 mod throughput;
 
-pub use basics::{clock, error, host, options, program, progress, schedule, text, ticker};
+pub use basics::{clock, error, host, options, progress, schedule, text, ticker};
 pub use generator::{acks, choice, wire, workload};
 pub use measurement::{across, hiccup, hlog, report, stages, trend, verdict, warning};
 pub use nodes::{status, target};
-#[doc(hidden)]
-pub use scenarios::grow;
-pub use scenarios::{drill, exchanges, reads, roll, sites, world};
-#[cfg(feature = "campaigns")]
-pub use scenarios::{faults, years};
+pub use scenarios::{drill, exchanges, grow, reads, roll, sites, world};
 pub use throughput::{backup_age, clients, cluster, details, sweep};
 
 pub use basics::{error::BenchError, options::Options, progress::Progress};

@@ -4,15 +4,10 @@
 
 pub mod drill;
 pub mod exchanges;
-#[cfg(feature = "campaigns")]
-pub mod faults;
 pub(crate) mod fleet;
-#[doc(hidden)]
 pub mod grow;
 pub mod reads;
 pub mod roll;
 pub mod sites;
 mod steady_mix;
 pub mod world;
-#[cfg(feature = "campaigns")]
-pub mod years;

@@ -10,7 +10,7 @@ mod process;
 mod regions;
 pub(crate) mod relay;
 pub(crate) mod scrape;
-pub(crate) mod store;
+pub mod store;
 mod wait;
 
 pub use cluster::{Cluster, Ports, make_folder, unique_cluster};

@@ -48,12 +48,7 @@ fn chains_alone_are_a_load_too() {
 
 #[test]
 fn chains_are_asked_for_again_like_everything_else() {
-    for fault in [
-        Fault::Busy,
-        Fault::HandOver,
-        Fault::BreakAfter,
-        Fault::NoIntents,
-    ] {
+    for fault in [Fault::Busy, Fault::HandOver, Fault::BreakAfter] {
         let report = run(fault, 2, &mixed());
         assert!(report.passed(), "{fault:?}: {}", report.to_text());
         let across = report.across.expect("some of the requests");

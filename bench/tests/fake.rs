@@ -78,9 +78,6 @@ pub(crate) enum Fault {
     UnknownId,
     /// One transfer of a chain over two groups is acknowledged and not stored.
     HalfChain,
-    /// The replicas reject intents (the prepared parts of a two-phase commit), as a cluster below
-    /// format level 5 does.
-    NoIntents,
 }
 
 #[derive(Default)]
@@ -113,6 +110,7 @@ enum Reaction {
 
 pub(crate) struct Fake {
     pub(crate) target: Target,
+    state: Arc<Mutex<State>>,
 }
 
 impl Fake {
@@ -139,7 +137,13 @@ impl Fake {
                 cores: 1,
                 groups,
             },
+            state,
         }
+    }
+
+    /// Returns the number of the load's requests that have reached the leader.
+    pub(crate) fn requests(&self) -> u64 {
+        self.state.lock().expect("no panic").requests
     }
 }
 
@@ -349,9 +353,6 @@ impl State {
                 return Reaction::Reply(Status::NotLeader, Vec::new());
             }
             _ => {}
-        }
-        if self.rejects(request.operation, bulk) {
-            return Reaction::Reply(Status::UnknownOperation, Vec::new());
         }
         if matches!(request.operation, RESERVE | RESOLVE) {
             let answers = self.transact(group, request.operation, bulk);

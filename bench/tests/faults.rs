@@ -1,7 +1,7 @@
 //! Tests that the verification finds and names each fault of the fake replicas.
 
 use crate::fake::{Fake, Fault};
-use crate::life::{run, short};
+use crate::life::{endless, run, short};
 use bench::error::ProtocolFault;
 use bench::progress::{Phase, Silent};
 use bench::verdict::{Correctness, Finding};
@@ -13,10 +13,11 @@ fn check_found(
     expected: impl Fn(&Correctness) -> bool,
     finding: impl Fn(&Finding) -> bool,
 ) {
-    let options = Options {
-        settle_limit: Duration::from_millis(300),
-        ..short()
-    };
+    let mut options = short();
+    // With these faults the run never settles.
+    if matches!(fault, Fault::Behind | Fault::MuteAndSplit) {
+        options.settle_limit = Duration::from_secs(1);
+    }
     let report = run(fault, 1, &options);
     let found = &report.correctness;
     assert!(
@@ -120,7 +121,8 @@ fn an_unanswered_request_that_only_some_replicas_hold() {
 
 fn check_error(fault: Fault, expected: impl Fn(&BenchError) -> bool) {
     let fake = Fake::start(fault, 1);
-    let error = run_against(&fake.target, &short(), &mut Silent).expect_err("it breaks the rules");
+    let error =
+        run_against(&fake.target, &endless(), &mut Silent).expect_err("it breaks the rules");
     assert!(expected(&error), "{error}");
 }
 
@@ -155,7 +157,7 @@ fn nobody_listens() {
     target.nodes[1].base = socket.local_addr().expect("bound");
     drop(socket);
     let options = Options {
-        start_limit: Duration::from_millis(100),
+        start_limit: Duration::from_secs(1),
         ..short()
     };
     let error = run_against(&target, &options, &mut Silent).expect_err("a node is missing");

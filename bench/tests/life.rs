@@ -20,9 +20,31 @@ pub(crate) fn short() -> Options {
     }
 }
 
+/// Runs the benchmark against new fake replicas. Their faults strike only some requests, so a run in
+/// which a busy machine has done too little is repeated with twice the duration.
 pub(crate) fn run(fault: Fault, groups: u32, options: &Options) -> Report {
-    let fake = Fake::start(fault, groups);
-    run_against(&fake.target, options, &mut Silent).expect("the run can be made")
+    let (mut options, least) = (options.clone(), if options.across > 0 { 200 } else { 40 });
+    loop {
+        let fake = Fake::start(fault, groups);
+        let report = run_against(&fake.target, &options, &mut Silent).expect("the run can be made");
+        if fake.requests() >= least && report.claim.accepted > 0 {
+            return report;
+        }
+        options.duration *= 2;
+        assert!(
+            options.duration < options.start_limit,
+            "{}",
+            report.to_text()
+        );
+    }
+}
+
+/// Returns the options of a run that an error should end.
+pub(crate) fn endless() -> Options {
+    Options {
+        duration: Duration::from_secs(60),
+        ..short()
+    }
 }
 
 fn check_passes(fault: Fault, options: &Options) -> Report {
@@ -123,10 +145,11 @@ fn an_open_loop_keeps_its_schedule() {
         let report = check_passes(Fault::None, &options);
         assert!(report.generator.open_loop);
         assert_eq!(report.claim.offered_tx_per_s, Some(10_000.0));
-        // The schedule has 200 requests per second, and is measured from 50 ms to 250 ms.
+        // The schedule has 200 requests per second, and is measured from 50 ms on.
+        let close = 50_000_000 + (report.run.duration_s * 1e9).round() as u64;
         let mut schedule = Schedule::new(options.seed, 0, 1, arrival, 200.0);
         let instants = std::iter::repeat_with(|| schedule.take());
-        let before_close = instants.take_while(|instant| *instant < 250_000_000);
+        let before_close = instants.take_while(|instant| *instant < close);
         let due = before_close
             .filter(|instant| *instant >= 50_000_000)
             .count() as u64;
@@ -175,7 +198,7 @@ fn requests_of_a_lost_connection_are_sent_again() {
 #[test]
 fn a_run_ends_when_the_replicas_are_full_and_says_so() {
     let fake = Fake::start(Fault::Full, 1);
-    let ended = run_against(&fake.target, &short(), &mut Silent);
+    let ended = run_against(&fake.target, &endless(), &mut Silent);
     let error = ended.expect_err("refusals are no work").to_string();
     assert!(error.contains("transfers_full"), "{error}");
 }
@@ -190,7 +213,7 @@ fn refusals_are_counted_and_checked() {
 #[test]
 fn what_was_never_answered_is_settled_by_the_replicas() {
     let options = Options {
-        settle_limit: Duration::from_millis(300),
+        settle_limit: Duration::from_secs(1),
         ..short()
     };
     let report = run(Fault::Mute, 1, &options);

@@ -32,7 +32,6 @@ impl Lab {
         let options = Options {
             program: Some(program),
             data_dir: Some(data),
-            start_limit: Duration::from_millis(300),
             cores: 2,
             groups: 3,
             ..short()
@@ -122,17 +121,21 @@ fn a_replica_that_ends_is_told_and_cleaned_up() {
 
 #[test]
 fn replicas_that_do_not_answer_are_told_and_ended() {
-    let lab = Lab::new(
+    let mut lab = Lab::new(
         "exit 0",
         "echo $$ >> \"$0.pids\"; echo waiting >&2; exec sleep 1000",
     );
-    let error = lab.fails();
+    // A busy machine may need more than the first limit to start a shell.
+    let limits = [1, 8, 64].map(|factor| Duration::from_millis(300) * factor);
+    let mut errors = limits.into_iter().map(|limit| {
+        lab.options.start_limit = limit;
+        lab.fails()
+    });
+    let error = errors.find(|error| error.to_string().contains("waiting"));
+    let error = error.expect("the error has the replicas' output");
     let message = error.to_string();
     assert!(matches!(error, BenchError::WithStderr { .. }), "{message}");
-    assert!(
-        message.contains("cannot reach node 1") && message.contains("waiting"),
-        "{message}"
-    );
+    assert!(message.contains("cannot reach node 1"), "{message}");
     let pids =
         fs::read_to_string(lab.folder.path().join("server.pids")).expect("they were started");
     for pid in pids.lines() {

@@ -6,7 +6,6 @@ use bench::report::Prepared;
 use bench::{Options, Report};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 type Tables = BTreeMap<String, BTreeMap<String, String>>;
 
@@ -144,10 +143,6 @@ fn so_has_one_of_open_loop_and_one_of_a_failed_run() {
     };
     let open = check_report(&run(Fault::Refuse, 2, &options));
     assert_eq!(open["generator"]["open_loop"], true);
-    let options = Options {
-        settle_limit: Duration::from_millis(300),
-        ..short()
-    };
     let chains = Options {
         across: 500,
         batch: 1,
@@ -155,7 +150,7 @@ fn so_has_one_of_open_loop_and_one_of_a_failed_run() {
     };
     let across = &check_report(&run(Fault::None, 2, &chains))["across"];
     assert_eq!(across["per_thousand"], 500);
-    let failed = check_report(&run(Fault::Alter, 1, &options));
+    let failed = check_report(&run(Fault::Alter, 1, &short()));
     assert_eq!(failed["passed"], false);
     assert_eq!(failed["correctness"]["findings"][0]["kind"], "altered");
 }

@@ -180,7 +180,7 @@ fn parse_flushes(diskstats: &str, device: &str) -> Option<u64> {
 }
 
 /// Returns the disk space of a folder's files, in bytes. A file that vanishes meanwhile counts as 0.
-pub(crate) fn bytes_below(folder: &Path) -> u64 {
+pub fn bytes_below(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => bytes_below(&entry.path()),

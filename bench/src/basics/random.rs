@@ -8,10 +8,10 @@ use std::ops::Range;
 pub(crate) struct SeededRandom(ChaCha8Rng);
 
 impl SeededRandom {
-    /// Creates the generator for a seed. Each fault name selects a different sequence.
-    pub(crate) fn new(seed: u64, fault: &str) -> Self {
+    /// Creates the generator for a seed. Each name selects a different sequence.
+    pub(crate) fn new(seed: u64, name: &str) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let stream = fault.bytes().fold(0, |sum: u64, byte| {
+        let stream = name.bytes().fold(0, |sum: u64, byte| {
             sum.wrapping_mul(257).wrapping_add(byte.into())
         });
         random.set_stream(stream);
@@ -22,10 +22,6 @@ impl SeededRandom {
         assert!(!range.is_empty(), "something to choose from");
         let choices = range.len() as u64;
         range.start + usize::try_from(self.0.next_u64() % choices).expect("below a usize")
-    }
-
-    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.within(0..choices.len())]
     }
 
     /// Returns a random permutation of the numbers below `count`.
@@ -39,8 +35,8 @@ impl SeededRandom {
 }
 
 #[test]
-fn choices_hang_on_seed_and_fault_and_reach_everything() {
-    let permutation = |seed, fault| SeededRandom::new(seed, fault).permutation(9);
+fn choices_hang_on_seed_and_name_and_reach_everything() {
+    let permutation = |seed, name| SeededRandom::new(seed, name).permutation(9);
     assert_eq!(permutation(1, "kill"), permutation(1, "kill"));
     assert_ne!(permutation(1, "kill"), permutation(2, "kill"));
     assert_ne!(permutation(1, "kill"), permutation(1, "pause"));
@@ -49,6 +45,6 @@ fn choices_hang_on_seed_and_fault_and_reach_everything() {
     assert!(sorted.into_iter().eq(0..9));
     let mut random = SeededRandom::new(1, "kill");
     let mut seen = [false; 3];
-    (0..100).for_each(|_| seen[random.one_of(&[0, 1, 2])] = true);
+    (0..100).for_each(|_| seen[random.within(0..3)] = true);
     assert_eq!(seen, [true; 3]);
 }

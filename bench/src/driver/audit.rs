@@ -248,7 +248,7 @@ impl Findings {
 }
 
 /// Returns a stored transfer as its client has sent it, which is without a timestamp.
-pub(crate) fn as_sent(row: &Transfer) -> Transfer {
+pub fn as_sent(row: &Transfer) -> Transfer {
     Transfer {
         timestamp: 0.into(),
         ..*row

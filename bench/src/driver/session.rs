@@ -21,18 +21,19 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::basics::error::BenchError;
 
 /// The default time after which a call without a reply has failed.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of events or ids in one request outside the load.
 pub(crate) const CHUNK: usize = 8_000;
 
 /// One result for each event of a call, or the reason why there are none.
-pub(crate) type Reply = Result<Vec<CreateResult>, BenchError>;
+pub type Reply = Result<Vec<CreateResult>, BenchError>;
 /// A call that was sent.
 pub(crate) type Call = Pin<Box<dyn Future<Output = Reply>>>;
 type Sending<R> = Result<Pending<R>, LedgerClientError>;
 
+/// A client through which a load reaches a cluster.
 #[derive(Debug)]
-pub(crate) enum Session {
+pub enum Session {
     /// A ledger client, and the timeout of its blocking calls.
     Native(LedgerClient, Duration),
     /// A client of TigerBeetle's protocol, all of whose calls block.
@@ -68,29 +69,32 @@ impl Session {
     }
 
     /// Sends accounts or transfers, and waits for their results.
-    pub(crate) fn submit<E: Event>(&self, events: &[E]) -> Reply {
+    pub fn submit<E: Event>(&self, events: &[E]) -> Reply {
         let results = self.call(E::OPERATION, events, |client| E::send(client, events))?;
         complete(results, events.len())
     }
 
     /// Sends events as `submit` does, and fails unless all are created.
-    pub(crate) fn create<E: Event>(&self, events: &[E]) -> Reply {
+    pub fn create<E: Event>(&self, events: &[E]) -> Reply {
         all_created::<E>(self.submit(events)?)
     }
 
-    pub(crate) fn lookup_accounts(&self, ids: &[u128]) -> Result<Vec<Account>, BenchError> {
+    /// Returns those of the accounts that exist.
+    pub fn lookup_accounts(&self, ids: &[u128]) -> Result<Vec<Account>, BenchError> {
         self.call(LOOKUP_ACCOUNTS, &wire(ids), |client| {
             client.lookup_accounts(ids)
         })
     }
 
-    pub(crate) fn lookup_transfers(&self, ids: &[u128]) -> Result<Vec<Transfer>, BenchError> {
+    /// Returns those of the transfers that exist.
+    pub fn lookup_transfers(&self, ids: &[u128]) -> Result<Vec<Transfer>, BenchError> {
         self.call(LOOKUP_TRANSFERS, &wire(ids), |client| {
             client.lookup_transfers(ids)
         })
     }
 
-    pub(crate) fn statement(&self, filter: AccountFilter) -> Result<Vec<Transfer>, BenchError> {
+    /// Returns the transfers of an account.
+    pub fn statement(&self, filter: AccountFilter) -> Result<Vec<Transfer>, BenchError> {
         self.call(GET_ACCOUNT_TRANSFERS, &[filter], |client| {
             client.account_transfers(&filter)
         })
@@ -104,7 +108,7 @@ impl Session {
 
     /// Makes a blocking call. A gateway session sends `events` over TigerBeetle's protocol, and a
     /// session with a ledger client calls `native`.
-    pub(crate) fn call<T, R>(
+    pub fn call<T, R>(
         &self,
         operation: u8,
         events: &[T],
@@ -127,10 +131,14 @@ impl Session {
 }
 
 /// An account or a transfer that is to be created.
-pub(crate) trait Event: IntoBytes + Immutable + Sized + 'static {
+pub trait Event: IntoBytes + Immutable + Sized + 'static {
+    /// The name of the event in an error, with its article.
     const NOUN: &str;
+    /// The operation of TigerBeetle's protocol that creates such events.
     const OPERATION: u8;
+    /// Sends the events through a ledger client.
     fn send(client: &LedgerClient, events: &[Self]) -> Sending<CreateResult>;
+    /// Returns the name of a status, unless it is unknown.
     fn status_name(status: u32) -> Option<&'static str>;
 }
 
@@ -165,7 +173,7 @@ pub(crate) fn ended(reply: Reply) -> Call {
 }
 
 /// Wraps the reason why a call has failed, or why its results are wrong.
-pub(crate) fn failed(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> BenchError {
+pub fn failed(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> BenchError {
     BenchError::io("using the ledger")(io::Error::other(cause))
 }
 

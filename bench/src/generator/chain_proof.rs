@@ -2,10 +2,6 @@
 //!
 //! Every replica must have either both transfers of a chain or neither, and no money may stay
 //! reserved.
-//!
-//! - A group stores its transfer of a chain as it was sent. Below format level 5 it stores two rows
-//!   instead: a reservation (a pending transfer), and a posting transfer whose `pending_id` names that
-//!   reservation. At those levels, an aborted chain leaves the reservation and a row that voids it.
 
 use crate::basics::clock::nanos;
 use crate::basics::error::BenchError;
@@ -21,19 +17,12 @@ use crate::measurement::across::Atomicity;
 use crate::measurement::verdict::Finding;
 use crate::nodes::control::Control;
 use ledger::instruction::operation::{GET_OPEN_TRANSACTIONS, LOOKUP_TRANSFERS};
-use ledger::transaction::{OpenFilter, number};
+use ledger::transaction::OpenFilter;
 use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::IntoBytes;
 
 /// The interval at which replicas are polled until abandoned chains are resolved, in nanoseconds.
 const POLL_NS: u64 = 50_000_000;
-/// The bits that are added to a cross-group transaction's number to derive two ids: that of its
-/// first reservation (a pending transfer), and that of the row that voids the reservation.
-const RESERVATION: u128 = 1 << 4;
-const VOID: u128 = 2 << 4;
-/// The number of rows that one group may have for a chain: the transfer, its reservation, and the
-/// row that voids the reservation.
-const ROWS: usize = 3;
 
 /// One of the two transfers of a chain.
 struct Part {
@@ -41,7 +30,6 @@ struct Part {
     chain: usize,
     event: usize,
     id: u128,
-    number: u128,
     moved: Move,
 }
 
@@ -70,15 +58,13 @@ impl Inquiry<'_> {
                 if of != group {
                     continue;
                 }
-                let (session, request) = (u32::from(key.stream) + 1, key.sequence);
                 parts.push(Part {
                     chain,
                     event,
                     id: self.workload.chain_id(key, event),
-                    number: number(self.target.cluster, session, request, 0),
                     moved,
                 });
-                if (parts.len() + 1) * ROWS > BATCH_MAX as usize {
+                if parts.len() == BATCH_MAX as usize {
                     self.look_up_parts(group, control, &parts, sums, tally)?;
                     parts.clear();
                 }
@@ -98,28 +84,24 @@ impl Inquiry<'_> {
         if parts.is_empty() {
             return Ok(());
         }
-        let ids = |part: &Part| [part.id, part.number | RESERVATION, part.number | VOID];
         let fill = |room: &mut [u8]| {
             let (room, _) = room.as_chunks_mut::<ID_SIZE>();
-            for (room, id) in room.iter_mut().zip(parts.iter().flat_map(ids)) {
-                *room = id.to_le_bytes();
+            for (room, part) in room.iter_mut().zip(parts) {
+                *room = part.id.to_le_bytes();
             }
         };
         let node = control.node();
-        let bulk = parts.len() * ROWS * ID_SIZE;
+        let bulk = parts.len() * ID_SIZE;
         let found = read_locally(control, group, LOOKUP_TRANSFERS, bulk, fill)?;
         let mut rows = records_of::<Transfer>(node, found)?;
         for part in parts {
-            let found = ids(part).map(|id| rows.next_if(|row| row.id.get() == id));
-            for row in found.into_iter().flatten() {
-                sums.count(row.id.get());
-            }
-            let Some(row) = found[0] else {
+            let Some(row) = rows.next_if(|row| row.id.get() == part.id) else {
                 continue;
             };
+            sums.count(part.id);
             sums.moves(part.moved);
             tally.held[part.chain] |= 1 << part.event;
-            if !self.is_chained(group, part, row, found[1]) {
+            if !self.is_chained(group, part, row) {
                 tally.altered += 1;
                 let id = format!("{:032x}", part.id);
                 tally.find(Finding::Altered { node, group, id });
@@ -129,24 +111,17 @@ impl Inquiry<'_> {
     }
 
     /// Returns whether a stored row has the fields that this transfer of a chain must have.
-    fn is_chained(
-        &self,
-        group: u32,
-        part: &Part,
-        row: &Transfer,
-        reservation: Option<&Transfer>,
-    ) -> bool {
+    fn is_chained(&self, group: u32, part: &Part, row: &Transfer) -> bool {
         let plain = Transfer {
-            pending_id: 0.into(),
             flags: 0.into(),
             ..*row
         };
-        let expected = match reservation {
-            Some(reservation) => (reservation.id.get(), TransferFlags::POST_PENDING_TRANSFER),
-            None if part.event + 1 < CHAIN_EVENTS => (0, TransferFlags::LINKED),
-            None => (0, TransferFlags::NONE),
+        let expected = match part.event + 1 < CHAIN_EVENTS {
+            true => TransferFlags::LINKED,
+            false => TransferFlags::NONE,
         };
-        (row.pending_id.get(), row.flags()) == expected
+        row.pending_id == 0
+            && row.flags() == expected
             && self
                 .workload
                 .is_stored_as(group, part.moved, &zerocopy::transmute!(plain))

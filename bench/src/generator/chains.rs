@@ -3,8 +3,6 @@
 //!
 //! - The load thread coordinates the two-phase commit itself, with the coordinator that a gateway
 //!   runs. Each sub-request goes to the leader of its group.
-//! - A cluster below format level 5 cannot prepare a chain as intents (validated but unexecuted
-//!   events). The thread then reserves the money with pending transfers, as a gateway does.
 //! - A chain occupies one slot in a session's window of requests in flight until the chain has ended.
 
 use crate::basics::error::ProtocolFault;
@@ -19,9 +17,7 @@ use mio::Token;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
-use transaction::ChainCoordinator;
-use transaction::carrier::{Chain, ReservationCoordinator};
-use transaction::sequence::IntentCoordinator;
+use transaction::sequence::{Chain, IntentCoordinator};
 
 /// The reply to a sub-request, or the status with which its group rejected it.
 type Reply = Result<Vec<u8>, Status>;
@@ -71,15 +67,12 @@ pub(crate) struct Chains {
     waiting: BinaryHeap<Reverse<(u64, u32)>>,
     /// The highest timestamp in any reply so far. New chains are ordered after it.
     after: u64,
-    /// False once the cluster has rejected a request to prepare an intent. Chains then use
-    /// reservations.
-    has_intents: bool,
     log: ChainLog,
     ended: Vec<WindowSlot>,
 }
 
 struct OpenChain {
-    coordinator: ChainCoordinator,
+    coordinator: IntentCoordinator,
     slot: WindowSlot,
     departure: Departure,
     /// The replies to the current round of sub-requests, in the order of those sub-requests.
@@ -132,7 +125,6 @@ impl Chains {
             running: BTreeMap::new(),
             waiting: BinaryHeap::new(),
             after: 0,
-            has_intents: true,
             log: ChainLog {
                 stream,
                 fates: Vec::new(),
@@ -187,7 +179,7 @@ impl Chains {
         self.send_round(sequence, shared);
     }
 
-    fn coordinator(&self, sequence: u32, shared: &ThreadState) -> ChainCoordinator {
+    fn coordinator(&self, sequence: u32, shared: &ThreadState) -> IntentCoordinator {
         let stream = self.log.stream;
         let chain = Chain {
             number: number(shared.target.cluster, u32::from(stream) + 1, sequence, 0),
@@ -197,22 +189,13 @@ impl Chains {
                 .to_vec(),
             across: None,
         };
-        match self.has_intents {
-            true => ChainCoordinator::Intents(Box::new(IntentCoordinator::new(
-                vec![chain.into()],
-                self.after,
-                &[],
-            ))),
-            false => {
-                ChainCoordinator::Reservations(ReservationCoordinator::new(vec![chain], self.after))
-            }
-        }
+        IntentCoordinator::new(vec![chain.into()], self.after, &[])
     }
 
     /// Queues the next round of sub-requests of a chain. If there are none, the chain has ended.
     fn send_round(&mut self, sequence: u32, shared: &mut ThreadState) {
         let running = self.running.get_mut(&sequence).expect("it has not ended");
-        let (requests, news) = running.coordinator.next_round();
+        let (requests, news) = (running.coordinator.asks(), running.coordinator.take_news());
         let count = requests.len();
         running.answers = vec![None; count];
         for (index, request) in requests.into_iter().chain(news).enumerate() {
@@ -234,7 +217,7 @@ impl Chains {
 
     fn end(&mut self, sequence: u32, shared: &mut ThreadState) {
         let ended = self.running.remove(&sequence).expect("it has not ended");
-        let (now, results) = (shared.clock.now(), ended.coordinator.results());
+        let (now, results) = (shared.clock.now(), ended.coordinator.event_results());
         let created = CreateTransferStatus::Created.number();
         let statuses = results.iter().map(|result| result.status.get());
         let refused: Vec<u32> = statuses.filter(|&status| status != created).collect();
@@ -317,8 +300,9 @@ impl Chains {
             }
         };
         let taken = running.coordinator.answered(&answers);
-        let (pause_ns, after) = taken.map_err(|_| ProtocolFault::Head)?;
-        self.after = self.after.max(after);
+        taken.map_err(|_| ProtocolFault::Head)?;
+        self.after = self.after.max(running.coordinator.after());
+        let pause_ns = running.coordinator.pause_ns();
         if pause_ns > 0 {
             self.waiting.push(Reverse((now + pause_ns, sequence)));
         } else {
@@ -327,18 +311,10 @@ impl Chains {
         Ok(())
     }
 
-    /// Handles a rejected sub-request. If the group does not support intents, the chain restarts
-    /// with the older protocol of reservations. Any other rejection abandons the chain, which stays
-    /// in doubt until the nodes resolve it themselves.
+    /// Abandons a chain whose sub-request was rejected. It stays in doubt until the nodes resolve it
+    /// themselves.
     fn rejected(&mut self, sequence: u32, status: Status, shared: &mut ThreadState) {
-        let mut running = self.running.remove(&sequence).expect("it has not ended");
-        let has_intents = matches!(running.coordinator, ChainCoordinator::Intents(_));
-        if has_intents && status == Status::UnknownOperation {
-            self.has_intents = false;
-            running.coordinator = self.coordinator(sequence, shared);
-            self.running.insert(sequence, running);
-            return self.send_round(sequence, shared);
-        }
+        let running = self.running.remove(&sequence).expect("it has not ended");
         let now = shared.clock.now();
         shared
             .tally

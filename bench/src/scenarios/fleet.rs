@@ -8,7 +8,7 @@ use crate::basics::worker::check_stopped;
 use crate::scenarios::roll::page::Event;
 use crate::testbed::{Cluster, Process, poll};
 use serde::Deserialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,14 +18,10 @@ use std::time::Duration;
 
 pub(super) const CLUSTER: u64 = 19;
 /// A short election timeout. With the default of one second, no failover could take under a second.
-const ELECTION_TIMEOUT: &str = "--election-timeout=400ms";
-/// The flags that limit the log. Each entry has the flag's old name (which all versions accept), its
-/// current name, and its value. With the defaults, every restart would read gigabytes from the shared
-/// disk.
-const RETENTION: [(&str, &str, &str); 2] = [
-    ("--image-after", "--snapshot-after", "1GiB"),
-    ("--log-keep", "--log-keep", "2GiB"),
-];
+const ELECTION_TIMEOUT: (&str, &str) = ("--election-timeout", "400ms");
+/// The flags that limit the log, with their values. With the defaults, every restart would read
+/// gigabytes from the shared disk.
+const RETENTION: [(&str, &str); 2] = [("--snapshot-after", "1GiB"), ("--log-keep", "2GiB")];
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The number of times that `await_all` waits for the nodes to catch up. In each round a node
 /// applies what arrived during the previous one, so its lag shrinks.
@@ -49,8 +45,6 @@ pub(crate) struct Fleet<'a> {
     /// The last command that was started.
     command: Option<Process>,
     pub(crate) nodes: Cluster,
-    /// The ids of the nodes that run the older binary.
-    older: BTreeSet<u32>,
     pub(super) clock: Clock,
     /// The steps that the scenario has taken, for its report.
     pub(super) events: Vec<Event>,
@@ -67,9 +61,7 @@ impl<'a> Fleet<'a> {
         let mut nodes = Cluster::new(options, CLUSTER)?;
         let newer = nodes.program.clone();
         nodes.program = older.unwrap_or(&newer).to_owned();
-        // Older versions have a default limit of transfers that the load would reach within
-        // seconds.
-        nodes.format_all(&["--transfers-max=2000000000"])?;
+        nodes.format_all(&[])?;
         nodes.program = newer;
         let mut fleet = Self::of(nodes, clock, stopped);
         (1..=options.replicas).try_for_each(|node| fleet.start(node, older))?;
@@ -81,7 +73,6 @@ impl<'a> Fleet<'a> {
         Self {
             command: None,
             nodes,
-            older: BTreeSet::new(),
             clock,
             events: Vec::new(),
             stopped,
@@ -109,18 +100,9 @@ impl<'a> Fleet<'a> {
     /// running, it is killed first.
     pub(super) fn start(&mut self, node: u32, older: Option<&Path>) -> Result<(), BenchError> {
         let mut flags = self.nodes.options.start_flags.clone();
-        let is_timeout = |flag: &String| flag.starts_with("--election-timeout");
-        self.older.remove(&node);
-        if older.is_some() {
-            self.older.insert(node);
-            flags.retain(|flag| !is_timeout(flag));
-        } else if !flags.iter().any(is_timeout) {
-            flags.push(ELECTION_TIMEOUT.to_owned());
-        }
-        for (former, present, size) in RETENTION {
-            let is_given = |flag: &String| flag.starts_with(former) || flag.starts_with(present);
-            if !flags.iter().any(is_given) {
-                flags.push(format!("{former}={size}"));
+        for (name, value) in [ELECTION_TIMEOUT].into_iter().chain(RETENTION) {
+            if !flags.iter().any(|flag| flag.starts_with(name)) {
+                flags.push(format!("{name}={value}"));
             }
         }
         let command = older.map_or_else(|| self.nodes.command(), Command::new);
@@ -238,10 +220,6 @@ impl<'a> Fleet<'a> {
             let mut ids = fleet.nodes.running().map(|node| fleet.nodes.id(node));
             ids.find(|&node| fleet.led_by(node).contains(&group))
         })
-    }
-
-    pub(super) fn leads_with_older(&self, node: u32) -> bool {
-        self.older.contains(&node) && !self.led_by(node).is_empty()
     }
 
     fn led_by(&self, node: u32) -> Vec<u64> {

@@ -165,7 +165,12 @@ impl Operator<'_> {
         self.fleet
             .note(format!("node {new} joins to replace node {old}"), false);
         self.fleet.start(new, None)?;
-        self.change_disturbed(&["members", "--replace", &format!("{old}={new}={address}")])?;
+        self.change_disturbed(&[
+            "cluster",
+            "members",
+            "--replace",
+            &format!("{old}={new}={address}"),
+        ])?;
         // The node's folder is kept, because deleting it would stall the disk that all nodes share.
         self.fleet.stop(old)?;
         self.fleet
@@ -178,26 +183,24 @@ impl Operator<'_> {
         self.pause(1)
     }
 
-    /// Upgrades the nodes one by one, downgrades and upgrades one of them again, and raises the format
-    /// level. Node 1 comes last, because it leads, and an older version may stop without handing over
-    /// its leadership.
+    /// Upgrades the nodes one by one, downgrades and upgrades one of them again, and completes the
+    /// upgrade.
     fn upgrade(&mut self, older: &Path) -> Result<(), BenchError> {
         let last = self.options.replicas;
         let forth = (1..=last).rev().map(|node| (node, None));
         for (node, program) in forth.chain([(last, Some(older)), (last, None)]) {
             let which = program.map_or("newer", |_| "older");
-            let is_abrupt = self.fleet.leads_with_older(node);
             self.fleet.note(
                 format!("node {node} is started with the {which} program"),
-                is_abrupt,
+                false,
             );
             self.fleet.stop(node)?;
             self.fleet.start(node, program)?;
             self.fleet.await_all()?;
             self.pause(3)?;
         }
-        self.change_disturbed(&["upgrade"])?;
-        self.fleet.note("the level is raised".to_owned(), false);
+        self.change_disturbed(&["cluster", "upgrade"])?;
+        self.fleet.note("the upgrade is complete".to_owned(), false);
         self.pause(3)
     }
 
@@ -212,7 +215,7 @@ impl Operator<'_> {
             if victim == 0 {
                 if self.fleet.kill_command() {
                     self.fleet
-                        .note(format!("quorate {} is killed", words[0]), false);
+                        .note(format!("quorate {} is killed", words[..2].join(" ")), false);
                 }
             } else {
                 let leader = self

@@ -17,7 +17,6 @@
 
 pub mod atlas;
 mod bank;
-#[doc(hidden)]
 pub mod dark;
 pub mod demo;
 mod load;
@@ -91,7 +90,6 @@ pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
 
 /// Runs the benchmark like [`run`], and also reports the latency in each second. Returns `None`
 /// unless the options ask for an outage of each site in turn.
-#[doc(hidden)]
 pub fn run_with_dark_sites(options: &WorldOptions) -> Option<Result<DarkReport, BenchError>> {
     let run = || {
         let atlas = Atlas::read(&options.atlas)?;

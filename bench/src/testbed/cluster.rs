@@ -5,7 +5,7 @@
 //!   removes its temporary folder.
 
 use super::ports::{free_address, free_ports, loopback};
-use super::process::{Process, failed, output, prepare, report_of};
+use super::process::{Process, failed, prepare, report_of};
 use super::wait::{PERIOD, poll};
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
@@ -41,9 +41,13 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// started with the flag for that port.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
+    /// The address for `--tigerbeetle`.
     pub gateway: SocketAddr,
+    /// The address for `--admin`.
     pub admin: SocketAddr,
+    /// The address for `--peering`.
     pub peering: SocketAddr,
+    /// The address for `--http`.
     pub http: SocketAddr,
 }
 
@@ -55,6 +59,7 @@ pub struct Cluster {
     /// The relays between the nodes. There are none unless `link` was called.
     pub(crate) links: Links,
     folder: TempDir,
+    /// The id, the nodes and the groups of the cluster.
     pub target: Target,
     /// The other ports of each node.
     pub ports: Vec<Ports>,
@@ -64,6 +69,8 @@ pub struct Cluster {
     pub program: PathBuf,
     /// True if the nodes must not take settings from this process's environment.
     pub ignores_variables: bool,
+    /// The environment variables that every node and every command gets.
+    pub variables: Vec<(&'static str, String)>,
     /// The options, of which those that concern `quorate format` and `quorate start` are used.
     pub options: Options,
 }
@@ -87,6 +94,7 @@ impl Cluster {
             flags: Vec::new(),
             program: program.map_err(BenchError::io("finding the path of this binary"))?,
             ignores_variables: false,
+            variables: Vec::new(),
             options: options.clone(),
         };
         for _ in 0..options.replicas {
@@ -162,11 +170,6 @@ impl Cluster {
         self.folder.path()
     }
 
-    /// Keeps the folder when the nodes are dropped, so that a failure can be examined.
-    pub fn keep(&mut self) {
-        self.folder.disable_cleanup(true);
-    }
-
     /// Returns a command that runs the `quorate` binary, without arguments yet.
     pub fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
@@ -175,6 +178,7 @@ impl Cluster {
         for name in names.filter(|name| self.ignores_variables && is_setting(name)) {
             command.env_remove(name);
         }
+        command.envs(self.variables.iter().cloned());
         command
     }
 
@@ -194,20 +198,17 @@ impl Cluster {
         self.target.layout()
     }
 
-    /// Returns the command `format` or `restore`, with the flags that place a node in its cluster.
-    fn founding(&self, verb: &str, node: usize) -> Command {
+    /// Returns the command `format` or `backup restore`, with the flags that place a node in its cluster.
+    fn founding(&self, verb: &[&str], node: usize) -> Command {
         let peers = self.target.nodes.iter().enumerate().map(|(to, peer)| {
             let address = self.links.address(node, to).unwrap_or(peer.base);
             format!("{}={address}", peer.id)
         });
         let mut command = self.command();
-        // Older versions know only the short name of the flag.
-        let folder = if verb == "format" {
-            "--data"
-        } else {
-            "--data-dir"
-        };
-        command.args([verb, folder]).arg(self.folder_of(node));
+        command
+            .args(verb)
+            .arg("--data-dir")
+            .arg(self.folder_of(node));
         command.args(["--cluster", &self.target.cluster.to_string()]);
         command.args(["--node", &self.id(node).to_string()]);
         command.args(["--nodes", &peers.collect::<Vec<_>>().join(",")]);
@@ -217,7 +218,7 @@ impl Cluster {
 
     /// Runs `quorate format` for a node, with further flags. Its folder must be empty or missing.
     pub fn format(&self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
-        let (mut command, options) = (self.founding("format", node), &self.options);
+        let (mut command, options) = (self.founding(&["format"], node), &self.options);
         let numbers = [
             ("--groups", Some(options.groups.into())),
             ("--accounts-max", options.accounts_max),
@@ -253,13 +254,13 @@ impl Cluster {
     /// that each has restored. Without a `time` they restore the newest restore point.
     pub fn restore(
         &self,
-        from: &str,
+        store: &str,
         time: Option<u64>,
         flags: &[&str],
     ) -> Result<Vec<u64>, BenchError> {
         let restore = |node| {
-            let mut command = self.founding("restore", node);
-            command.args(["--from", from]).args(flags);
+            let mut command = self.founding(&["backup", "restore"], node);
+            command.args(["--store", store]).args(flags);
             command.args(time.map(|time| format!("--at={time}")));
             let report = report_of(&mut command)?;
             let time = report["time_ns"].as_u64();
@@ -397,16 +398,10 @@ impl Cluster {
         })
     }
 
-    /// Returns the end of a node's stderr, or nothing if the node is not running.
-    pub fn stderr_of(&self, node: usize) -> String {
-        let process = self.processes[node].as_ref();
-        process.map(Process::stderr).unwrap_or_default()
-    }
-
     /// Returns the end of the stderr of every running node that has written something.
     pub fn stderr(&self) -> String {
         let texts = (0..self.count()).filter_map(|node| {
-            let (id, text) = (self.id(node), self.stderr_of(node));
+            let (id, text) = (self.id(node), self.processes[node].as_ref()?.stderr());
             (!text.is_empty()).then(|| format!("node {id}:\n{text}\n"))
         });
         texts.collect()
@@ -464,12 +459,6 @@ impl Cluster {
         };
         (0..self.target.groups)
             .all(|group| self.running().find_map(|node| is_idle(node, group)) == Some(true))
-    }
-
-    /// Runs the binary with these arguments, and returns its stdout followed by its stderr.
-    pub fn run(&self, arguments: &[&str]) -> Result<String, BenchError> {
-        let output = output(self.command().args(arguments))?;
-        Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
 }
 

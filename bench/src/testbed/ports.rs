@@ -1,11 +1,19 @@
 //! Finds free TCP ports on the loopback interface for nodes and relays.
+//!
+//! A port is unbound before its node starts and while that node is down, so another process could
+//! take it. Each process therefore claims whole blocks of ports, and uses only its own. A claim is a UDP
+//! socket on the block's first port, which the kernel releases however the process ends.
 
 use crate::basics::error::BenchError;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 /// The ports that are tried. They lie below the kernel's range for outgoing connections.
 const PORTS: std::ops::Range<u16> = 15_000..32_000;
+/// The number of ports that one claim covers.
+const BLOCK_PORTS: u16 = 64;
 
 /// Returns the loopback address with this port.
 pub fn loopback(port: u16) -> SocketAddr {
@@ -17,23 +25,58 @@ pub fn loopback(port: u16) -> SocketAddr {
 /// The search goes through the entire range before it returns a port again. A node that is down
 /// for a while therefore does not lose its ports to another node of this process.
 pub fn free_ports(count: u32) -> Result<(u16, Vec<TcpListener>), BenchError> {
-    static SEARCHED: AtomicU32 = AtomicU32::new(0);
-    let wanted = u16::try_from(count).expect("the options allow at most 256");
-    // Each process begins its search elsewhere, so that two runs seldom compete for a port.
-    let spread = std::process::id() % 64 * 256;
-    for _ in PORTS {
-        let Some(first) = first_port(
-            spread + SEARCHED.fetch_add(count, Ordering::Relaxed),
-            wanted,
-        ) else {
-            continue;
-        };
-        let sockets = (first..first + wanted).map(|port| TcpListener::bind(loopback(port)));
-        if let Ok(sockets) = sockets.collect() {
-            return Ok((first, sockets));
+    // Each process begins its search elsewhere, so that it seldom meets the claims of others.
+    static SEARCH: LazyLock<Mutex<Search>> = LazyLock::new(|| {
+        Mutex::new(Search::from_position(
+            std::process::id() % 256 * u32::from(BLOCK_PORTS),
+        ))
+    });
+    let mut search = SEARCH.lock().unwrap_or_else(PoisonError::into_inner);
+    search.next(u16::try_from(count).expect("the options allow at most 256"))
+}
+
+/// The search of one process through the range.
+struct Search {
+    position: u32,
+    /// The claims, by the first port of their block.
+    claims: BTreeMap<u16, UdpSocket>,
+}
+
+impl Search {
+    fn from_position(position: u32) -> Self {
+        Self {
+            position,
+            claims: BTreeMap::new(),
         }
     }
-    Err(BenchError::NoPorts { wanted })
+
+    fn next(&mut self, wanted: u16) -> Result<(u16, Vec<TcpListener>), BenchError> {
+        for _ in PORTS {
+            let first = first_port(self.position, wanted);
+            self.position += u32::from(wanted);
+            let is_ours = |first: &u16| (*first..first + wanted).all(|port| self.claim(port));
+            let Some(first) = first.filter(is_ours) else {
+                continue;
+            };
+            let sockets = (first..first + wanted).map(|port| TcpListener::bind(loopback(port)));
+            if let Ok(sockets) = sockets.collect() {
+                return Ok((first, sockets));
+            }
+        }
+        Err(BenchError::NoPorts { wanted })
+    }
+
+    /// Claims the block of a port. Returns false if another process has it.
+    fn claim(&mut self, port: u16) -> bool {
+        let block = port - (port - PORTS.start) % BLOCK_PORTS;
+        match self.claims.entry(block) {
+            Entry::Occupied(_) => true,
+            Entry::Vacant(entry) => {
+                let socket = UdpSocket::bind(loopback(block));
+                socket.map(|socket| entry.insert(socket)).is_ok()
+            }
+        }
+    }
 }
 
 /// Returns the port at this position of the search, unless `count` ports from there would leave the range.
@@ -63,4 +106,17 @@ fn no_port_is_returned_twice_after_the_search_has_wrapped_around() {
         position += u32::from(count);
     }
     assert_eq!(returned.len(), 496);
+}
+
+#[test]
+fn two_searches_from_one_position_share_no_port_although_none_is_bound() {
+    let mut searches = [(); 2].map(|()| Search::from_position(0));
+    let mut returned = std::collections::BTreeSet::new();
+    for nth in 0..100 {
+        let first = searches[nth % 2].next(5).expect("free ports").0;
+        assert!(
+            (first..first + 5).all(|port| returned.insert(port)),
+            "{first}"
+        );
+    }
 }

@@ -14,6 +14,7 @@ const STDERR_MAX: u64 = 4096;
 /// A child process whose stderr goes to a file. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Process {
+    /// The process itself.
     pub child: Child,
     stderr: PathBuf,
 }
@@ -35,8 +36,10 @@ impl Process {
         flags: &[impl AsRef<OsStr>],
         stderr: PathBuf,
     ) -> Result<Self, BenchError> {
-        // Older versions know only the short name of the flag.
-        quorate.args(["start", "--data"]).arg(folder).args(flags);
+        quorate
+            .args(["start", "--data-dir"])
+            .arg(folder)
+            .args(flags);
         Self::spawn(quorate.env("QUORATE_ADMIN", "none"), stderr)
     }
 

@@ -22,18 +22,24 @@ pub struct Regions {
 /// What a map says about one region or decision cluster. Empty lists are left out of the map.
 #[derive(Clone, Debug, Default)]
 pub struct MapEntry {
+    /// The name in its certificate.
     pub name: String,
+    /// The id of its cluster.
     pub cluster: u64,
+    /// The number of groups with which that cluster was formatted.
     pub groups: u32,
     /// The addresses of the ports that accept payments from other regions, or of the relays in front of
     /// them.
     pub peering: Vec<SocketAddr>,
+    /// True for a decision cluster.
     pub decides: bool,
+    /// The ledgers that the region keeps.
     pub ledgers: Vec<RangeInclusive<u32>>,
     /// The accounts that each other region may debit, by the name of that region.
     pub accounts_of: Vec<(String, Vec<u128>)>,
     /// The accounts that record the debt to each other region, by the name of that region.
     pub settlement: Vec<(String, Vec<u128>)>,
+    /// The accounts that take the debts of payments which another region has lost.
     pub suspense: Vec<u128>,
     /// The ids of the lost clusters from which this one was restored.
     pub succeeds: Vec<u64>,
@@ -81,7 +87,7 @@ pub fn map_text(settings: &str, entries: &[MapEntry]) -> String {
         ];
         text += "\n[[region]]\n";
         for (key, value) in lines {
-            // Older versions refuse the keys that they do not know, so defaults are not written.
+            // Defaults are left out, as in a map that a person writes.
             if !["", "[]", "{}", "false"].contains(&value.as_str()) {
                 text += &format!("{key} = {value}\n");
             }
@@ -106,11 +112,6 @@ impl Regions {
     /// Returns the folder of the maps. The certificates are in its subfolder `tls`.
     pub fn folder(&self) -> &Path {
         self.folder.path()
-    }
-
-    /// Keeps the folder when this value is dropped, so that a failure can be examined.
-    pub fn keep(&mut self) {
-        self.folder.disable_cleanup(true);
     }
 
     /// Returns the folder with the certificate of a region.

@@ -14,8 +14,9 @@ use url::Url;
 
 /// The part of an object store that belongs to one cluster.
 #[derive(Debug)]
-pub(crate) struct Store {
-    pub(crate) location: Location,
+pub struct Store {
+    /// The folder or the prefix.
+    pub location: Location,
     /// The folder that contains the store, unless the store is a bucket.
     folder: Option<TempDir>,
     /// The relay through which a bucket is reached, after `allow_outages`.
@@ -25,7 +26,7 @@ pub(crate) struct Store {
 impl Store {
     /// Chooses a folder or prefix for a cluster within `location`. The default is a folder in
     /// `data_dir`.
-    pub(crate) fn new(
+    pub fn new(
         location: Option<&Location>,
         data_dir: Option<&Path>,
         cluster: u64,
@@ -57,8 +58,8 @@ impl Store {
         })
     }
 
-    /// Returns the address for `--cold` and `--from`.
-    pub(crate) fn address(&self) -> String {
+    /// Returns the address for `--cold` and `--store`.
+    pub fn address(&self) -> String {
         let url = match &self.location {
             Location::Folder(path) => Url::from_file_path(path).expect("it is absolute"),
             Location::Bucket(bucket) => {
@@ -75,7 +76,7 @@ impl Store {
     }
 
     /// Prepares for `set_away`. It changes the address of a bucket to that of a relay.
-    pub(crate) fn allow_outages(&mut self) -> Result<(), BenchError> {
+    pub fn allow_outages(&mut self) -> Result<(), BenchError> {
         let Location::Folder(path) = &self.location else {
             return self.relay(0.0);
         };
@@ -84,7 +85,7 @@ impl Store {
     }
 
     /// Changes the address of a bucket to that of a relay with this round-trip time.
-    pub(crate) fn relay(&mut self, round_trip_ms: f64) -> Result<(), BenchError> {
+    pub fn relay(&mut self, round_trip_ms: f64) -> Result<(), BenchError> {
         let Location::Bucket(bucket) = &mut self.location else {
             return Ok(());
         };
@@ -103,7 +104,7 @@ impl Store {
     }
 
     /// Makes all requests to the store fail, or ends that outage.
-    pub(crate) fn set_away(&self, is_away: bool) -> Result<(), BenchError> {
+    pub fn set_away(&self, is_away: bool) -> Result<(), BenchError> {
         if let Some(relay) = &self.relay {
             relay.set(if is_away { State::Closed } else { State::Open });
         }

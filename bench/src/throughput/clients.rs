@@ -116,13 +116,10 @@ pub struct ClientLoad {
     pub uses_gateways: bool,
     /// True to send the load to the HTTP API of a temporary cluster without TLS. The ledger client still
     /// opens the accounts and verifies the result.
-    #[doc(hidden)]
     pub uses_http: bool,
     /// The number of requests in 100 in which one payment of the workload `bank` is refused.
-    #[doc(hidden)]
     pub refusing: u8,
     /// The bytes attached to each transfer. It needs the ledger client.
-    #[doc(hidden)]
     pub attachment_bytes: u16,
     /// The cluster to load instead of a temporary one. Its accounts and transfers stay there for ever.
     pub existing: Option<Existing>,

@@ -1,23 +1,13 @@
-//! The fake replicas' two-phase commit of cross-group chains. A group prepares its part either as an
-//! intent (validated but not executed) or as a reservation (a pending transfer).
+//! The fake replicas' two-phase commit of cross-group chains. A group prepares its part as an intent,
+//! which is validated but not executed.
 
-use crate::fake::{Fault, Group, State};
+use crate::fake::{Fault, State};
 use ledger::instruction::operation::RESERVE;
 use ledger::transaction::{Answer, Reserve, Resolve, State as Stands};
-use ledger::transfer::{Transfer, TransferFlags};
+use ledger::transfer::Transfer;
 use zerocopy::{FromBytes, IntoBytes};
 
 impl State {
-    /// Returns whether a request prepares a cross-group intent although the replicas do not support
-    /// intents.
-    pub(super) fn rejects(&self, operation: u8, body: &[u8]) -> bool {
-        let head = Reserve::read_from_prefix(body)
-            .ok()
-            .filter(|_| operation == RESERVE);
-        self.fault == Fault::NoIntents
-            && head.is_some_and(|(head, _)| head.context().fingerprint != 0)
-    }
-
     /// Executes one or more reserve or resolve requests in a group, and returns the reply's body.
     pub(super) fn transact(&mut self, group: usize, operation: u8, mut body: &[u8]) -> Vec<u8> {
         let mut answers = Vec::new();
@@ -53,17 +43,7 @@ impl State {
 
     fn reserve(&mut self, group: usize, number: u128, event: Transfer) -> Stands {
         for replica in &mut self.replicas {
-            let held = Transfer {
-                id: (number | 1 << 4).into(),
-                pending_id: event.id,
-                flags: TransferFlags::PENDING.0.into(),
-                ..event
-            };
-            if replica[group].reserved.insert(number, event).is_none()
-                && self.fault == Fault::NoIntents
-            {
-                replica[group].store(held.as_bytes().to_vec());
-            }
+            replica[group].reserved.entry(number).or_insert(event);
         }
         Stands::Reserved
     }
@@ -75,31 +55,11 @@ impl State {
         let forgets = self.fault == Fault::HalfChain && self.chains.is_multiple_of(20);
         for replica in &mut self.replicas {
             let event = replica[group].reserved[&number];
-            let post = Transfer {
-                pending_id: (number | 1 << 4).into(),
-                flags: TransferFlags::POST_PENDING_TRANSFER.0.into(),
-                ..event
-            };
-            let post = if self.fault == Fault::NoIntents {
-                post
-            } else {
-                event
-            };
             let is_new = !replica[group].transfers.contains_key(&event.id.get());
             if is_new && !forgets {
-                replica[group].apply(post.as_bytes(), Fault::None);
+                replica[group].apply(event.as_bytes(), Fault::None);
             }
         }
         Stands::Posted
-    }
-}
-
-impl Group {
-    /// Stores a transfer without changing any balance.
-    fn store(&mut self, row: Vec<u8>) {
-        let id = u128::from_le_bytes(*row.first_chunk().expect("a row"));
-        self.stored += 1;
-        self.ids = self.ids.wrapping_add(ledger::id_index::id_hash(id).into());
-        self.transfers.insert(id, row);
     }
 }

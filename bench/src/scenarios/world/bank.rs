@@ -108,12 +108,19 @@ impl Region {
     fn pin_leader(&self, stopped: &AtomicBool) -> Result<(), BenchError> {
         let nodes = self.nodes();
         let others = Vec::from_iter((1..nodes.count()).map(|node| nodes.id(node).to_string()));
-        let at = format!("--at={}", nodes.address(0));
+        let at = format!("--addresses={}", nodes.address(0));
         let mut is_drained = others.is_empty();
         poll(PIN_LIMIT, Duration::from_millis(100), || {
             check_stopped(stopped)?;
             // The command fails while the nodes are starting.
-            let rest = ["members", &at, "--timeout=10s", "--rest", &others.join(",")];
+            let rest = [
+                "cluster",
+                "members",
+                &at,
+                "--timeout=10s",
+                "--rest",
+                &others.join(","),
+            ];
             is_drained = is_drained || output(nodes.command().args(rest))?.status.success();
             let leads = (is_drained && nodes.leads(0)).then_some(());
             Ok(leads.ok_or_else(|| format!("the first node of {} to lead", self.name)))

@@ -126,7 +126,9 @@ impl Loss {
     fn reconcile(&mut self, bank: &Bank) -> Result<(), BenchError> {
         let lost = &bank.regions[self.at];
         let mut command = lost.nodes().command();
-        command.args(["reconcile", "--map"]).arg(bank.map_of(lost));
+        command
+            .args(["payments", "reconcile", "--map"])
+            .arg(bank.map_of(lost));
         for region in &bank.regions {
             let address = region.nodes().address(0);
             command.arg(format!("--region={}={address}", region.name));

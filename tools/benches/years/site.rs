@@ -9,15 +9,15 @@ use cold::location::Location;
 use engine::LedgerClient;
 use serde_json::Value;
 
-use super::Settings;
-use crate::basics::clock::Clock;
-use crate::basics::error::BenchError;
-use crate::basics::host::bytes_below;
-use crate::basics::options::Options;
-use crate::basics::progress::Phase;
-use crate::driver::session::{Session, failed};
-use crate::testbed::store::Store;
-use crate::testbed::{Cluster, PERIOD, poll, report_of, unique_cluster};
+use crate::checks::Settings;
+use bench::clock::Clock;
+use bench::driver::session::{Session, failed};
+use bench::error::BenchError;
+use bench::host::bytes_below;
+use bench::options::Options;
+use bench::progress::Phase;
+use bench::testbed::store::Store;
+use bench::testbed::{Cluster, PERIOD, poll, report_of, unique_cluster};
 
 /// The time within which anything that a check waits for must happen.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -28,32 +28,32 @@ const FORGET_AFTER: Duration = Duration::from_secs(20);
 
 /// When `forget` deletes chapters (files of past transfers) from the object store, it keeps the first
 /// `KEPT` of every `KEPT_EVERY`.
-pub(super) const KEPT_EVERY: u64 = 512;
+pub(crate) const KEPT_EVERY: u64 = 512;
 const KEPT: u64 = 16;
 
 /// The nodes of a check, with their store.
-pub(super) struct Site {
+pub(crate) struct Site {
     // This field is dropped first, so that the nodes have ended when the store's folder is removed.
-    pub(super) nodes: Cluster,
-    pub(super) store: Store,
-    pub(super) clock: Clock,
+    pub(crate) nodes: Cluster,
+    pub(crate) store: Store,
+    pub(crate) clock: Clock,
 }
 
 /// The memory, mappings, file descriptors and disk space that a node's process uses.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Footprint {
-    pub(super) resident_bytes: u64,
+pub(crate) struct Footprint {
+    pub(crate) resident_bytes: u64,
     /// The number of memory-mapped chapter files, and the number of all memory mappings.
-    pub(super) chapters: u64,
-    pub(super) mappings: u64,
-    pub(super) descriptors: u64,
+    pub(crate) chapters: u64,
+    pub(crate) mappings: u64,
+    pub(crate) descriptors: u64,
     /// The bytes of the data folder without the log.
-    pub(super) file_bytes: u64,
+    pub(crate) file_bytes: u64,
 }
 
 impl Footprint {
     /// Returns the larger value of each figure.
-    pub(super) fn max(self, other: Self) -> Self {
+    pub(crate) fn max(self, other: Self) -> Self {
         Self {
             resident_bytes: self.resident_bytes.max(other.resident_bytes),
             chapters: self.chapters.max(other.chapters),
@@ -66,7 +66,7 @@ impl Footprint {
 
 impl Site {
     /// Prepares this many nodes without formatting them. The store is a folder unless `location` is given.
-    pub(super) fn new(
+    pub(crate) fn new(
         settings: &Settings,
         replicas: u32,
         location: Option<&Location>,
@@ -75,7 +75,7 @@ impl Site {
         let (clock, data_dir) = (Clock::start(), settings.data_dir.as_deref());
         let options = Options {
             replicas,
-            program: Some(settings.program.clone()),
+            program: Some(env!("CARGO_BIN_EXE_quorate").into()),
             data_dir: settings.data_dir.clone(),
             io: settings.io,
             ..Options::default()
@@ -92,17 +92,17 @@ impl Site {
     }
 
     /// Formats and starts all nodes, with these flags for `quorate format`.
-    pub(super) fn found(&mut self, flags: &[&str]) -> Result<(), BenchError> {
+    pub(crate) fn found(&mut self, flags: &[&str]) -> Result<(), BenchError> {
         self.nodes.format_all(flags)?;
         self.start_all()
     }
 
-    pub(super) fn start_all(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn start_all(&mut self) -> Result<(), BenchError> {
         (0..self.nodes.count()).try_for_each(|node| self.start(node, &[]))
     }
 
     /// Starts a node with at most 4,096 descriptors.
-    pub(super) fn start(&mut self, node: usize, more: &[&str]) -> Result<(), BenchError> {
+    pub(crate) fn start(&mut self, node: usize, more: &[&str]) -> Result<(), BenchError> {
         let mut command = Command::new("sh");
         command.args(["-c", r#"ulimit -n 4096 && exec "$0" "$@""#]);
         command.arg(&self.nodes.program);
@@ -112,7 +112,7 @@ impl Site {
     }
 
     /// Makes the nodes encrypt their disks.
-    pub(super) fn use_keys(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn use_keys(&mut self) -> Result<(), BenchError> {
         let file = self.nodes.folder().join("keys");
         report_of(self.nodes.command().args(["keys", "new"]).arg(&file))?;
         self.nodes
@@ -121,27 +121,27 @@ impl Site {
         Ok(())
     }
 
-    pub(super) fn command(&self, words: &[&str]) -> Result<Value, BenchError> {
+    pub(crate) fn command(&self, words: &[&str]) -> Result<Value, BenchError> {
         report_of(&mut self.nodes.remote_command(words))
     }
 
-    pub(super) fn client(&self) -> Result<LedgerClient, BenchError> {
+    pub(crate) fn client(&self) -> Result<LedgerClient, BenchError> {
         LedgerClient::new(self.nodes.layout()).map_err(failed)
     }
 
-    pub(super) fn session(&self) -> Result<Session, BenchError> {
+    pub(crate) fn session(&self) -> Result<Session, BenchError> {
         self.client().map(Session::from)
     }
 
     /// Returns the number at a JSON pointer in a node's status, or 0 if there is none.
-    pub(super) fn number(&self, node: usize, pointer: &str) -> u64 {
+    pub(crate) fn number(&self, node: usize, pointer: &str) -> u64 {
         let status = self.nodes.status(node).unwrap_or_default();
         let number = status.first().and_then(|it| it.pointer(pointer)?.as_u64());
         number.unwrap_or(0)
     }
 
     /// Returns whether a node has everything that was committed just before the call, and may vote.
-    pub(super) fn has_caught_up(&self, node: usize, commit: u64) -> bool {
+    pub(crate) fn has_caught_up(&self, node: usize, commit: u64) -> bool {
         let group = self.nodes.groups(node).and_then(|mut all| all.pop());
         group.is_some_and(|group| {
             group["applied"].as_u64() >= Some(commit.max(1))
@@ -151,7 +151,7 @@ impl Site {
     }
 
     /// Waits until `has_happened` returns true, and returns the nanoseconds that this took.
-    pub(super) fn until(
+    pub(crate) fn until(
         &mut self,
         what: &str,
         mut has_happened: impl FnMut(&Self) -> bool,
@@ -165,14 +165,14 @@ impl Site {
     }
 
     /// Waits until the first node's disk no longer has this many of the oldest rows.
-    pub(super) fn until_evicted(&mut self, rows: u64) -> Result<(), BenchError> {
+    pub(crate) fn until_evicted(&mut self, rows: u64) -> Result<(), BenchError> {
         let has_left = |site: &Self| site.number(0, "/history/rows_elsewhere") >= rows;
         self.until("old history leaving the disk", has_left)
             .map(drop)
     }
 
     /// Kills the only node, and returns the nanoseconds from its start until it answers.
-    pub(super) fn restart(&mut self) -> Result<u64, BenchError> {
+    pub(crate) fn restart(&mut self) -> Result<u64, BenchError> {
         let commit = self.number(0, "/groups/0/commit");
         self.nodes.kill(&[0])?;
         let began = self.clock.now();
@@ -183,7 +183,7 @@ impl Site {
     }
 
     /// Returns the resources that the first node uses now.
-    pub(super) fn footprint(&self) -> Footprint {
+    pub(crate) fn footprint(&self) -> Footprint {
         let process = PathBuf::from(format!("/proc/{}", self.nodes.pid(0).as_raw_nonzero()));
         let text = |name| text_of(&process.join(name));
         let pages = text("statm")
@@ -202,7 +202,7 @@ impl Site {
     }
 
     /// Returns the nanoseconds of processor time that the first node has used.
-    pub(super) fn processor_ns(&self) -> u64 {
+    pub(crate) fn processor_ns(&self) -> u64 {
         let stat = format!("/proc/{}/stat", self.nodes.pid(0).as_raw_nonzero());
         let stat = text_of(Path::new(&stat));
         let times = stat.rsplit(") ").next().unwrap_or_default().split(' ');
@@ -211,7 +211,7 @@ impl Site {
     }
 
     /// Returns the bytes that the first node has read from the disk since its start.
-    pub(super) fn disk_read_bytes(&self) -> u64 {
+    pub(crate) fn disk_read_bytes(&self) -> u64 {
         let counts = format!("/proc/{}/io", self.nodes.pid(0).as_raw_nonzero());
         let counts = text_of(Path::new(&counts));
         let mut lines = counts.lines();
@@ -222,7 +222,7 @@ impl Site {
     /// Deletes most files of old transfers from the object store if it is a folder, so that a long run
     /// fits on a small disk. The checks read only rows that are kept.
     /// `docs/internals/formats-backup.md` describes the files' names.
-    pub(super) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         let Location::Folder(store) = &self.store.location else {
             return;
         };

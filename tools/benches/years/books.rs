@@ -11,15 +11,15 @@ use ledger::transfer::Transfer;
 use net::tigerbeetle::operation::GET_ACCOUNT_BALANCES;
 use zerocopy::FromZeros;
 
-use crate::basics::clock::Clock;
-use crate::basics::error::BenchError;
-use crate::driver::audit::as_sent;
-use crate::driver::script::scatter;
-use crate::driver::session::{Session, failed};
-use crate::driver::{Driver, fill};
+use bench::clock::Clock;
+use bench::driver::as_sent;
+use bench::driver::scatter;
+use bench::driver::session::{Session, failed};
+use bench::driver::{Driver, fill};
+use bench::error::BenchError;
 
 /// The number of rows in a chapter, which is an immutable file of past transfers.
-pub(super) const CHAPTER: u64 = 1 << 16;
+pub(crate) const CHAPTER: u64 = 1 << 16;
 
 const ACCOUNTS: u64 = 10_000;
 
@@ -30,29 +30,29 @@ const RARE_EVERY: u64 = 9_973;
 const RARE_UNTIL: u64 = 7 * CHAPTER;
 
 /// The first `HOLDS` transfers are pending, and stay open until a check posts them.
-pub(super) const HOLDS: u64 = 5_000;
+pub(crate) const HOLDS: u64 = 5_000;
 
 /// The transfers in each batch of payments, which are offered at 50,000 a second.
 const BATCH: u64 = 50;
 const BATCHES_PER_S: f64 = 1_000.0;
 
 /// A client of a check's ledger.
-pub(super) struct Books {
-    pub(super) session: Session,
+pub(crate) struct Books {
+    pub(crate) session: Session,
     has_random_ids: bool,
     /// The number of the next transfer.
-    pub(super) next: u64,
+    pub(crate) next: u64,
     /// The number of the next pending transfer to post.
     posted: u64,
 }
 
 /// Returns a driver that sends payments at a fixed rate, starting at once.
-pub(super) fn steady(clock: Clock) -> Driver {
+pub(crate) fn steady(clock: Clock) -> Driver {
     Driver::steady(clock, BATCHES_PER_S)
 }
 
 /// Fails unless these are the results of transfers that existed already.
-pub(super) fn all_exist(results: &[CreateResult]) -> Result<(), BenchError> {
+pub(crate) fn all_exist(results: &[CreateResult]) -> Result<(), BenchError> {
     let exists = Some(CreateTransferStatus::Exists);
     match results.iter().find(|it| it.transfer_status() != exists) {
         Some(other) => Err(failed(format!("an event got the status {}", other.status))),
@@ -66,7 +66,7 @@ fn require(holds: bool, otherwise: &str) -> Result<(), BenchError> {
 
 impl Books {
     /// Creates the accounts.
-    pub(super) fn open(session: Session, has_random_ids: bool) -> Result<Self, BenchError> {
+    pub(crate) fn open(session: Session, has_random_ids: bool) -> Result<Self, BenchError> {
         let account = |id: u64| Account::new(id.into(), 1, 1).with_flags(AccountFlags::HISTORY);
         fill(&session, (1..=ACCOUNTS).map(account), || Ok(()))?;
         Ok(Self {
@@ -78,7 +78,7 @@ impl Books {
     }
 
     /// Returns a client of the same ledger that uses another session.
-    pub(super) const fn through(&self, session: Session) -> Self {
+    pub(crate) const fn through(&self, session: Session) -> Self {
         Self { session, ..*self }
     }
 
@@ -92,7 +92,7 @@ impl Books {
         }
     }
 
-    pub(super) fn transfer(&self, number: u64) -> Transfer {
+    pub(crate) fn transfer(&self, number: u64) -> Transfer {
         let (debit, apart) = (
             scatter(number, ACCOUNTS - 1),
             scatter(!number, ACCOUNTS - 2),
@@ -121,7 +121,7 @@ impl Books {
     }
 
     /// Sends transfers as fast as possible until there are `end`, and keeps calling `look` meanwhile.
-    pub(super) fn fill(&mut self, end: u64, mut look: impl FnMut()) -> Result<(), BenchError> {
+    pub(crate) fn fill(&mut self, end: u64, mut look: impl FnMut()) -> Result<(), BenchError> {
         let go_on = || {
             look();
             Ok(())
@@ -134,7 +134,7 @@ impl Books {
 
     /// Sends batches at the driver's pace, and returns their latencies. Every 200th batch also
     /// posts an old pending transfer if `posts` is set.
-    pub(super) fn pay(
+    pub(crate) fn pay(
         &mut self,
         session: &Session,
         driver: &Driver,
@@ -152,7 +152,7 @@ impl Books {
     }
 
     /// Sends this many transfers between accounts with ids up to `accounts`.
-    pub(super) fn spread(&mut self, accounts: u64, count: u64) -> Result<(), BenchError> {
+    pub(crate) fn spread(&mut self, accounts: u64, count: u64) -> Result<(), BenchError> {
         let transfer = |number: u64| {
             let debit = u128::from(2 + scatter(number, accounts - 2));
             let transfer = Transfer::new(self.id(number), 1, 1).between(debit, debit + 1);
@@ -165,13 +165,13 @@ impl Books {
     }
 
     /// Sends these transfers again, and fails unless all answer `exists`.
-    pub(super) fn repeat(&self, numbers: impl Iterator<Item = u64>) -> Result<(), BenchError> {
+    pub(crate) fn repeat(&self, numbers: impl Iterator<Item = u64>) -> Result<(), BenchError> {
         let transfers = Vec::from_iter(numbers.map(|number| self.transfer(number)));
         (transfers.chunks(1_000)).try_for_each(|batch| all_exist(&self.session.submit(batch)?))
     }
 
     /// Fails unless a lookup finds these transfers as they were sent, and returns them.
-    pub(super) fn look_up(
+    pub(crate) fn look_up(
         &self,
         numbers: impl Iterator<Item = u64>,
     ) -> Result<Vec<Transfer>, BenchError> {
@@ -185,7 +185,7 @@ impl Books {
 
     /// Fails unless the statement and the past balances of `RARE_ACCOUNT` are right, and returns the
     /// statement.
-    pub(super) fn statement(&self) -> Result<Vec<Transfer>, BenchError> {
+    pub(crate) fn statement(&self) -> Result<Vec<Transfer>, BenchError> {
         let mut filter = AccountFilter::new_zeroed();
         (filter.account_id, filter.limit) = (RARE_ACCOUNT.into(), 1_000.into());
         filter.flags = (AccountFilter::DEBITS | AccountFilter::CREDITS).into();
@@ -212,7 +212,7 @@ impl Books {
     /// Verifies the ledger's answers about its first transfers and about a sample of `numbers`, and
     /// that one of its first pending transfers can be posted. Returns the answers, which have the
     /// ledger's timestamps.
-    pub(super) fn prove(&mut self, numbers: Range<u64>) -> Result<Vec<Transfer>, BenchError> {
+    pub(crate) fn prove(&mut self, numbers: Range<u64>) -> Result<Vec<Transfer>, BenchError> {
         let length = numbers.end - numbers.start;
         let sample = (0..200).map(|nth| numbers.start + scatter(nth, length));
         self.repeat(sample.clone())?;

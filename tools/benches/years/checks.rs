@@ -3,54 +3,44 @@
 //! Each check prints its figures as it goes. A wrong answer ends it with an error, and a figure that
 //! misses its bound makes it fail at the end.
 
-mod books;
-mod growth;
-mod lifecycle;
-mod site;
-mod splitting;
-mod store_trouble;
-
 use std::path::PathBuf;
 
 use cold::location::Location;
 
-use crate::basics::error::BenchError;
+use bench::error::BenchError;
+
+use crate::{growth, lifecycle, splitting, store_trouble};
 
 /// The settings of a run of checks.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Settings {
-    /// The binary that the nodes run.
-    pub program: PathBuf,
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
     /// The I/O driver of the nodes.
-    pub io: crate::basics::options::Io,
-    /// The binary of an older version, which the check `upgrade` needs.
-    pub older: Option<PathBuf>,
+    pub(crate) io: bench::options::Io,
     /// A bucket at an endpoint on this machine, which the check `retries` needs.
-    pub bucket: Option<Location>,
+    pub(crate) bucket: Option<Location>,
     /// The folder for the nodes and the store. The default is the system's temporary folder.
-    pub data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// The number of transfers or accounts, instead of the check's default.
-    pub size: Option<u64>,
+    pub(crate) size: Option<u64>,
     /// True for a quick run, which uses small sizes and enforces no bounds on times, rates and the size
     /// of snapshots.
-    pub is_quick: bool,
+    pub(crate) is_quick: bool,
 }
 
 /// One of the checks.
 #[derive(Debug)]
-pub struct Check {
+pub(crate) struct Check {
     /// The name by which the check is selected.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// A sentence that says what the check does and demands.
-    pub does: &'static str,
+    pub(crate) does: &'static str,
     /// The number of transfers or accounts in a full run and in a quick one.
     sizes: [u64; 2],
     run: fn(&mut CheckRun<'_>) -> Result<(), BenchError>,
 }
 
 /// All checks.
-pub const CHECKS: &[Check] = &[
+pub(crate) const CHECKS: &[Check] = &[
     Check {
         name: "rising",
         does: "Four billion transfers run on one node with keys and 4,096 descriptors. At the end, rate, memory and restart time are within 10 % of those after a twentieth.",
@@ -93,18 +83,12 @@ pub const CHECKS: &[Check] = &[
         sizes: [100_000_000, 5_000_000],
         run: splitting::split,
     },
-    Check {
-        name: "upgrade",
-        does: "Three nodes and the store of an older version are upgraded under load, move the horizon and are restored, with equal answers.",
-        sizes: [10_000_000, 1_000_000],
-        run: lifecycle::upgrade,
-    },
 ];
 
 impl Check {
     /// Runs the check, and passes each line of its report to `say`. Returns whether all figures kept
     /// to their bounds.
-    pub fn run(&self, settings: &Settings, say: &dyn Fn(&str)) -> Result<bool, BenchError> {
+    pub(crate) fn run(&self, settings: &Settings, say: &dyn Fn(&str)) -> Result<bool, BenchError> {
         let mut run = CheckRun {
             settings,
             size: (settings.size).unwrap_or(self.sizes[usize::from(settings.is_quick)]),
@@ -115,27 +99,28 @@ impl Check {
     }
 }
 
-struct CheckRun<'a> {
-    settings: &'a Settings,
-    size: u64,
+/// A check that is under way.
+pub(crate) struct CheckRun<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) size: u64,
     say: &'a dyn Fn(&str),
     has_passed: bool,
 }
 
 impl CheckRun<'_> {
-    fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         (self.say)(&format!("        {text}"));
     }
 
     /// Reports a figure that does not depend on the machine's speed, and fails the check unless
     /// `holds`.
-    fn demand(&mut self, holds: bool, text: &str) {
+    pub(crate) fn demand(&mut self, holds: bool, text: &str) {
         self.has_passed &= holds;
         (self.say)(&format!("{:<8}{text}", if holds { "ok" } else { "MISSED" }));
     }
 
     /// Reports a figure whose bound applies only to a full run.
-    fn expect(&mut self, holds: bool, text: &str) {
+    pub(crate) fn expect(&mut self, holds: bool, text: &str) {
         match self.settings.is_quick {
             true => self.note(text),
             false => self.demand(holds, text),

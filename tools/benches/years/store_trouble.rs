@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::CheckRun;
-use super::books::{Books, CHAPTER, all_exist, steady};
-use super::site::Site;
-use crate::basics::error::BenchError;
-use crate::basics::text::{duration, grouped};
-use crate::driver::script::scatter;
-use crate::driver::session::{TIMEOUT, failed};
+use crate::books::{Books, CHAPTER, all_exist, steady};
+use crate::checks::CheckRun;
+use crate::site::Site;
+use bench::driver::scatter;
+use bench::driver::session::{TIMEOUT, failed};
+use bench::error::BenchError;
+use bench::text::{duration, grouped};
 
 /// The flags of a node that keeps as little as possible on its disk.
-pub(super) const SMALL_DISK: &str = "--cold-disk=0 --snapshot-after=64MiB --log-keep=128MiB";
+pub(crate) const SMALL_DISK: &str = "--cold-disk=0 --snapshot-after=64MiB --log-keep=128MiB";
 
 /// Fills the ledger, waits until its first half is only in the store, and empties the node's cache.
 fn age(run: &CheckRun<'_>, site: &mut Site) -> Result<Books, BenchError> {
@@ -23,7 +23,7 @@ fn age(run: &CheckRun<'_>, site: &mut Site) -> Result<Books, BenchError> {
     Ok(books)
 }
 
-pub(super) fn retries(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
+pub(crate) fn retries(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let bucket = run.settings.bucket.as_ref().ok_or(BenchError::Option {
         option: "--bucket",
         given: "nothing".to_owned(),
@@ -73,7 +73,7 @@ pub(super) fn retries(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     site.nodes.close()
 }
 
-pub(super) fn outage(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
+pub(crate) fn outage(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut site = Site::new(run.settings, 1, None, SMALL_DISK)?;
     site.store.allow_outages()?;
     let mut books = age(run, &mut site)?;

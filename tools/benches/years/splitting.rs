@@ -1,12 +1,12 @@
 //! The check that the cost of splitting a group does not grow with the number of its past transfers.
 
-use super::CheckRun;
-use super::books::Books;
-use super::site::Site;
-use super::store_trouble::SMALL_DISK;
-use crate::basics::error::BenchError;
-use crate::basics::host::bytes_below;
-use crate::basics::text::{bytes, duration};
+use crate::books::Books;
+use crate::checks::CheckRun;
+use crate::site::Site;
+use crate::store_trouble::SMALL_DISK;
+use bench::error::BenchError;
+use bench::host::bytes_below;
+use bench::text::{bytes, duration};
 
 /// The number of transfers in the small group that serves as the baseline.
 const FEW: u64 = 1_000_000;
@@ -14,7 +14,7 @@ const FEW: u64 = 1_000_000;
 /// The number of splits of which the median is taken.
 const SPLITS: u32 = 5;
 
-pub(super) fn split(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
+pub(crate) fn split(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let (few, many) = (median_split(run, FEW)?, median_split(run, run.size)?);
     run.expect(
         many <= 2 * few,
@@ -47,7 +47,7 @@ fn median_split(run: &mut CheckRun<'_>, transfers: u64) -> Result<u64, BenchErro
     ));
     books.prove(0..transfers)?;
     let now = site.clock.started_unix_ms() * 1_000_000 + site.clock.now();
-    books.fill(transfers + 2 * super::books::HOLDS, || ())?;
+    books.fill(transfers + 2 * crate::books::HOLDS, || ())?;
     site.until("a restore point", |site| {
         site.command(&["status"])
             .is_ok_and(|it| it["backup"]["newest_ns"].as_u64() > Some(now))

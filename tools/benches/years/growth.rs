@@ -2,12 +2,12 @@
 
 use ledger::account::Account;
 
-use super::CheckRun;
-use super::books::{Books, CHAPTER};
-use super::site::{Footprint, KEPT_EVERY, Site};
-use crate::basics::error::BenchError;
-use crate::basics::text::{bytes, duration, grouped, short};
-use crate::driver::fill;
+use crate::books::{Books, CHAPTER};
+use crate::checks::CheckRun;
+use crate::site::{Footprint, KEPT_EVERY, Site};
+use bench::driver::fill;
+use bench::error::BenchError;
+use bench::text::{bytes, duration, grouped, short};
 
 const SECOND: u64 = 1_000_000_000;
 const GB: u64 = 1_000_000_000;
@@ -107,7 +107,7 @@ fn restart_ns(run: &CheckRun<'_>, site: &mut Site, books: &mut Books) -> Result<
     Ok(times[times.len() / 2])
 }
 
-pub(super) fn rising(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
+pub(crate) fn rising(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut site = open(run, true, "")?;
     let mut books = Books::open(site.session()?, false)?;
     let (step, mut peak, mut measured) = (run.size / 40, Footprint::default(), Vec::new());
@@ -169,7 +169,7 @@ pub(super) fn rising(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     site.nodes.close()
 }
 
-pub(super) fn random(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
+pub(crate) fn random(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let (tenth, mut rates) = (run.size / 10, Vec::new());
     // The cache has room for the index entries of all ids, and for merging a quarter of those
     // entries.
@@ -191,7 +191,7 @@ pub(super) fn random(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     Ok(())
 }
 
-pub(super) fn accounts(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
+pub(crate) fn accounts(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut site = Site::new(
         run.settings,
         1,
