@@ -8,21 +8,15 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, document_of, output_of, quorate, results_of};
+use crate::processes::{document_of, output_of, quorate, results_of};
 use crate::shell::Shell;
 
 /// The time 2026-06-01T00:00:00Z, in nanoseconds since the Unix epoch.
 const JUNE: u64 = 1_780_272_000_000_000_000;
 const DAY: u64 = 86_400_000_000_000;
 
-/// Returns a shell whose commands are addressed to one node.
-fn shell_at(cluster: &Cluster, node: usize) -> Shell {
-    let flags = format!("--cluster {CLUSTER} --addresses {}", cluster.address(node));
-    cluster.local().with(&flags)
-}
-
 fn json(shell: &Shell, line: &str) -> Value {
-    shell.document(&format!("balance {line}"))
+    shell.document(&format!("account balance {line}"))
 }
 
 /// Imports the test's history. Accounts 1001 and 1002 date from the end of May, and account 7 from
@@ -57,7 +51,7 @@ fn assert_same_by_settings(folder: &str, then: &Value) {
     std::fs::write(&file, format!("data_dir = '{folder}'")).expect("room");
     let unused = free_address(1).to_string();
     for variable in [None, Some(("QUORATE_ADDRESSES", &unused))] {
-        let mut command = quorate(&["balance", "1001", "7", "--at", "2026-06-03"]);
+        let mut command = quorate(&["account", "balance", "1001", "7", "--at", "2026-06-03"]);
         command.args(["--output", "json", "--config"]).arg(&file);
         let report = document_of(command.envs(variable));
         assert_eq!(report["accounts"], then["accounts"], "{report}");
@@ -66,8 +60,8 @@ fn assert_same_by_settings(folder: &str, then: &Value) {
 
 #[test]
 fn balances_are_told_at_any_date_and_sums_for_any_period() {
-    let cluster = Cluster::of(3).groups(2).started();
-    let shell = shell_at(&cluster, 1);
+    let cluster = Cluster::of(1).groups(2).started();
+    let shell = cluster.remote();
     live(&LedgerClient::new(cluster.layout()).expect("a client"));
 
     let now = json(&shell, "1001 0x3ea");
@@ -78,7 +72,7 @@ fn balances_are_told_at_any_date_and_sums_for_any_period() {
     assert_eq!(then["accounts"][0]["debits_posted"], 6);
     assert_eq!(then["accounts"][1]["existed"], false, "{then}");
     assert_same_by_settings(&cluster.folder_of(0).display().to_string(), &then);
-    let text = shell.text("balance 1001 7 --at 2026-06-03T00:00Z");
+    let text = shell.text("account balance 1001 7 --at 2026-06-03T00:00Z");
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 3, "{text}");
     assert!(
@@ -92,7 +86,7 @@ fn balances_are_told_at_any_date_and_sums_for_any_period() {
 
     let weeks = json(
         &shell,
-        "1001 --from 2026-06-03 --to 2026-06-14 --every week",
+        "1001 --since 2026-06-03 --to 2026-06-14 --every week",
     );
     let weeks = &weeks["accounts"][0]["periods"];
     // The first period runs from Wednesday to Sunday, and the second is a complete week.
@@ -117,15 +111,15 @@ fn balances_are_told_at_any_date_and_sums_for_any_period() {
 
 #[test]
 fn wrong_questions_are_answered_with_value_origin_cause_and_fix() {
-    let cluster = Cluster::of(3).groups(2).started();
-    let shell = shell_at(&cluster, 0);
+    let cluster = Cluster::of(1).groups(2).started();
+    let shell = cluster.remote();
     live(&LedgerClient::new(cluster.layout()).expect("a client"));
     for (line, code, part) in [
         ("1001 --at 30.06.2026", "E1001", "30.06.2026"),
         ("3e9", "E1001", "0x3e9"),
         ("1001 --at 2199-01-01", "E1002", "is in the future"),
         (
-            "1001 --from 2026-06-02 --to 2026-06-01",
+            "1001 --since 2026-06-02 --to 2026-06-01",
             "E1002",
             "ends before that",
         ),
@@ -184,16 +178,16 @@ fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_onc
     let cases: [(&str, &[u64]); 12] = [
         ("--every month", &[11, 111_100]),
         ("--every month --time-zone Europe/Berlin", &[1, 11_110, 100_000]),
-        ("--every month --from 2025-09[Europe/Berlin]", &[1, 11_110, 100_000]),
-        ("--every month --from 2025-09-01T00:00+02:00 --to now", &[1, 11_110, 100_000]),
+        ("--every month --since 2025-09[Europe/Berlin]", &[1, 11_110, 100_000]),
+        ("--every month --since 2025-09-01T00:00+02:00 --to now", &[1, 11_110, 100_000]),
         ("--every day --time-zone Europe/Berlin", &[1, 10, 11_100, 100_000]),
-        ("--every hour --time-zone Europe/Berlin --from 2025-10-26 --to 2025-10-26", &[100, 1_000, 10_000]),
+        ("--every hour --time-zone Europe/Berlin --since 2025-10-26 --to 2025-10-26", &[100, 1_000, 10_000]),
         ("--every hour --time-zone -05:30", &[11, 100, 1_000, 10_000, 100_000]),
         ("--to 2025-09-30T23:59:59+02:00", &[1]),
         ("--before 2025-10-01T00:00+02:00", &[1]),
-        ("--from 2025-10-01T00:00+02:00 --to 9999-12-31", &[111_110]),
+        ("--since 2025-10-01T00:00+02:00 --to 9999-12-31", &[111_110]),
         ("--to 1970-01-01T00:00Z", &[]),
-        ("--from 1970-01-01+09:00", &[111_111]),
+        ("--since 1970-01-01+09:00", &[111_111]),
     ];
     for (line, expected) in cases {
         let report = query(&format!("2 {line}"));
@@ -203,7 +197,7 @@ fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_onc
             .filter_map(|it| it["credits_posted"].as_u64());
         assert_eq!(sums.collect::<Vec<_>>(), expected, "{line}");
     }
-    let report = query("2 --every month --from 2025-11 --time-zone Europe/Berlin");
+    let report = query("2 --every month --since 2025-11 --time-zone Europe/Berlin");
     let november = &report["accounts"][0]["periods"][0];
     assert_eq!(november["begin"], "2025-10-31T23:00:00Z");
     assert_eq!(november["begin_local"], "2025-11-01T00:00:00+01:00");
@@ -211,11 +205,11 @@ fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_onc
         query("2 --at 1970-01-01T00:00:00Z")["accounts"][0]["existed"],
         false
     );
-    let mixed = query("2 --every day --from 2025-09-01+02:00 --to 2025-11-30+01:00");
+    let mixed = query("2 --every day --since 2025-09-01+02:00 --to 2025-11-30+01:00");
     assert_eq!(mixed["error"]["code"], "E1002", "{mixed}");
     let mut shared = cluster
         .remote()
-        .command("balance 2 --to 2025-10-01T00:00+02:00");
+        .command("account balance 2 --to 2025-10-01T00:00+02:00");
     let warning = output_of(shared.env_remove("QUORATE_LOG")).stderr;
     assert!(String::from_utf8_lossy(&warning).contains("end this one with --before"));
 }

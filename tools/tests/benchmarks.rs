@@ -12,7 +12,7 @@ use zerocopy::FromZeros;
 use crate::cluster::Cluster;
 use crate::processes::{CLUSTER, output_of, quorate, results_of};
 
-const SMALL: &str = "--accounts 50 --warmup 0s --io threads";
+const SMALL: &str = "--accounts 50 --warmup 0s";
 
 fn bench(folder: &Path, line: &str) -> Output {
     let mut command = quorate(&["bench"]);
@@ -81,24 +81,31 @@ fn a_bank_with_refusals_is_verified_with_tls_keys_a_backup_and_rules() {
 }
 
 #[test]
-fn a_bank_is_verified_and_timed_where_its_requests_enter_the_node() {
-    for (protocol, front_end) in [("http", "http"), ("tigerbeetle", "gateway")] {
-        let base = tempfile::tempdir().expect("a temporary folder");
-        let flags = "--replicas 1 --workload bank --clients 4 --batch 50 --duration 2s";
-        let report = report(
-            base.path(),
-            &format!("{SMALL} {flags} --protocol {protocol}"),
-        );
-        assert_eq!(report["passed"], true, "{report}");
-        assert!(report["correctness"]["verified"].as_u64() > Some(0));
-        assert_contains!(
-            report["details"]["threads"].to_string(),
-            &format!("{front_end}-0")
-        );
-        for kind in ["write", "read"] {
-            let stage = &report["latency"]["stages"][format!("{front_end}.{kind}")];
-            assert!(stage["count"].as_u64() > Some(0), "{report}");
-        }
+fn a_bank_is_verified_and_timed_at_the_http_api() {
+    is_verified_and_timed("http", "http");
+}
+
+#[test]
+fn a_bank_is_verified_and_timed_at_the_gateway() {
+    is_verified_and_timed("tigerbeetle", "gateway");
+}
+
+fn is_verified_and_timed(protocol: &str, front_end: &str) {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let flags = "--replicas 1 --workload bank --clients 4 --batch 50 --duration 2s";
+    let report = report(
+        base.path(),
+        &format!("{SMALL} {flags} --protocol {protocol}"),
+    );
+    assert_eq!(report["passed"], true, "{report}");
+    assert!(report["correctness"]["verified"].as_u64() > Some(0));
+    assert_contains!(
+        report["details"]["threads"].to_string(),
+        &format!("{front_end}-0")
+    );
+    for kind in ["write", "read"] {
+        let stage = &report["latency"]["stages"][format!("{front_end}.{kind}")];
+        assert!(stage["count"].as_u64() > Some(0), "{report}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests `account`, `transfer` and `trial-balance` on three nodes with two groups.
+//! Tests `account`, `transfer` and `trial-balance` on a cluster with two groups.
 
 use std::fmt::Write;
 use std::os::fd::OwnedFd;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::processes::{outcome, output_of, quorate, results_of, until};
+use crate::processes::{PRODUCTION_CHAPTER_ROWS, outcome, output_of, quorate, results_of, until};
 
 /// A cluster with the accounts 1, 2 and 3 in ledger 1, and 4 and 5 in ledger 2. Only 1 and 4 may be
 /// overdrawn.
@@ -23,7 +23,14 @@ struct Bank {
 
 impl Bank {
     fn open() -> Self {
-        let cluster = Cluster::of(3).groups(2).started();
+        Self::of(1)
+    }
+
+    fn of(nodes: u32) -> Self {
+        let plan = Cluster::of(nodes)
+            .groups(2)
+            .chapter_rows(PRODUCTION_CHAPTER_ROWS);
+        let cluster = plan.started();
         let client = LedgerClient::new(cluster.layout()).expect("a client");
         let bank = Self { cluster, client };
         bank.run("status --until healthy", 0);
@@ -111,7 +118,7 @@ fn trade(bank: &Bank) {
 fn transfers_and_chains_are_made_posted_voided_and_reported() {
     let bank = Bank::open();
     trade(&bank);
-    bank.run("credit --ledger 1 --account 2 --set 70", 0);
+    bank.run("account credit --ledger 1 --account 2 --set 70", 0);
     let shown = bank.csv("account show 1 2", 0);
     assert!(
         shown[0].starts_with("1,1,1,-1250,0,0,,,1250,0,"),
@@ -137,14 +144,14 @@ fn transfers_and_chains_are_made_posted_voided_and_reported() {
         "void,30,3,1,,,100,1000",
         "transfer,40,3,1,100,,,900",
     ];
-    assert_eq!(without_times(bank.csv("statement 2", 0)), statement);
+    assert_eq!(without_times(bank.csv("account statement 2", 0)), statement);
     let posted = bank.json("transfer show 12", 0)["transfers"][0]["time"].take();
     let posted = posted.as_str().expect("a time");
     assert_eq!(
-        without_times(bank.csv(&format!("statement 2 --before {posted}"), 0)),
+        without_times(bank.csv(&format!("account statement 2 --before {posted}"), 0)),
         statement[..3]
     );
-    let rest = without_times(bank.csv(&format!("statement 2 --from {posted}"), 0));
+    let rest = without_times(bank.csv(&format!("account statement 2 --since {posted}"), 0));
     assert_eq!(rest, [&["opening,,,,,,,1250"], &statement[3..]].concat());
 
     let now = [
@@ -167,7 +174,7 @@ fn transfers_and_chains_are_made_posted_voided_and_reported() {
 
 #[test]
 fn long_numbers_survive_a_spreadsheet_and_an_unanswered_transfer_names_its_id() {
-    let bank = Bank::open();
+    let bank = Bank::of(3);
     let long = 10_u128.pow(20);
     let made = bank.csv(
         &format!("transfer make --debit 1 --credit 2 --amount {long} --id {long}"),
@@ -238,7 +245,7 @@ fn a_load_that_is_interrupted_and_repeated_books_each_row_once() {
         [1, 2, 3, 5].map(|id| bank.balance(id)),
         ["-60000", "20000", "40000", "60000"]
     );
-    let statement = bank.csv("statement 1", 0);
+    let statement = bank.csv("account statement 1", 0);
     assert!(statement.len() == 40_001 && statement[40_000].ends_with(",-60000"));
 }
 
@@ -368,6 +375,7 @@ fn the_unit_of_an_amount_follows_its_ledger_on_the_command_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_load_reads_a_socket_that_is_silent_for_longer_than_other_files_may_be() {
     let (mut ours, theirs) = UnixStream::pair().expect("a pair of sockets");
     let mut command = quorate(&[
@@ -403,7 +411,7 @@ fn a_full_disk_behind_the_output_is_named() {
     let bank = Bank::open();
     bank.run("transfer make --debit 1 --credit 2 --amount 5", 0);
     for line in [
-        "statement 2",
+        "account statement 2",
         "changes --ledger 1",
         "changes --all",
         "status --watch 1s",

@@ -34,7 +34,7 @@ fn read_changes(addresses: &str, more: &[&str]) -> Vec<Value> {
 
 #[test]
 fn changes_go_on_where_they_were_interrupted() {
-    let cluster = Cluster::of(3).started();
+    let cluster = Cluster::of(1).started();
     let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     let mut sent = transfers(1, 6_000);
@@ -49,7 +49,7 @@ fn changes_go_on_where_they_were_interrupted() {
     let addresses = cluster.at();
     let first = read_changes(&addresses, &["--count", "3500"]);
     assert_eq!(first.len(), 3_500);
-    let rest = read_changes(&addresses, &["--from", "3500", "--ledger", "1"]);
+    let rest = read_changes(&addresses, &["--first", "3500", "--ledger", "1"]);
     let all: Vec<&Value> = first.iter().chain(&rest).collect();
     assert_eq!(all.len(), 6_000, "none is missing and none comes twice");
     for (number, change) in all.iter().enumerate() {
@@ -62,7 +62,7 @@ fn changes_go_on_where_they_were_interrupted() {
     // Numbers that a JSON parser could round are written as strings.
     assert_eq!(all[11]["transfer"]["user_data_128"], u128::MAX.to_string());
     assert!(all[11]["timestamp"].is_string());
-    assert!(read_changes(&addresses, &["--from", "6000"]).is_empty());
+    assert!(read_changes(&addresses, &["--first", "6000"]).is_empty());
     assert_eq!(
         read_changes(&addresses, &["--after", cursor(all[3_499])]),
         rest
@@ -112,7 +112,7 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
         assert_eq!(lines.take(1).count(), 1);
         child
     };
-    let follower = follow(["--from", "19"]);
+    let follower = follow(["--first", "19"]);
     let sleeper = follow(["--after", cursor(&seen[18])]);
     signal(sleeper.id(), "-STOP");
 
@@ -120,7 +120,7 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
     let _node = Node::start(&backup, "");
     assert_ahead(follower.wait_with_output(), "only 10 changes");
     assert_ahead(
-        reader(&addresses, &["--from", "11"]).output(),
+        reader(&addresses, &["--first", "11"]).output(),
         "only 10 changes",
     );
 
@@ -143,7 +143,7 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
 
 #[test]
 fn a_credit_limit_is_set_shown_and_told_among_the_changes() {
-    let cluster = Cluster::of(3).started();
+    let cluster = Cluster::of(1).started();
     let mut admin = cluster.client(1);
     let account = Account::new(7, 3, 1).with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
     let body = account.as_bytes().to_vec();
@@ -152,7 +152,7 @@ fn a_credit_limit_is_set_shown_and_told_among_the_changes() {
     let limit = |more: &str| {
         cluster
             .remote()
-            .document(&format!("credit --ledger 3 --account {more}"))
+            .document(&format!("account credit --ledger 3 --account {more}"))
     };
     assert_eq!(limit("7")["limit"], 0);
     assert_eq!(limit("7 --set 500 --id 90")["limit"], 500);

@@ -3,6 +3,7 @@
 //! - Nodes are identified by their index, which counts from 0. The id of a node is one higher.
 //! - Nodes and commands run in the cluster's folder, so their flags can have relative paths.
 //! - Flags are written as one line, which [`words`] splits.
+//! - Nodes have the miniature configuration and short timers. A flag overrides a timer.
 #![expect(clippy::print_stderr, reason = "a failure needs the logs")]
 
 use std::net::{SocketAddr, TcpStream};
@@ -18,13 +19,33 @@ use serde_json::Value;
 use tempfile::TempPath;
 
 use crate::caller::Caller;
-use crate::processes::{CLUSTER, client, eventually, quorate, try_status, until};
+use crate::processes::{
+    CHAPTER_ROWS, CLUSTER, MINIATURE, client, eventually, lengthen_log, quorate, try_status, until,
+};
 use crate::shell::{Shell, words};
+
+/// The variables with which a node notices a failure soon, and leaves the processor to other tests.
+pub(crate) const TIMERS: [(&str, &str); 2] = [
+    ("QUORATE_ELECTION_TIMEOUT", "250ms"),
+    ("QUORATE_AWAKE_US", "0"),
+];
+
+/// The flags of a node with a store that keeps as little as possible on its disk.
+pub(crate) const EVICTING: &str = "--cold-disk 1 --snapshot-after 64KiB --log-keep 1MiB";
+
+/// Returns the driver that a node chooses on this machine: glommio, unless io_uring is forbidden.
+pub(crate) fn usual_driver() -> Io {
+    match engine::config::Io::detect() {
+        engine::config::Io::Glommio => Io::Glommio,
+        engine::config::Io::Threads => Io::Threads,
+    }
+}
 
 /// The description of a cluster that is not formatted yet.
 pub(crate) struct Builder {
     options: Options,
     id: u64,
+    chapter_rows: u128,
     format_flags: String,
     start_flags: String,
     has_gateways: bool,
@@ -49,6 +70,13 @@ impl Builder {
     pub(crate) fn io(mut self, io: Io) -> Self {
         self.options.io = io;
         self
+    }
+
+    pub(crate) fn chapter_rows(self, chapter_rows: u128) -> Self {
+        Self {
+            chapter_rows,
+            ..self
+        }
     }
 
     /// Chooses another binary, which formats and runs the nodes.
@@ -79,10 +107,18 @@ impl Builder {
         self
     }
 
-    pub(crate) fn formatted(self) -> Cluster {
+    /// Chooses the ports and the folder, but makes no data folders.
+    pub(crate) fn unformatted(self) -> Cluster {
         let mut nodes = testbed::Cluster::new(&self.options, self.id).expect("a folder and ports");
         nodes.flags = words(nodes.folder(), &self.start_flags);
-        let cluster = Cluster { nodes, plan: self };
+        nodes
+            .variables
+            .push((MINIATURE, self.chapter_rows.to_string()));
+        Cluster { nodes, plan: self }
+    }
+
+    pub(crate) fn formatted(self) -> Cluster {
+        let cluster = self.unformatted();
         (0..cluster.count()).for_each(|node| cluster.format(node));
         cluster
     }
@@ -103,17 +139,18 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Describes a cluster of this many nodes, with the id [`CLUSTER`], one core, one group and the
-    /// driver `threads`.
+    /// usual driver.
     pub(crate) fn of(nodes: u32) -> Builder {
         Builder {
             options: Options {
                 replicas: nodes,
-                io: Io::Threads,
+                io: usual_driver(),
                 program: Some(env!("CARGO_BIN_EXE_quorate").into()),
                 data_dir: Some(std::env::temp_dir()),
                 ..Options::default()
             },
             id: CLUSTER,
+            chapter_rows: CHAPTER_ROWS,
             format_flags: String::new(),
             start_flags: String::new(),
             has_gateways: false,
@@ -133,7 +170,7 @@ impl Cluster {
 
     /// Returns a shell for commands that are not addressed to the cluster.
     pub(crate) fn local(&self) -> Shell {
-        Shell::new(self.folder())
+        Shell::new(self.folder()).with_chapter_rows(self.plan.chapter_rows)
     }
 
     /// Returns a shell whose commands are addressed to all nodes.
@@ -172,6 +209,7 @@ impl Cluster {
         }
         // A value from the test's environment would give all nodes one gateway address.
         command.env_remove("QUORATE_TIGERBEETLE");
+        command.envs(TIMERS).envs(self.variables.iter().cloned());
         command.current_dir(self.folder());
         let started = self.nodes.start_as(command, node, &flags);
         started.expect("the binary runs");
@@ -238,6 +276,33 @@ impl Cluster {
         client(&self.layout(), identity)
     }
 
+    /// Waits until the first node has evicted old history from its disk. A chapter stays there while a
+    /// snapshot needs it, so the log grows meanwhile, and the node should have [`EVICTING`].
+    #[track_caller]
+    pub(crate) fn await_eviction(&self) {
+        let mut client = self.client(u128::MAX);
+        until("old history is evicted", || {
+            lengthen_log(&mut client, 64 << 10);
+            self.status(0)["history"]["rows_elsewhere"].as_u64() > Some(0)
+        });
+    }
+
+    /// Fills the log of group 0 until the first node has dropped all entries that it has now.
+    #[track_caller]
+    pub(crate) fn truncate_log(&self) {
+        let mut client = self.client(u128::MAX);
+        lengthen_log(&mut client, 1 << 10);
+        let newest = eventually(|| {
+            self.group(0)["commit"]
+                .as_u64()
+                .ok_or("a status".to_owned())
+        });
+        until("the log is truncated", || {
+            lengthen_log(&mut client, 1_000_000);
+            self.group(0)["log_first"].as_u64() > Some(newest + 1)
+        });
+    }
+
     /// Registers a new session of TigerBeetle's protocol at a node's gateway.
     pub(crate) fn caller(&self, node: usize, identity: u128) -> Caller {
         caller_at(self.ports[node].gateway, self.target.cluster, identity)
@@ -274,14 +339,15 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node with the driver `threads`, and without prefaulting.
+    /// Starts a node without prefaulting.
     pub(crate) fn start(folder: &Path, flags: &str) -> Self {
-        let flags = format!("--io threads --reserve-transfers 0 {flags}");
+        let flags = format!("--reserve-transfers 0 {flags}");
         Self::start_as(quorate(&[]), folder, &flags)
     }
 
     /// Starts a node through `command`, with no other flags than these.
-    pub(crate) fn start_as(command: Command, folder: &Path, flags: &str) -> Self {
+    pub(crate) fn start_as(mut command: Command, folder: &Path, flags: &str) -> Self {
+        command.envs(TIMERS);
         let file = tempfile::NamedTempFile::new().expect("a file");
         let (file, flags) = (file.into_temp_path(), words(folder, flags));
         let process = Process::start_node(command, folder, &flags, file.to_path_buf());

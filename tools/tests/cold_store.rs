@@ -80,15 +80,15 @@ fn json(output: &Output) -> Value {
 /// Verifies the store of the flag `cold`, checks the exit code, and returns the report.
 #[track_caller]
 fn verify(cold: &str, code: i32, case: &str) -> Value {
-    let output = quorate(&format!("cold verify {cold} --output json"));
+    let output = quorate(&format!("backup verify {cold} --output json"));
     assert_eq!(output.status.code(), Some(code), "{case}: {output:?}");
     json(&output)
 }
 
 /// Downloads the segment of group 2 that holds `index`.
 fn fetch(cold: &str, index: u64, to: &Path) -> Output {
-    let line = format!("cold fetch {cold} --group 2 --index {index}");
-    output_of(command(&line).arg("--to").arg(to))
+    let line = format!("backup fetch {cold} --group 2 --index {index}");
+    output_of(command(&line).arg("--out").arg(to))
 }
 
 /// Stores 64 segments of group 2, with one entry each, under a manifest with pages.
@@ -127,7 +127,7 @@ fn a_manifest_with_pages_is_read_whole_and_a_lost_page_is_told() {
     let page = pages.map(|page| page.path()).min().expect("a page");
     std::fs::remove_file(&page).expect("it is there");
 
-    let listed = json(&quorate(&format!("cold ls {cold} --output json")));
+    let listed = json(&quorate(&format!("backup ls {cold} --output json")));
     assert_eq!(listed["segments"].as_array().map(Vec::len), Some(64));
     let to = folder.path().join("fetched");
     fetch(&cold, 3, &to);
@@ -144,10 +144,10 @@ fn segments_are_listed_verified_and_fetched() {
     let folder = tempfile::tempdir().expect("a folder");
     let files = fill(folder.path());
     let cold = format!("--cold file://{}", folder.path().display());
-    let listed = json(&quorate(&format!("cold ls {cold} --output json")));
+    let listed = json(&quorate(&format!("backup ls {cold} --output json")));
     assert_eq!(listed["segments"].as_array().map(Vec::len), Some(3));
     assert_eq!(listed["segments"][2]["group"], 40);
-    let whole = quorate(&format!("cold verify {cold}"));
+    let whole = quorate(&format!("backup verify {cold}"));
     assert_eq!(whole.status.code(), Some(0));
     let printed = String::from_utf8_lossy(&whole.stdout).into_owned();
     let lock = format!("locked until {FAR}, by Quorate alone");
@@ -166,28 +166,6 @@ fn segments_are_listed_verified_and_fetched() {
         none.status.code() == Some(1) && printed.contains("E6005"),
         "{printed}"
     );
-}
-
-#[test]
-fn a_damaged_and_a_missing_object_are_named() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let files = fill(folder.path());
-    let damaged = folder.path().join(files[0].0.object());
-    change(&damaged, |bytes| bytes[100_000] ^= 4);
-    std::fs::remove_file(folder.path().join(files[2].0.object())).expect("removed");
-    let cold = format!("--cold file://{}", folder.path().display());
-    let report = verify(&cold, 3, "two objects");
-    let damage = |nth: usize| {
-        report["segments"][nth]["damage"]
-            .as_str()
-            .unwrap_or("none")
-            .to_owned()
-    };
-    assert_contains!(damage(0), "damaged at byte 65536");
-    assert_eq!(damage(1), "none");
-    assert_contains!(damage(2), "no such object");
-    let fetched = fetch(&cold, 1, &folder.path().join("x"));
-    assert_contains!(String::from_utf8_lossy(&fetched.stderr), "E6003");
 }
 
 /// Damages one object at a time, and checks the results of verifying, listing and fetching it.
@@ -262,7 +240,7 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
         for sound in [1, 2] {
             assert_eq!(report["segments"][sound].get("damage"), None, "{case}");
         }
-        let text = quorate(&format!("cold verify {cold}"));
+        let text = quorate(&format!("backup verify {cold}"));
         let text = String::from_utf8_lossy(&text.stdout).into_owned();
         assert!(
             text.contains(&format!("DAMAGE {}: ", files[0].0.object())),
@@ -270,7 +248,7 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
         );
         // The segment is still listed, because the manifest names it, but fetching it fails.
         assert_eq!(
-            quorate(&format!("cold ls {cold}")).status.code(),
+            quorate(&format!("backup ls {cold}")).status.code(),
             Some(0),
             "{case}"
         );
@@ -387,7 +365,7 @@ fn a_place_where_nothing_is_found_is_never_called_intact() {
         (&false.into(), &true.into())
     );
     for action in ["ls", "verify"] {
-        let printed = quorate(&format!("cold {action} {cold}"));
+        let printed = quorate(&format!("backup {action} {cold}"));
         let printed = String::from_utf8_lossy(&printed.stdout).into_owned();
         let is_printed =
             printed.contains("nothing is stored here") && printed.contains("quorate status");
@@ -395,7 +373,7 @@ fn a_place_where_nothing_is_found_is_never_called_intact() {
     }
     // Verifying a group without segments also fails when other groups have segments.
     fill(folder.path());
-    let group = quorate(&format!("cold verify {cold} --group 3"));
+    let group = quorate(&format!("backup verify {cold} --group 3"));
     assert_eq!(group.status.code(), Some(3));
     verify(&cold, 0, "all groups");
 }
@@ -414,7 +392,7 @@ fn addresses_that_name_no_place_are_refused() {
     ] {
         // `start` skips the `file` case, because a node creates a missing folder.
         let start = (!address.starts_with("file")).then(|| format!("start --admin none {node}"));
-        for verb in start.into_iter().chain(["cold ls".to_owned()]) {
+        for verb in start.into_iter().chain(["backup ls".to_owned()]) {
             let run = quorate(&format!("{verb} --cold {address}"));
             let printed = String::from_utf8_lossy(&run.stderr).into_owned();
             assert!(

@@ -10,6 +10,8 @@ use engine::config::size::ByteSize;
 use engine::config::{Layout, Options};
 use serde_json::Value;
 
+use crate::processes::{CHAPTER_ROWS, MINIATURE};
+
 struct CommandOutput {
     exit_code: Option<i32>,
     stdout: String,
@@ -34,6 +36,7 @@ pub(crate) fn command(line: &str) -> Command {
     command
         .args(line.split_whitespace())
         .env_clear()
+        .env(MINIATURE, CHAPTER_ROWS.to_string())
         .stdin(Stdio::null());
     command
 }

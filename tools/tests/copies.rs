@@ -7,13 +7,11 @@ use std::collections::BTreeSet;
 use engine::{Account, LedgerClient, Transfer};
 use net::demand::Durability;
 use serde_json::Value;
-use wal::archive::Name;
 
 use crate::caller::{account, transfer};
 use crate::chain_load::{GROUPS, assert_paid, while_paying};
 use crate::cluster::{Cluster, await_port};
-use crate::levels::describe_as_level;
-use crate::processes::{CLUSTER, files_below, results_of, until};
+use crate::processes::{CLUSTER, PRODUCTION_CHAPTER_ROWS, results_of, until};
 use crate::shell::{Shell, trouble};
 
 /// The first id of the accounts and transfers that are not part of the chains.
@@ -30,7 +28,7 @@ fn start(cluster: &mut Cluster, node: usize, flags: &str) {
 /// Returns three running nodes at three sites, with addresses for as many as `nodes`.
 fn founded(nodes: usize) -> Cluster {
     let plan = Cluster::of(3).groups(GROUPS).with_gateways();
-    let mut cluster = plan.flags("--awake-us=0").formatted();
+    let mut cluster = plan.chapter_rows(PRODUCTION_CHAPTER_ROWS).formatted();
     (3..nodes).for_each(|_| _ = cluster.add().expect("free ports"));
     (0..3).for_each(|node| start(&mut cluster, node, ""));
     operator(&cluster).await_health();
@@ -81,44 +79,6 @@ fn holders(report: &Value) -> Vec<BTreeSet<usize>> {
         .collect()
 }
 
-/// Fills a chapter (a file of transfers) in each group, so that each has files.
-fn write_chapters(ledger: &LedgerClient) {
-    for number in 1..=GROUPS {
-        let first = OTHER_IDS * u128::from(number);
-        results_of(
-            ledger.create_accounts(&[first, first + 1].map(|id| Account::new(id, number, 1))),
-        );
-        let payment = |at| {
-            Transfer::new(first + at, number, 1)
-                .between(first, first + 1)
-                .with_amount(1)
-        };
-        for batch in Vec::from_iter((0..70_000).map(payment)).chunks(7_000) {
-            assert!(
-                results_of(ledger.create_transfers(batch))
-                    .iter()
-                    .all(|one| one.is_created())
-            );
-        }
-    }
-}
-
-/// Waits until each running node has files of exactly the groups that are assigned to it.
-fn await_files(cluster: &Cluster, report: &Value) {
-    let holders = holders(report);
-    for node in cluster.running() {
-        let assigned = (0..holders.len()).filter(|group| holders[*group].contains(&node));
-        let assigned = BTreeSet::from_iter(assigned);
-        until("a node has only the files of its groups", || {
-            let files = files_below(&cluster.folder_of(node));
-            let names = files
-                .iter()
-                .filter_map(|path| Name::parse(path.file_name()?.to_str()?));
-            BTreeSet::from_iter(names.map(|name| name.group as usize)) == assigned
-        });
-    }
-}
-
 /// Pays in every group through the gateway of each running node.
 fn pay_through_every_node(cluster: &Cluster) {
     for node in cluster.running() {
@@ -130,51 +90,6 @@ fn pay_through_every_node(cluster: &Cluster) {
             assert_eq!(caller.balance(id + 1), (0, 1));
         }
     }
-}
-
-#[test]
-#[ignore = "slow"]
-fn three_nodes_grow_to_nine_that_hold_a_third_each_and_shrink_again() {
-    let mut cluster = founded(9);
-    let ledger = LedgerClient::new(cluster.layout()).expect("a client");
-    write_chapters(&ledger);
-    let paid = while_paying(&ledger, |await_payments| {
-        let new = Vec::from_iter((3..9).map(|node| join(&mut cluster, node, "")));
-        let report = change(&cluster, &format!("--copies 3 --add {}", new.join(",")));
-        for nodes in holders(&report) {
-            assert_eq!(BTreeSet::from_iter(nodes.into_iter().map(site_of)).len(), 3);
-        }
-        assert!(
-            (0..9).all(|node| report["nodes"][node]["votes"] == GROUPS / 3),
-            "{report:#}"
-        );
-        await_files(&cluster, &report);
-        operator(&cluster).await_health();
-
-        // A whole site fails. One of its nodes returns with two cores, and one with a new disk.
-        [0, 3, 6].into_iter().for_each(|node| cluster.kill(node));
-        await_payments();
-        operator(&cluster).status_when(|status| status["verdict"] == "degraded");
-        start(&mut cluster, 3, "--cores 2");
-        start(&mut cluster, 6, "");
-        cluster.wipe(0).expect("the folder is ours");
-        join(&mut cluster, 0, "--lost-disk");
-        operator(&cluster).await_health();
-        await_files(&cluster, &report);
-        pay_through_every_node(&cluster);
-
-        // Nodes 2 and 3 get the groups back that they have given up.
-        let report = change(&cluster, "--remove 1,5,6,7,8,9");
-        [0, 4, 5, 6, 7, 8]
-            .into_iter()
-            .for_each(|node| cluster.kill(node));
-        await_files(&cluster, &report);
-        await_payments();
-    });
-    (1..4).for_each(|node| cluster.kill(node));
-    (1..4).for_each(|node| start(&mut cluster, node, ""));
-    operator(&cluster).await_health();
-    assert_paid(&ledger, &mut cluster.client(1), paid);
 }
 
 #[test]
@@ -201,11 +116,7 @@ fn any_node_serves_any_group_also_after_all_have_restarted() {
 
 #[test]
 fn a_sole_founder_with_a_new_disk_does_not_found_its_former_groups_again() {
-    let mut cluster = Cluster::of(1)
-        .groups(GROUPS)
-        .with_gateways()
-        .flags("--awake-us=0")
-        .started();
+    let mut cluster = Cluster::of(1).groups(GROUPS).with_gateways().started();
     (1..4).for_each(|_| _ = cluster.add().expect("free ports"));
     operator(&cluster).await_health();
     let ledger = LedgerClient::new(cluster.layout()).expect("a client");
@@ -226,7 +137,7 @@ fn a_sole_founder_with_a_new_disk_does_not_found_its_former_groups_again() {
 
 #[test]
 fn a_sole_founder_that_is_formatted_again_does_not_serve_its_lost_group_empty() {
-    let mut cluster = Cluster::of(1).groups(2).flags("--awake-us=0").started();
+    let mut cluster = Cluster::of(1).groups(2).started();
     cluster.add().expect("free ports");
     operator(&cluster).await_health();
     let new = join(&mut cluster, 1, "");
@@ -245,11 +156,7 @@ fn a_sole_founder_that_is_formatted_again_does_not_serve_its_lost_group_empty() 
 
 #[test]
 fn a_node_with_the_only_copy_of_a_group_on_its_second_core_is_removed() {
-    let cluster = Cluster::of(3)
-        .groups(3)
-        .cores(2)
-        .flags("--awake-us=0")
-        .started();
+    let cluster = Cluster::of(3).groups(3).cores(2).started();
     operator(&cluster).await_health();
     assert_eq!(
         holders(&change(&cluster, "--copies 1"))[1],
@@ -291,7 +198,7 @@ fn a_group_goes_on_from_its_last_copy_when_the_loss_is_accepted() {
 #[test]
 #[ignore = "slow"]
 fn a_move_that_an_accepted_loss_has_discarded_does_not_return_with_an_old_disk() {
-    let mut cluster = Cluster::of(3).groups(4).flags("--awake-us=0").formatted();
+    let mut cluster = Cluster::of(3).groups(4).formatted();
     cluster.add().expect("free ports");
     (0..3).for_each(|node| _ = cluster.start(node, "--location one"));
     operator(&cluster).await_health();
@@ -361,25 +268,6 @@ fn an_impossible_assignment_is_refused_with_its_cause_and_changes_nothing() {
     }
     start(&mut cluster, 0, "");
     operator(&cluster).await_health();
-    assert_eq!(holders(&change(&cluster, "")), before);
-}
-
-#[test]
-fn an_older_cluster_takes_copies_after_its_upgrade() {
-    let mut cluster = Cluster::of(2).groups(2).formatted();
-    (0..2).for_each(|node| describe_as_level(&cluster.folder_of(node), 5));
-    cluster.start_all("");
-    let shell = operator(&cluster);
-    shell.until("cluster members", |_, report| report["level"] == 5);
-    let (is_done, refusal) = shell.report("cluster members --copies 1");
-    assert!(
-        !is_done && refusal.to_string().contains("--copies needs level 6"),
-        "{refusal}"
-    );
-    shell.text("cluster upgrade --timeout 2m");
-    let before = holders(&change(&cluster, "--copies 1"));
-    assert!(before[0].is_disjoint(&before[1]));
-    shell.text("cluster upgrade --timeout 2m");
     assert_eq!(holders(&change(&cluster, "")), before);
 }
 

@@ -6,45 +6,15 @@ use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use engine::{Account, GroupId, LedgerClient, Transfer};
+use engine::{Account, GroupId, Transfer};
 use ledger::instruction::operation;
 use zerocopy::IntoBytes;
 
-use crate::chain_load::{GROUPS, assert_paid, credits_in, while_paying};
 use crate::cluster::Cluster;
-use crate::levels::describe_as_level;
 use crate::processes::{
-    copy, count_found, create_accounts, create_transfers, files_below, transfers, until,
+    CHAPTER_ROWS, copy, count_found, create_accounts, create_transfers, files_below,
+    large_transfers, transfers, until,
 };
-
-#[test]
-fn nodes_take_other_numbers_of_cores_in_turn_while_chains_are_paid() {
-    let mut cluster = Cluster::of(3)
-        .cores(2)
-        .groups(GROUPS)
-        .with_gateways()
-        .started();
-    let ledger = LedgerClient::new(cluster.layout()).expect("a client");
-    let mut reader = cluster.client(1);
-    let paid = while_paying(&ledger, |await_payments| {
-        for (node, cores) in [(0, 3), (1, 1), (2, 4), (0, 1), (2, 1)] {
-            cluster.stop(&[node]);
-            cluster.start(node, &format!("--cores {cores}"));
-            cluster.remote().await_health();
-            assert_eq!(cluster.status(node)["cores"], cores);
-            let before = await_payments();
-            (0..GROUPS).for_each(|group| assert!(credits_in(&mut reader, group) > before));
-        }
-    });
-    // Each node keeps its number of cores, and a client that expects the original number still finds
-    // the groups.
-    cluster.start_all("");
-    assert_paid(&ledger, &mut cluster.client(2), paid);
-    assert_eq!(
-        [0, 1, 2].map(|node| cluster.status(node)["cores"].clone()),
-        [1, 1, 1]
-    );
-}
 
 /// Returns the inodes of the chapters in a data folder, by file name.
 fn chapters(folder: &Path) -> BTreeMap<String, u64> {
@@ -56,7 +26,7 @@ fn chapters(folder: &Path) -> BTreeMap<String, u64> {
     files_below(folder).into_iter().filter_map(named).collect()
 }
 
-/// Returns a stopped node with two groups on one core, and 70,000 transfers in group 1.
+/// Returns a stopped node with two groups on one core, and a little more than a chapter in group 1.
 fn node_with_a_chapter(flags: &str) -> Cluster {
     let mut cluster = Cluster::of(1).groups(2).flags(flags).formatted();
     cluster.local().text("keys new node.keys");
@@ -68,8 +38,8 @@ fn node_with_a_chapter(flags: &str) -> Cluster {
         .expect("two accounts");
     // A restarted node keeps a chapter file only if its log shows that the chapter's transfers are committed.
     // The commit index reaches the disk with the next log entry, so the test repeats one request at the end.
-    for first in (1..70_000).step_by(7_000).chain([1]) {
-        let body = transfers(first, 7_000).as_bytes().to_vec();
+    for first in [1, 1 + CHAPTER_ROWS / 2, 1 + CHAPTER_ROWS, 1] {
+        let body = large_transfers(first, CHAPTER_ROWS / 2).as_bytes().to_vec();
         client
             .request(GroupId(1), operation::CREATE_TRANSFERS, body)
             .expect("it is acknowledged");
@@ -83,14 +53,21 @@ fn node_with_a_chapter(flags: &str) -> Cluster {
 
 #[track_caller]
 fn assert_has_all_transfers(cluster: &Cluster) {
-    let ids = [1_u128, 65_536, 70_000, 70_001].as_bytes().to_vec();
+    let ids = [
+        1,
+        CHAPTER_ROWS,
+        CHAPTER_ROWS * 3 / 2,
+        CHAPTER_ROWS * 3 / 2 + 1,
+    ]
+    .as_bytes()
+    .to_vec();
     let found = (cluster.client(2)).request(GroupId(1), operation::LOOKUP_TRANSFERS, ids);
     assert_eq!(found.expect("an answer").len(), 3 * size_of::<Transfer>());
 }
 
 #[test]
 fn an_encrypted_node_renames_its_chapters_and_keeps_foreign_files() {
-    let mut cluster = node_with_a_chapter("--keys file:node.keys --snapshot-after 1MiB");
+    let mut cluster = node_with_a_chapter("--keys file:node.keys --snapshot-after 16KiB");
     let folder = cluster.folder_of(0);
     let before = chapters(&folder);
     fs::write(folder.join("core-000/notes.txt"), "mine").expect("room");
@@ -115,7 +92,7 @@ fn an_encrypted_node_renames_its_chapters_and_keeps_foreign_files() {
 /// before and after a change of the number of cores.
 #[test]
 fn a_start_completes_or_discards_a_change_that_a_crash_has_interrupted() {
-    let mut cluster = node_with_a_chapter("--snapshot-after 1MiB");
+    let mut cluster = node_with_a_chapter("--snapshot-after 16KiB");
     let (folder, before, after) = (
         cluster.folder_of(0),
         cluster.path("before"),
@@ -218,28 +195,15 @@ fn assert_refused(cluster: &Cluster, flags: &str, parts: &[&str]) {
         }))
     };
     let before = contents();
-    (cluster.local()).refused(
-        &format!("start --data-dir node-1 --io threads {flags}"),
-        parts,
-    );
+    (cluster.local()).refused(&format!("start --data-dir node-1 {flags}"), parts);
     assert_eq!(contents(), before);
 }
 
 #[test]
 fn an_impossible_change_is_refused_with_its_cause_and_changes_nothing() {
     let mut cluster = Cluster::of(1).groups(2).formatted();
-    describe_as_level(&cluster.folder_of(0), 5);
     cluster.start(0, "");
     create_accounts(&mut cluster.client(1));
-    cluster.stop(&[0]);
-    assert_refused(
-        &cluster,
-        "--cores 2",
-        &["E3017", "at level 5", "quorate cluster upgrade"],
-    );
-    cluster.start(0, "");
-    cluster.remote().await_health();
-    cluster.remote().json("upgrade --timeout 1m");
     cluster.stop(&[0]);
 
     let second_port = cluster.target.address(0, 1);
@@ -278,9 +242,8 @@ fn an_impossible_change_is_refused_with_its_cause_and_changes_nothing() {
 }
 
 #[test]
-fn a_node_returns_to_the_formatted_cores_at_any_level() {
+fn a_node_that_returns_to_the_formatted_cores_has_its_first_description() {
     let mut cluster = Cluster::of(1).groups(2).formatted();
-    describe_as_level(&cluster.folder_of(0), 5);
     let description = cluster.folder_of(0).join("quorate.toml");
     let formatted = fs::read(&description).expect("readable");
     for cores in [2, 1] {

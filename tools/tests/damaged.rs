@@ -19,12 +19,16 @@ use wal::inspect::{self, FileStatus};
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::processes::{CLUSTER, TIMEOUT, outcome, quorate, transfers, until};
+use crate::processes::{
+    CLUSTER, PRODUCTION_CHAPTER_ROWS, TIMEOUT, outcome, quorate, transfers, until,
+};
 
 /// Starts a single-node cluster with two cores and two groups.
 fn start(id: u64, flags: &str) -> Cluster {
     let plan = Cluster::of(1).id(id).cores(2).groups(2).flags(flags);
-    plan.format_flags("--preallocate 16MiB").started()
+    plan.chapter_rows(PRODUCTION_CHAPTER_ROWS)
+        .format_flags("--preallocate 16MiB")
+        .started()
 }
 
 /// Sends `count` transfers to a group in one request, with ids from `first`.
@@ -193,7 +197,7 @@ impl WrittenFolder {
         with_copy(base, self, |made| {
             made.used.iter().for_each(|file| flip(file, 100));
             let dir = made.dir.display().to_string();
-            let (_, text) = run_command(&["inspect", "wal", "--data-dir", &dir]);
+            let (_, text) = run_command(&["debug", "inspect", "wal", "--data-dir", &dir]);
             let is_reported = |file: &PathBuf| {
                 let expected_text = format!("DAMAGE {}, offset 0, ", file.display());
                 text.contains(&expected_text)
@@ -249,7 +253,7 @@ struct ExpectedDamage {
 
 fn check_wal(case: &str, dir: &Path, expected: &ExpectedDamage) {
     let dir = dir.display().to_string();
-    let (exit, report) = json(&["inspect", "wal", "--data-dir", &dir, "--core", "0"]);
+    let (exit, report) = json(&["debug", "inspect", "wal", "--data-dir", &dir, "--core", "0"]);
     assert_eq!(
         (exit, &report["intact"]),
         (Some(3), &Value::from(false)),
@@ -276,14 +280,14 @@ fn check_wal(case: &str, dir: &Path, expected: &ExpectedDamage) {
     let remedy = line["what_to_do"].as_str().expect("words");
     assert!(remedy.contains("start the node"), "{case}: {remedy}");
     // The text output and `inspect integrity` report the same damage.
-    let (exit, text) = run_command(&["inspect", "wal", "--data-dir", &dir]);
+    let (exit, text) = run_command(&["debug", "inspect", "wal", "--data-dir", &dir]);
     assert_eq!(exit, Some(3), "{case}");
     let expected_text = format!("DAMAGE {file}, offset {}, ", expected.offset);
     assert!(
         text.contains(&expected_text) && text.contains(remedy),
         "{case}: {text}"
     );
-    let (exit, text) = run_command(&["inspect", "integrity", &dir]);
+    let (exit, text) = run_command(&["debug", "inspect", "integrity", &dir]);
     assert!(
         exit == Some(3) && text.contains(&expected_text),
         "{case}: {text}"
@@ -384,7 +388,7 @@ fn torn_and_foreign_logs(base: &Path, made: &WrittenFolder) {
         let block = made.block_of(last) as usize;
         change(&file, |bytes| bytes[block + 512..].fill(0));
         let dir = made.dir.display().to_string();
-        let (exit, report) = json(&["inspect", "wal", "--data-dir", &dir]);
+        let (exit, report) = json(&["debug", "inspect", "wal", "--data-dir", &dir]);
         assert_eq!(
             (exit, &report["intact"]),
             (Some(0), &Value::from(true)),
@@ -400,8 +404,8 @@ fn torn_and_foreign_logs(base: &Path, made: &WrittenFolder) {
     let refused = |made: &WrittenFolder, code: &str, words: &[&str]| {
         let dir = made.dir.display().to_string();
         for verb in [
-            ["inspect", "wal", "--data-dir"].as_slice(),
-            &["inspect", "integrity"],
+            ["debug", "inspect", "wal", "--data-dir"].as_slice(),
+            &["debug", "inspect", "integrity"],
         ] {
             let (exit, text) = run_command(&[verb, &[&dir]].concat());
             assert!(exit != Some(0) && text.contains(code), "{text}");
@@ -466,7 +470,7 @@ fn archive_damage(report: &Value, file: &Path) -> Value {
 fn damaged_manifests(base: &Path, made: &WrittenFolder) {
     let name = *archived(&made.dir, FileKind::Manifest).last().expect("one");
     let dir = made.dir.display().to_string();
-    let (exit, report) = json(&["inspect", "manifest", "--data-dir", &dir]);
+    let (exit, report) = json(&["debug", "inspect", "manifest", "--data-dir", &dir]);
     assert_eq!(exit, Some(0), "{report}");
     let image = Name {
         kind: FileKind::Snapshot,
@@ -535,7 +539,7 @@ fn damaged_manifests(base: &Path, made: &WrittenFolder) {
             let path = made.archive_file(name);
             harm(&path);
             let dir = made.dir.display().to_string();
-            let (exit, report) = json(&["inspect", "manifest", "--data-dir", &dir]);
+            let (exit, report) = json(&["debug", "inspect", "manifest", "--data-dir", &dir]);
             assert_eq!(exit, Some(3), "{case}: {report}");
             let damage = archive_damage(&report, &path);
             let what = damage["what"].as_str().expect("words");
@@ -549,8 +553,8 @@ fn damaged_manifests(base: &Path, made: &WrittenFolder) {
             let remedy = damage["what_to_do"].as_str().expect("words");
             assert!(remedy.contains("start the node"), "{case}: {remedy}");
             for verb in [
-                ["inspect", "manifest", "--data-dir"].as_slice(),
-                &["inspect", "integrity"],
+                ["debug", "inspect", "manifest", "--data-dir"].as_slice(),
+                &["debug", "inspect", "integrity"],
             ] {
                 let (exit, text) = run_command(&[verb, &[&dir]].concat());
                 let expected_text = format!("DAMAGE {}, offset 0: ", path.display());
@@ -614,7 +618,7 @@ fn damaged_sealed_files(base: &Path, made: &WrittenFolder) {
     let integrity =
         |case: &str, made: &WrittenFolder, path: &Path, part: &str, offset: Option<u64>| {
             let dir = made.dir.display().to_string();
-            let (exit, report) = json(&["inspect", "integrity", &dir]);
+            let (exit, report) = json(&["debug", "inspect", "integrity", &dir]);
             assert_eq!(exit, Some(3), "{case}: {report}");
             let file = path.display().to_string();
             let mut damaged = report["damaged"].as_array().expect("a list").iter();
@@ -646,7 +650,7 @@ fn damaged_sealed_files(base: &Path, made: &WrittenFolder) {
             }
             if !case.contains("another") {
                 let (exit, text) =
-                    run_command(&["inspect", "segment", &path.display().to_string()]);
+                    run_command(&["debug", "inspect", "segment", &path.display().to_string()]);
                 assert!(exit == Some(3) && text.contains("DAMAGE"), "{case}: {text}");
             }
         });
@@ -696,7 +700,7 @@ fn every_damage_to_a_nodes_folder_is_told_with_its_place_and_what_to_do() {
         fs::remove_dir_all(made.dir).expect("ours");
     };
     let dir = made.dir.display().to_string();
-    let (exit, text) = run_command(&["inspect", "integrity", &dir]);
+    let (exit, text) = run_command(&["debug", "inspect", "integrity", &dir]);
     assert_eq!(exit, Some(0), "nothing is damaged yet: {text}");
     damaged_logs(base.path(), &made);
     torn_and_foreign_logs(base.path(), &made);

@@ -1,10 +1,10 @@
 //! Tests `quorate demo` as a user drives it, and with it the API's payments between regions.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -14,10 +14,12 @@ use crate::http::{flagged, transfer};
 use crate::interrupted::processes_of;
 use crate::processes::{output_of, quorate, signal, until};
 
-/// Takes the lock that gives one test at a time the demo's default ports, which the README names.
-pub(crate) fn usual_ports() -> MutexGuard<'static, ()> {
-    static PORTS: Mutex<()> = Mutex::new(());
-    PORTS.lock().unwrap_or_else(PoisonError::into_inner)
+/// Takes the lock that gives one test at a time the demo's default ports, which the README names. Tests
+/// may be separate processes, so they lock a file that all of them know.
+pub(crate) fn usual_ports() -> File {
+    let file = File::open(env!("CARGO_BIN_EXE_quorate")).expect("it was built");
+    file.lock().expect("a file can be locked");
+    file
 }
 
 struct Demo {
@@ -30,7 +32,7 @@ struct Demo {
 impl Demo {
     fn start(more: &[&str]) -> Self {
         let base = tempfile::tempdir().expect("a temporary folder");
-        let mut command = quorate(&["demo", "--io", "threads", "--data-dir"]);
+        let mut command = quorate(&["demo", "--data-dir"]);
         // A setting for the user's real nodes must not reach those of the demo.
         command
             .arg(base.path())

@@ -69,7 +69,16 @@ fn a_member_that_was_ordered_first_gets_its_number_from_its_address() {
     let mut founder = cluster.log(0);
     founder.says("this node leads");
     let add = format!("--add=2={second}");
-    let add_member = |timeout| outcome(&mut quorate(&["members", "--at", &first, &add, timeout]));
+    let add_member = |timeout| {
+        outcome(&mut quorate(&[
+            "cluster",
+            "members",
+            "--addresses",
+            &first,
+            &add,
+            timeout,
+        ]))
+    };
     assert_ne!(add_member("--timeout=100ms").0, Some(0));
     founder.says("its peers are 2=");
     let address = format!("--address=localhost:{}", second.port());

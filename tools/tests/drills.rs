@@ -7,8 +7,7 @@ use crate::processes::{output_of, quorate};
 
 /// Runs a benchmark, which must pass, and returns its report.
 fn run(flags: &str) -> Value {
-    let line =
-        format!("bench --io threads --output json --accounts 20 --batch 20 --rate 400 {flags}");
+    let line = format!("bench {flags} --output json --accounts 20 --batch 20 --rate 400");
     let output = output_of(&mut quorate(&Vec::from_iter(line.split(' '))));
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).expect("a document")
@@ -25,7 +24,7 @@ fn a_run_with_a_store_reports_the_age_of_its_backup() {
 #[ignore = "slow"]
 fn an_erased_cluster_returns_with_exactly_the_history_of_its_backup() {
     let report = run(
-        "--drill --clients 4 --duration 4s --start-flag=--cold-every=500ms --loss-max 1h --recovery-max 1h",
+        "drill  --clients 4 --duration 4s --start-flag=--cold-every=500ms --loss-max 1h --recovery-max 1h",
     );
     let restored = &report["restores"][0];
     assert_eq!(restored["nodes"], 3);

@@ -8,7 +8,7 @@ use crate::shell::Shell;
 fn the_benchmark_proves_exchanges_and_compares_them_with_plain_transfers() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let load = "--clients 2 --batch 200 --accounts 100 --duration 500ms --warmup 0s";
-    let line = format!("bench --exchanges --io threads --data-dir . {load}");
+    let line = format!("bench exchanges --data-dir . {load}");
     let report = Shell::new(base.path()).json(&line);
     assert_eq!(report["faults"], json!([]));
     assert_eq!(report["batch"], 100);

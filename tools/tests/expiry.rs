@@ -8,9 +8,10 @@ use serde_json::Value;
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::history::stored;
+
 use crate::processes::{
-    TIMEOUT, count_found, create_accounts, eventually, large_transfers, status,
+    PRODUCTION_CHAPTER_ROWS, TIMEOUT, count_found, create_accounts, eventually, large_transfers,
+    status,
 };
 use crate::shell::Shell;
 
@@ -22,8 +23,10 @@ const BATCH: u128 = 7_000;
 fn what_is_over_expires_from_the_store_and_its_objects_go() {
     let flags = "--cold @cold --cold-retention expire:8s --cold-chores-every 1s --cold-grace 12s \
                  --cold-compression none --snapshot-after 4MiB --log-keep 4MiB --log-max 64MiB";
-    let cluster = Cluster::of(3).flags(flags).started();
-    let cold = format!("file://{}", cluster.path("cold").display());
+    let cluster = Cluster::of(3)
+        .chapter_rows(PRODUCTION_CHAPTER_ROWS)
+        .flags(flags)
+        .started();
     let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     let deadline = SystemClock.now().plus(2 * TIMEOUT.as_nanos() as u64);
@@ -47,7 +50,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     let oldest = loop {
         send(&mut admin);
         if let Some(oldest) = is_there()
-            .then(|| stored(&cold))
+            .then(|| stored(&cluster))
             .and_then(|all| all.first().copied())
         {
             break oldest;
@@ -68,14 +71,16 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     };
     let first = format!("{:020}-{:020}-", oldest.0, oldest.1);
     let is_gone = || {
-        let is_named = stored(&cold).first().is_some_and(|now| now.0 <= oldest.0);
+        let is_named = stored(&cluster)
+            .first()
+            .is_some_and(|now| now.0 <= oldest.0);
         !is_named && !objects().iter().any(|name| name.starts_with(&first))
     };
     while !is_gone() || counters("expired_segments") == 0 || counters("swept_objects") == 0 {
         assert!(
             SystemClock.now() < deadline,
             "{oldest:?} stays: {:?}, {:?}",
-            stored(&cold),
+            stored(&cluster),
             objects()
         );
         send(&mut admin);
@@ -153,7 +158,7 @@ fn check_commands(shell: &Shell, mut write: impl FnMut()) {
     // until the store has all of its entries, and only further writes make the leader upload more.
     let report = eventually(|| {
         write();
-        let report = shell.report("history --count 1").1;
+        let report = shell.report("debug log --count 1").1;
         match report["gaps"][0].is_object() {
             true => Ok(report),
             false => Err(format!("no gap: {report}")),
@@ -162,4 +167,14 @@ fn check_commands(shell: &Shell, mut write: impl FnMut()) {
     let gap = &report["gaps"][0];
     assert_eq!(gap["first"], 1, "{report}");
     assert!(gap["last"].as_u64() > Some(1), "{report}");
+}
+
+/// Returns the first and last index of each segment in the object store's manifest.
+fn stored(cluster: &Cluster) -> Vec<(u64, u64)> {
+    let report = cluster.local().document("backup ls --cold @cold");
+    let segments = report["segments"].as_array().expect("a list").iter();
+    let number = |value: &Value| value.as_u64().expect("an index");
+    segments
+        .map(|one| (number(&one["first"]), number(&one["last"])))
+        .collect()
 }

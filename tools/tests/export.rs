@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::file::reader::SerializedFileReader;
 use parquet::record::Field;
 use serde_json::json;
 
@@ -18,10 +18,6 @@ pub(crate) type Row = BTreeMap<String, Field>;
 
 fn open(file: &Path) -> SerializedFileReader<File> {
     SerializedFileReader::new(File::open(file).expect("it exists")).expect("it is Parquet")
-}
-
-pub(crate) fn count_rows(file: &Path) -> usize {
-    open(file).metadata().file_metadata().num_rows() as usize
 }
 
 pub(crate) fn rows_in(file: &Path) -> impl Iterator<Item = Row> + use<> {
@@ -73,7 +69,7 @@ pub(crate) fn check(lake: &Path) -> Vec<u128> {
 }
 
 fn command(source: &str, lake: &Path) -> Command {
-    let mut command = quorate(&["export", source, "--to"]);
+    let mut command = quorate(&["export", source, "--out"]);
     command.arg(lake).stderr(Stdio::piped());
     command
 }
@@ -98,7 +94,7 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
     let (mut http, nodes, store) = (
         Http::of(&cluster, 0),
         format!("--addresses={}", cluster.at()),
-        format!("--from={store}"),
+        format!("--store={store}"),
     );
     open_accounts(&mut http);
     pay(&mut http, 10..6_000);
@@ -131,7 +127,7 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
         export(&store, &copy).starts_with("wrote")
     });
     let follower = command(&store, &copy)
-        .args(["--follow", "--every", "50ms"])
+        .args(["--follow", "--interval", "50ms"])
         .env("TMPDIR", cluster.folder())
         .spawn();
     let mut follower = KillOnDrop(follower.expect("the binary runs"));

@@ -6,13 +6,15 @@
 //! is used again, and every interface must answer as the model does. A procedure destroys all keys,
 //! stores and disks that, according to the manual, are not needed after it.
 //!
-//! Evicted history needs two million transfers, so one ledger goes through all procedures in turn.
+//! One ledger goes through all procedures in turn. If `OLDER_QUORATE` names the binary of the last
+//! release, that founds the ledger, and the first procedure is a rolling upgrade.
 #![expect(clippy::print_stderr, reason = "a failure needs the steps before it")]
 
 mod customers;
 mod deployment;
 mod details;
 mod disasters;
+mod faults;
 mod features;
 mod interfaces;
 mod model;
@@ -23,9 +25,9 @@ use std::path::PathBuf;
 
 use engine::clock::SystemClock;
 use engine::{CreateTransferStatus as Status, Transfer};
-use net::dice::Dice;
+use foundation::split_mix::SplitMix64;
 
-use self::deployment::{Deployment, Release};
+use self::deployment::Deployment;
 use self::features::{FEATURES, Memory};
 use self::interfaces::Interface;
 use self::model::Model;
@@ -38,36 +40,36 @@ const SEQUENCE_STEPS: usize = 20;
 #[test]
 #[ignore = "slow"]
 fn a_ledger_with_all_features_goes_through_each_procedure() {
-    let older = std::env::var_os("OLDER_QUORATE").map(PathBuf::from);
-    if older.is_none() {
-        skip("OLDER_QUORATE", "the upgrade is left out");
-    }
-    let mut bank = Bank::open(older, 0);
+    let mut bank = Bank::open(last_release(), 0);
     PROCEDURES.iter().for_each(|one| bank.undergo(one));
 }
 
-/// `QUORATE_SEQUENCES` lists the seeds, and `EARLIER_QUORATES` the releases. `.ci/feature-matrix`
-/// sets both.
+/// `QUORATE_SEQUENCES` lists the seeds, and `.ci/feature-matrix` sets it. The last release founds the
+/// ledgers of the odd seeds.
 #[test]
-fn a_ledger_from_each_release_goes_through_random_sequences_of_procedures() {
+#[ignore = "slow"]
+fn a_ledger_goes_through_random_sequences_of_procedures() {
     let Ok(seeds) = std::env::var("QUORATE_SEQUENCES") else {
         return skip("QUORATE_SEQUENCES", ".ci/feature-matrix runs this test");
     };
-    let mut founders = vec![None];
-    match std::env::var_os("EARLIER_QUORATES") {
-        Some(list) => founders.extend(std::env::split_paths(&list).map(Some)),
-        None => skip("EARLIER_QUORATES", "the upgrades are left out"),
-    }
     for seed in seeds.split_whitespace() {
         let seed: u64 = seed.parse().expect("a seed is a number");
-        let founder = founders[seed as usize % founders.len()].clone();
+        let founder = (seed % 2 == 1).then(last_release).flatten();
         eprintln!("seed {seed}, founded by {founder:?}; repeat it with .ci/feature-matrix {seed}");
-        let (mut bank, mut random) = (Bank::open(founder, seed), Dice::new(seed));
+        let (mut bank, mut random) = (Bank::open(founder, seed), SplitMix64::new(seed));
         bank.later_buckets = Buckets::Some;
         for _ in 0..SEQUENCE_STEPS {
             bank.undergo(&PROCEDURES[random.below(PROCEDURES.len() as u64) as usize]);
         }
     }
+}
+
+fn last_release() -> Option<PathBuf> {
+    let older = std::env::var_os("OLDER_QUORATE").map(PathBuf::from);
+    if older.is_none() {
+        skip("OLDER_QUORATE", "the upgrade is left out");
+    }
+    older
 }
 
 /// The running processes, and the model that predicts their answers.
@@ -76,14 +78,10 @@ struct Bank {
     memory: Memory,
     deployment: Deployment,
     model: Model,
-    random: Dice,
+    random: SplitMix64,
     /// The interfaces of this step, which take the requests in turn.
     interfaces: Vec<Box<dyn Interface>>,
-    /// The rows of [`FEATURES`] that the ledger has.
-    features: Vec<usize>,
     later_buckets: Buckets,
-    /// False if the ledger does without the feature "evicted history", which takes the longest.
-    has_long_history: bool,
 }
 
 /// Which of the object stores after the first are buckets. The others are folders, which are much
@@ -95,48 +93,37 @@ enum Buckets {
 }
 
 impl Bank {
-    /// Founds a ledger with the features of an older release and upgrades it, or founds it with
-    /// this version. Afterwards it has all features.
+    /// Founds a ledger with all features, and upgrades it if an older release has founded it.
     fn open(older: Option<PathBuf>, seed: u64) -> Self {
         let mut bank = Self::found(older, seed);
-        bank.add_features();
-        if bank.deployment.release < Release::This {
+        if bank.deployment.older.is_some() {
             bank.undergo(&procedures::UPGRADE);
-            bank.add_features();
         }
         bank
     }
 
-    /// Starts the nodes of an empty ledger.
+    /// Starts the nodes of a new ledger, and gives it all features.
     fn found(older: Option<PathBuf>, seed: u64) -> Self {
         let mut bank = Self {
             memory: Memory::default(),
             deployment: Deployment::found(older, seed),
             model: Model::default(),
-            random: Dice::new(!seed),
+            random: SplitMix64::new(!seed),
             interfaces: Vec::new(),
-            features: Vec::new(),
             later_buckets: Buckets::None,
-            has_long_history: true,
         };
-        if bank.deployment.release != Release::Second {
-            bank.memory.reservations = 0.into();
-        }
+        bank.add_features();
         bank
     }
 
-    /// Adds the features that the nodes' release has and the ledger lacks.
     fn add_features(&mut self) {
         self.connect();
-        for (row, feature) in FEATURES.iter().enumerate() {
-            if feature.since <= self.deployment.release && !self.features.contains(&row) {
-                self.step(feature.name, feature.begin);
-                self.step("  its first use", feature.exercise);
-                // Reconnect, because some features take so long on a busy machine that idle
-                // connections close.
-                self.connect();
-                self.features.push(row);
-            }
+        for feature in FEATURES {
+            self.step(feature.name, feature.begin);
+            self.step("  its first use", feature.exercise);
+            // Reconnect, because some features take so long on a busy machine that idle connections
+            // close.
+            self.connect();
         }
         self.step("  the answers", Self::compare);
     }
@@ -155,8 +142,8 @@ impl Bank {
         self.connect();
         self.step("  the answers", Self::compare);
         self.step("  the repeated requests", Self::repeat_requests);
-        for row in self.features.clone() {
-            self.step(&format!("  {}", FEATURES[row].name), FEATURES[row].exercise);
+        for feature in FEATURES {
+            self.step(&format!("  {}", feature.name), feature.exercise);
         }
     }
 

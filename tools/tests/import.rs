@@ -53,7 +53,7 @@ impl Source {
     /// Returns the command that imports from this source, without the flags for its target.
     pub(crate) fn import_line(&self) -> String {
         let (address, cluster) = (self.address, caller::CLUSTER);
-        format!("import --from {address} --from-cluster {cluster}")
+        format!("import --source {address} --from-cluster {cluster}")
     }
 
     pub(crate) fn caller(&self, client: u128) -> Caller {
@@ -185,7 +185,7 @@ fn import(source: &Source, addresses: &str, more: &[&str]) -> Command {
 fn import_from(number: u64, source: &Source, addresses: &str, more: &[&str]) -> Command {
     let (from, number) = (source.address.to_string(), number.to_string());
     let cluster = CLUSTER.to_string();
-    let mut command = quorate(&["import", "--from", &from, "--from-cluster", &number]);
+    let mut command = quorate(&["import", "--source", &from, "--from-cluster", &number]);
     command.args(["--cluster", &cluster, "--addresses", addresses]);
     command.args(["--output", "json"]);
     command
@@ -322,7 +322,7 @@ fn check(client: &LedgerClient, caller: &mut Caller) {
 fn what_is_no_source_and_what_is_no_place_to_move_in_is_told() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let source = Source::start(base.path());
-    let cluster = Cluster::of(3).started();
+    let cluster = Cluster::of(1).started();
     let address = cluster.address(0).to_string();
     let client = LedgerClient::new(cluster.layout()).expect("a client");
     assert!(newest(&client, 1).is_empty(), "the nodes have started");

@@ -11,7 +11,7 @@ use crate::processes::outcome;
 
 /// Runs `quorate debug inspect`, and returns its exit code and its output.
 fn inspect(arguments: &[&str]) -> (Option<i32>, String) {
-    outcome(command("inspect").args(arguments))
+    outcome(command("debug inspect").args(arguments))
 }
 
 fn json(arguments: &[&str]) -> Value {

@@ -20,9 +20,15 @@ fn is_stopped_by(signal: &str, more: &[&str]) {
     let distances = distances();
     let base = tempfile::tempdir().expect("a temporary folder");
     let folder = base.path().display().to_string();
-    let flags = ["bench", "--duration", "10m", "--data-dir", &folder];
-    let flags = [&flags[..], &["--replicas", "1", "--io", "threads"]].concat();
-    let mut command = quorate(&[&flags[..], more].concat());
+    let flags = [
+        "--duration",
+        "10m",
+        "--replicas",
+        "1",
+        "--data-dir",
+        &folder,
+    ];
+    let mut command = quorate(&[&["bench"], more, &flags].concat());
     command.env("QUORATE_RTT", distances.path());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let run = command.spawn().expect("the binary runs");
@@ -45,15 +51,18 @@ fn is_stopped_by(signal: &str, more: &[&str]) {
 
 #[test]
 fn a_benchmark_that_is_interrupted_leaves_nothing() {
-    is_stopped_by("-INT", &["--preallocate", "64MiB"]);
+    is_stopped_by("-INT", &["--preallocate", "0"]);
 }
 
 #[test]
 fn a_benchmark_that_is_terminated_leaves_nothing() {
-    is_stopped_by("-TERM", &["--preallocate", "64MiB"]);
+    is_stopped_by("-TERM", &["--preallocate", "0"]);
 }
 
 #[test]
 fn a_world_that_is_terminated_leaves_nothing() {
-    is_stopped_by("-TERM", &["--world", "small", "--regions", "ea,we"]);
+    is_stopped_by(
+        "-TERM",
+        &["world", "--world", "small", "--regions", "ea,we"],
+    );
 }

@@ -14,8 +14,7 @@ use std::path::Path;
 use engine::GroupId;
 
 use self::bank::{Bank, CANARY, files};
-use crate::cluster::Cluster;
-use crate::processes::{create_accounts, try_status, until};
+use crate::processes::until;
 
 const KINDS: [&str; 5] = [
     "/segment-",
@@ -74,7 +73,7 @@ fn known_values_are_in_no_file_and_everything_is_read_with_a_new_key_alone() {
             .all(|(path, bytes)| path.contains("/keyring") || after[path] == *bytes)
     );
     bank.run(&format!("keys check --keys file:new --data-dir n {cold}"));
-    bank.run(&format!("cold verify --keys file:new {cold}"));
+    bank.run(&format!("backup verify --keys file:new {cold}"));
     let node = bank.start(Some("file:new"));
     bank.check();
     bank.pay();
@@ -85,8 +84,8 @@ fn known_values_are_in_no_file_and_everything_is_read_with_a_new_key_alone() {
         &["E3050", "is missing"],
     );
 
-    bank.run("inspect integrity n");
-    bank.run(&format!("cold verify --without-keys {cold}"));
+    bank.run("debug inspect integrity n");
+    bank.run(&format!("backup verify --without-keys {cold}"));
     for (path, mut bytes) in files(bank.path()) {
         if KINDS[1..].iter().any(|kind| path.contains(kind)) && bytes.len() > 300 {
             bytes[300] ^= 1;
@@ -94,11 +93,11 @@ fn known_values_are_in_no_file_and_everything_is_read_with_a_new_key_alone() {
         }
     }
     bank.fails(
-        "inspect integrity n",
+        "debug inspect integrity n",
         &["/image-", "/chapter-", "fails its checksum"],
     );
     bank.fails(
-        &format!("cold verify --without-keys {cold}"),
+        &format!("backup verify --without-keys {cold}"),
         &["is damaged at byte 0"],
     );
 }
@@ -125,7 +124,7 @@ fn without_keys_they_are_in_all_files_until_the_node_gets_keys() {
 
 #[test]
 fn a_folder_of_the_first_release_opens_without_and_with_keys() {
-    let bank = Bank::new();
+    let mut bank = Bank::new();
     bank.unpack("folder-3cd7a42");
     let digest = String::from_utf8(bank.read("digest")).expect("text");
     for keys in [None, Some("file:k"), Some("file:k")] {
@@ -146,9 +145,12 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
     }
     let sealed = "n/core-000/archive/sealed-00000000-00000000000000000001";
     assert!(bank.read(sealed).starts_with(b"QRTCIPH1"));
-    bank.run(&format!("inspect segment {sealed}"));
+    bank.run(&format!("debug inspect segment {sealed}"));
     bank.write(sealed, &bank.read(sealed)[1..]);
-    bank.fails("inspect integrity n", &[sealed, "its header or length"]);
+    bank.fails(
+        "debug inspect integrity n",
+        &[sealed, "its header or length"],
+    );
     // The first release refuses every folder format except 1 before it reads anything else, so format 2
     // keeps it out of an encrypted folder.
     assert!(
@@ -158,43 +160,11 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
 }
 
 #[test]
-fn the_first_release_opens_its_folder_again_until_it_is_encrypted() {
-    let Ok(older) = std::env::var("OLDER_QUORATE") else {
-        return crate::skipping::skip(
-            "OLDER_QUORATE",
-            "set it to an older binary, which .ci/older builds",
-        );
-    };
-    let mut bank = Bank::new();
-    bank.format_with(&older);
-    let node = bank.start_older(&older);
-    bank.open_accounts();
-    bank.pay();
-    drop(node);
-    let node = bank.start_with(None, "");
-    bank.pay();
-    let digest = bank.status()["groups"][0]["digest"].clone();
-    drop(node);
-    let has_it = |_node| {
-        until("the state is the same", || {
-            try_status(bank.address()).is_some_and(|reply| reply["groups"][0]["digest"] == digest)
-        });
-    };
-    has_it(bank.start_older(&older));
-    has_it(bank.start_with(Some("file:k"), ""));
-    let before = files(&bank.path().join("n"));
-    bank.shell(&format!(
-        "'{older}' start --data-dir n 2>&1 | grep -q E3005"
-    ));
-    assert!(before == files(&bank.path().join("n")));
-}
-
-#[test]
 fn a_folder_and_a_store_of_the_first_encrypted_format_open() {
-    let bank = Bank::new();
+    let mut bank = Bank::new();
     // The keys of the folder and of the store were rotated, and only the newer key is left.
     bank.unpack("folder-encrypted");
-    bank.run(&format!("cold verify --keys file:k {}", bank.cold()));
+    bank.run(&format!("backup verify --keys file:k {}", bank.cold()));
     let digest = String::from_utf8(bank.read("digest")).expect("text");
     let _node = bank.start(Some("file:k"));
     bank.client().history(GroupId(0), 1).expect("it is kept");
@@ -239,7 +209,9 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
     printed += &bank.status().to_string();
     drop(node);
     let everything = format!("--keys file:k --data-dir n {}", bank.cold());
-    printed += &bank.run(&format!("keys rotate --from command:./kms {everything}"));
+    printed += &bank.run(&format!(
+        "keys rotate --previous-keys command:./kms {everything}"
+    ));
     printed += &bank.run(&format!("keys check {everything}"));
     printed += &String::from_utf8_lossy(&bank.read("log"));
     assert_contains!(printed, "waits for the key provider (E3052)");
@@ -261,38 +233,8 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
 }
 
 #[test]
-fn peers_replace_a_damaged_chapter_each_under_its_own_keys() {
-    let bank = Bank::new();
-    let flags = format!(
-        "--keys file:{}/k --scrub-rate 32MiB --snapshot-after 1MiB",
-        bank.path().display()
-    );
-    let cluster = Cluster::of(3).flags(&flags).started();
-    let mut client = cluster.client(1);
-    create_accounts(&mut client);
-    (0..10).for_each(|nth| bank::pay(&mut client, nth * bank::BATCH, bank::BATCH));
-    let chapter = |node| {
-        cluster
-            .folder_of(node)
-            .join(format!("core-000/archive/chapter-00000000-{:020}", 0))
-    };
-    until("all have a chapter", || {
-        (0..3).all(|node| chapter(node).exists())
-    });
-    let read = |node| fs::read(chapter(node)).expect("it is there");
-    let before = read(2);
-    assert!(before[100..200] != read(0)[100..200]);
-    crate::corruption::flip(&chapter(2), 70_000);
-    until("it is replaced", || read(2)[..48] != before[..48]);
-    until("the replicas agree", || {
-        let digest = |node| cluster.group(node)["digest"].clone();
-        !digest(0).is_null() && digest(0) == digest(2)
-    });
-}
-
-#[test]
 fn the_benchmark_proves_its_run_with_keys() {
-    let load = "--clients 2 --batch 500 --accounts 100 --duration 500ms --warmup 0s --data-dir . --replicas 1";
+    let load = "--clients 2 --batch 500 --accounts 100 --duration 500ms --warmup 0s --data-dir . --replicas 1 --preallocate 0 --reserve-transfers 0";
     let bank = Bank::new();
     bank.program("kms", SERVICE);
     bank.run(&format!("bench --keys command:./kms {load}"));

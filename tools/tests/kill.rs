@@ -9,8 +9,10 @@ use ledger::account::Account;
 use ledger::instruction::operation;
 use zerocopy::FromBytes;
 
-use crate::cluster::Cluster;
-use crate::processes::{count_found, create_accounts, create_transfers, transfers};
+use crate::cluster::{Cluster, usual_driver};
+use crate::processes::{
+    SetOnDrop, count_found, create_accounts, create_transfers, transfers, until,
+};
 
 const ROUNDS: u64 = 4;
 const BATCH: u128 = 50;
@@ -37,17 +39,17 @@ fn survives_kills(io: Io) {
     create_accounts(&mut admin);
     let (acknowledged, enough) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
+        let _enough = SetOnDrop(&enough);
         let loader = cluster.client(2);
         scope.spawn(|| load(loader, &acknowledged, &enough));
-        for round in 1..=ROUNDS {
+        for _ in 0..ROUNDS {
             let before = acknowledged.load(Ordering::Acquire);
             // The kill interrupts a request, because the client sends the next one without a pause.
-            while acknowledged.load(Ordering::Acquire) < before + 10 + 3 * round {
-                std::thread::yield_now();
-            }
+            until("payments go on", || {
+                acknowledged.load(Ordering::Acquire) >= before + 10
+            });
             cluster.start_all("");
         }
-        enough.store(true, Ordering::Relaxed);
     });
     let count = u128::from(acknowledged.load(Ordering::Acquire)) * BATCH;
     let ids: Vec<u128> = (1..=count).collect();
@@ -65,7 +67,7 @@ fn survives_kills(io: Io) {
 
 #[test]
 fn acknowledged_transfers_survive_sigkill_under_glommio() {
-    survives_kills(Io::Glommio);
+    survives_kills(usual_driver());
 }
 
 #[test]

@@ -13,7 +13,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::caller::{account, batch, statuses, transfer};
 use crate::cluster::Cluster;
-use crate::processes::until;
+use crate::processes::{PRODUCTION_CHAPTER_ROWS, until};
 use crate::shell::trouble;
 
 fn open(client: &mut Client, ids: Range<u128>) {
@@ -43,7 +43,7 @@ fn a_table_that_is_nearly_full_is_told_in_log_and_status() {
     assert!(!is_troubled(&cluster, "table_fills"));
     open(&mut client, 51..96);
     cluster.log(0).says("95 of at most 100 accounts");
-    assert!(is_troubled(&cluster, "table_fills"));
+    until("status says so", || is_troubled(&cluster, "table_fills"));
     assert_eq!(
         capacity(&mut client).most.accounts,
         100,
@@ -54,7 +54,9 @@ fn a_table_that_is_nearly_full_is_told_in_log_and_status() {
 #[test]
 fn without_a_limit_accounts_go_beyond_a_million() {
     const FIRST: u64 = 1 << 20;
-    let mut cluster = Cluster::of(1).formatted();
+    let mut cluster = Cluster::of(1)
+        .chapter_rows(PRODUCTION_CHAPTER_ROWS)
+        .formatted();
     // With `--accounts-dir`, the accounts spill to disk, so the test needs little memory.
     cluster.start(0, "--accounts-dir node-1");
     let mut client = cluster.client(1);
@@ -89,6 +91,6 @@ fn a_chain_over_groups_waits_at_a_full_table_and_goes_on() {
     });
     cluster
         .remote()
-        .text("limits --transfers-max 100 --pendings-max 100");
+        .text("cluster limits --transfers-max 100 --pendings-max 100");
     assert_eq!(statuses(&caller.reply().1), [u32::MAX; 2]);
 }

@@ -1,5 +1,7 @@
 //! Tests the lines that a node logs about damage, a failing object store and refused clients.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ledger::status::CreateTransferStatus as Status;
@@ -7,14 +9,30 @@ use ledger::transfer::TransferFlags;
 use net::client::ClientConnection;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::{Release, operation as theirs};
+use zerocopy::IntoBytes;
 
 use crate::caller::{self, Caller};
 use crate::cluster::Cluster;
-use crate::corruption::{flip, location_of};
 use crate::processes::{
-    CLUSTER, create_accounts, create_transfers, large_transfers, transfers, until,
+    CLUSTER, create_accounts, create_transfers, files_below, flip, transfers, until,
 };
 use crate::shell::trouble;
+
+/// Returns the log file and the offset at which a transfer is stored. The transfer must be the last
+/// of its batch, because that one is never packed.
+fn location_of(dir: &Path, id: u128) -> (PathBuf, u64) {
+    let wanted = transfers(id, 1);
+    let wanted = wanted.as_bytes();
+    for path in files_below(&dir.join("core-000")) {
+        if !path.to_string_lossy().contains("archive") {
+            let bytes = fs::read(&path).expect("a file of the log");
+            if let Some(at) = memchr::memmem::find(&bytes, wanted) {
+                return (path, at as u64);
+            }
+        }
+    }
+    panic!("transfer {id} is not in the log");
+}
 
 #[test]
 fn damage_is_told_when_it_is_found_and_when_it_is_mended() {
@@ -45,16 +63,16 @@ fn damage_is_told_when_it_is_found_and_when_it_is_mended() {
 fn a_store_that_takes_nothing_is_told_by_status_and_log() {
     let mut cluster = Cluster::of(1).formatted();
     let store = cluster.path("store");
-    std::fs::create_dir(&store).expect("room for a folder");
+    fs::create_dir(&store).expect("room for a folder");
     // A regular file where the store needs a folder makes every upload fail.
-    std::fs::write(store.join("v1"), "not a folder").expect("room for a file");
-    let mut log = cluster.start(0, "--snapshot-after 4MiB --log-keep 4MiB --cold @store");
+    fs::write(store.join("v1"), "not a folder").expect("room for a file");
+    let mut log = cluster.start(0, " --cold @store");
     let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     let mut first = 1;
     until("status reports that the store fails", || {
-        create_transfers(&mut admin, &large_transfers(first, 8_000));
-        first += 8_000;
+        create_transfers(&mut admin, &transfers(first, 1));
+        first += 1;
         let reply = cluster.remote().document("status");
         trouble(&reply, "store_fails", "").is_some() && reply["healthy"] == false
     });

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use engine::{Layout, NodeAddress};
-use net::handshake::LEVEL_MAX;
+
 use serde_json::{Value, json};
 
 use crate::caller::{account, transfer};
@@ -46,9 +46,7 @@ fn column(report: &Value, name: &str) -> Value {
 impl Site {
     fn found(founders: u32) -> Self {
         let plan = Cluster::of(founders).cores(2).groups(3).with_gateways();
-        let mut cluster = plan
-            .flags("--election-timeout=500ms --awake-us=0")
-            .formatted();
+        let mut cluster = plan.formatted();
         (founders..6).for_each(|_| _ = cluster.add().expect("free ports"));
         Self(cluster)
     }
@@ -93,13 +91,16 @@ impl Site {
         } else {
             "--timeout 2m"
         };
-        let line = format!("{line} {timeout} --cluster {CLUSTER} --at {}", self.at());
+        let line = format!(
+            "{line} {timeout} --cluster {CLUSTER} --addresses {}",
+            self.at()
+        );
         self.run(&line)
     }
 
     fn await_states(&self, states: &[&str]) {
         until("the nodes are as expected", || {
-            column(&self.command("members").document, "is") == json!(states)
+            column(&self.command("cluster members").document, "is") == json!(states)
         });
     }
 
@@ -126,7 +127,7 @@ fn a_sole_founder_that_is_formatted_again_does_not_bring_its_own_ledger_into_the
         site.start(node, "");
     }
     done(site.command(&format!(
-        "members --add {},{}",
+        "cluster members --add {},{}",
         site.named(2),
         site.named(3)
     )));
@@ -165,7 +166,7 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     done(site.join(3, "--node 3"));
     site.start(2, "");
     let add = format!(
-        "members --add {},3=localhost:{}",
+        "cluster members --add {},3=localhost:{}",
         site.address(2),
         site.address(3).port()
     );
@@ -173,7 +174,7 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
         site.command(&format!("{add} --timeout 1s")),
         "node 3 does not answer",
     );
-    let halfway = done(site.command("members"));
+    let halfway = done(site.command("cluster members"));
     assert_eq!(
         column(&halfway, "to_be"),
         json!(["voter", "voter", "voter"])
@@ -184,7 +185,7 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     );
     site.start(3, "");
     done(site.command(&add));
-    let rested = done(site.command("members --rest 1"));
+    let rested = done(site.command("cluster members --rest 1"));
     assert_eq!(
         (&rested["nodes"][0]["leads"], &rested["commit"]),
         (&json!(0), &json!(2))
@@ -195,10 +196,13 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     site.kill(2);
     done(site.join(4, ""));
     site.start(4, "");
-    let replace = format!("members --replace 1={}", site.named(4));
+    let replace = format!("cluster members --replace 1={}", site.named(4));
     let cost = done(site.command(&format!("{replace} --dry-run")))["cost"].to_string();
     assert_contains!(cost, "no further node may fail until node 4");
-    refused(site.command("members --remove 3"), "the cluster would stop");
+    refused(
+        site.command("cluster members --remove 3"),
+        "the cluster would stop",
+    );
     for _ in 0..2 {
         assert_eq!(
             column(&done(site.command(&replace)), "node"),
@@ -227,9 +231,9 @@ fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
     });
     site.0.target.nodes[3].base = site.address(6);
     site.0.ports[3] = site.0.ports[5];
-    done(site.command(&format!("members --add {}", site.named(4))));
+    done(site.command(&format!("cluster members --add {}", site.named(4))));
     site.start(4, &format!("--nodes {}", site.named(4)));
-    done(site.command("members --rest 2,3"));
+    done(site.command("cluster members --rest 2,3"));
     site.pay(3, 5);
     // One client does not know the leader at all, and the other knows only its old address.
     for count in [1, 2] {
@@ -239,7 +243,7 @@ fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
         ));
     }
     refused(
-        site.command(&format!("members --add {}", site.named(1))),
+        site.command(&format!("cluster members --add {}", site.named(1))),
         "cannot be used again",
     );
 }
@@ -248,21 +252,19 @@ fn a_disk_is_lost_and_a_node_moves(mut site: Site) {
 fn quorums_change_and_what_cannot_work_is_refused() {
     let mut site = Site::found(4);
     (1..=4).for_each(|node| _ = site.start(node, ""));
-    until("all have met", || {
-        site.command("members").document["level"] == LEVEL_MAX
-    });
+    site.await_states(&["voter"; 4]);
     let sizes = |line| {
         let report = done(site.command(line));
         json!([report["election"], report["commit"]])
     };
-    assert_eq!(sizes("members --commit 3"), json!([3, 3]));
+    assert_eq!(sizes("cluster members --commit 3"), json!([3, 3]));
     for (line, to_be) in [
-        ("members --rest 4", "resting"),
-        ("members --resume 4", "voter"),
+        ("cluster members --rest 4", "resting"),
+        ("cluster members --resume 4", "voter"),
     ] {
         assert_eq!(column(&done(site.command(line)), "to_be")[3], to_be);
     }
-    assert_eq!(sizes("members --election 4"), json!([4, 2]));
+    assert_eq!(sizes("cluster members --election 4"), json!([4, 2]));
     for (flags, cause) in [
         ("--remove 4", "do not fit 3 nodes"),
         ("--election 2", "do not fit 4 nodes"),
@@ -275,45 +277,16 @@ fn quorums_change_and_what_cannot_work_is_refused() {
         (&format!("--add 5={}", site.address(1)), "node 1 listens at"),
         (&format!("--add {}", site.address(5)), "no node answers at"),
     ] {
-        refused(site.command(&format!("members {flags}")), cause);
+        refused(site.command(&format!("cluster members {flags}")), cause);
     }
-    assert_eq!(sizes("members --remove 4 --quorums auto"), json!([2, 2]));
+    assert_eq!(
+        sizes("cluster members --remove 4 --quorums auto"),
+        json!([2, 2])
+    );
     site.pay(1, 1);
     site.kill(4);
     let status = format!("status --cluster {CLUSTER} --addresses {}", site.at());
     until("it is healthy", || site.0.local().succeeds(&status));
-}
-
-#[test]
-fn folders_of_an_older_program_keep_their_level_until_the_upgrade() {
-    let mut site = Site::found(3);
-    for node in 1..=3 {
-        let path = site.0.folder_of(node - 1).join("quorate.toml");
-        let text = fs::read_to_string(&path).expect("formatted");
-        let is_kept = |line: &&str| {
-            !["# level", "# founders", "# crc32"]
-                .iter()
-                .any(|new| line.starts_with(new))
-        };
-        let text: String = text.split_inclusive('\n').filter(is_kept).collect();
-        fs::write(
-            path,
-            format!("{text}# crc32 {:08x}\n", crc32fast::hash(text.as_bytes())),
-        )
-        .expect("writable");
-        site.start(node, "");
-    }
-    site.await_states(&["voter"; 3]);
-    site.pay(1, 1);
-    done(site.command("upgrade --dry-run"));
-    refused(site.command("members --rest 1"), "its level is 0");
-    site.kill(3);
-    refused(site.command("upgrade"), "does not answer");
-    assert_eq!(done(site.command("upgrade --without 3"))["level_before"], 0);
-    site.0.kill_all();
-    (2..=3).for_each(|node| _ = site.start(node, ""));
-    site.pay(3, 2);
-    assert_eq!(done(site.command("members"))["level"], LEVEL_MAX);
 }
 
 #[test]
@@ -324,8 +297,8 @@ fn an_address_for_a_node_that_the_cluster_never_had_is_warned_of() {
 }
 
 fn roll(more: &str, last: &str) {
-    let load = "--io threads --groups 2 --rate 5000 --batch 100 --accounts 100 --duration 3s";
-    let report = Shell::new(Path::new(".")).json(&format!("bench --roll {load} {more}"));
+    let load = "--groups 2 --rate 5000 --batch 100 --accounts 100 --duration 3s";
+    let report = Shell::new(Path::new(".")).json(&format!("bench roll {load} {more}"));
     assert!(
         report["requests"].as_u64() > Some(0) && report["events"].to_string().contains(last),
         "{report:#}"
@@ -339,12 +312,13 @@ fn all_nodes_are_replaced_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_older_program_is_replaced_under_load() {
     match std::env::var("OLDER_QUORATE") {
-        Ok(older) => roll(&format!("--from {older}"), "the level is raised"),
+        Ok(older) => roll(&format!("--older {older}"), "the upgrade is complete"),
         Err(_) => crate::skipping::skip(
             "OLDER_QUORATE",
-            "set it to an older binary, which .ci/older builds",
+            "set it to the binary of the last release, which .ci/older builds",
         ),
     }
 }

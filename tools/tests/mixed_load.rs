@@ -7,7 +7,7 @@ use crate::shell::Shell;
 
 #[test]
 fn every_chain_of_a_mixed_load_is_proved_whole() {
-    let line = "bench --groups 4 --across 300 --batch 3 --duration 500ms --warmup 100ms --accounts 50 --io threads \
+    let line = "bench --groups 4 --across 300 --batch 3 --duration 500ms --warmup 100ms --accounts 50 \
                 --reserve-transfers 0 --preallocate 0";
     let report = Shell::new(Path::new(".")).json(line);
     assert_eq!(report["passed"], true, "{report}");
@@ -22,8 +22,7 @@ fn every_chain_of_a_mixed_load_is_proved_whole() {
 
 #[test]
 fn the_worst_reads_run_beside_payments_and_get_their_results() {
-    let line = "bench --reads 9000 --accounts 300 --batch 1 --rate 100 --replicas 1 --duration 1s --warmup 0s \
-                --io threads";
+    let line = "bench reads --transfers 9000 --accounts 300 --batch 1 --rate 100 --replicas 1 --duration 1s --warmup 0s";
     let report = Shell::new(Path::new(".")).json(line);
     let counts = ["alone", "beside_reads"].map(|part| report[part]["count"].as_u64());
     assert_eq!((counts, &report["elections"]), ([Some(100); 2], &0.into()));

@@ -19,10 +19,11 @@ use std::time::Duration;
 use engine::Client;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Log};
+use crate::cluster::{Cluster, Log, TIMERS};
 use crate::ports::free_address;
 use crate::processes::{
-    self, CLUSTER, KillOnDrop, TIMEOUT, create_transfers, eventually, large_transfers, quorate,
+    self, CLUSTER, KillOnDrop, PRODUCTION_CHAPTER_ROWS, TIMEOUT, create_transfers, eventually,
+    large_transfers, quorate,
 };
 
 /// A node that is started from a file of settings, and logs JSON into a file.
@@ -50,9 +51,11 @@ impl Node {
             File::create(dir.with_extension("log")).expect("a file"),
         );
         let settings = format!(
-            "data_dir = 'node-{id}'\nio = 'threads'\nreserve_transfers = 0\nlog_format = 'json'\nadmin = '{admin}'\n"
+            "data_dir = 'node-{id}'\nio = '{}'\nreserve_transfers = 0\nlog_format = 'json'\nadmin = '{admin}'\n",
+            cluster.options.io.as_str()
         );
         fs::write(&file, settings + more).expect("a file");
+        command.envs(TIMERS).envs(cluster.variables.iter().cloned());
         command
             .args(["start", "--config"])
             .arg(file)

@@ -1,118 +1,264 @@
-//! Tests that data folders of earlier versions, with chapters and snapshots, can be opened and
-//! upgraded, and that those versions refuse them afterwards.
+//! Tests upgrades in place with the real programs of the releases, and with chapters of the real size.
 //!
-//! `EARLIER_QUORATES` lists the earlier binaries, separated as in `PATH`, and `OLDER_QUORATE` names
-//! a single one. `.ci/older` builds them.
-#![expect(clippy::print_stderr, reason = "what runs or is skipped is said")]
+//! The fixtures of `old_data` are unpacked, so their nodes start as moved ones do. These folders stay
+//! where their programs wrote them. `EARLIER_QUORATES` lists the programs from the oldest to the newest,
+//! separated as in `PATH`, and `.ci/older` builds them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use engine::{Client, GroupId};
+use ledger::account::Account;
 use ledger::filter::AccountFilter;
 use ledger::instruction::operation;
 use ledger::transfer::Transfer;
+use raft::levels::LEVEL_MIN;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::cluster::Cluster;
-use crate::processes::{
-    create_accounts, create_transfers, credits, files_below, large_transfers, quorate, until,
-};
+use crate::processes::{CLUSTER, SetOnDrop, eventually, files_below, large_transfers, until};
 
-const BATCH: u128 = 8_000;
-/// The number of batches, which fills two chapters and leaves some transfers outside of them.
-const BATCHES: u128 = 20;
+const CURRENT: &str = env!("CARGO_BIN_EXE_quorate");
+const BATCH: u128 = 2_000;
+/// The number of batches that fills a chapter and leaves some transfers outside of it.
+const BATCHES: u64 = 40;
 
 #[test]
-fn folders_of_earlier_programs_open_whole_and_are_upgraded() {
-    let list = std::env::var_os("EARLIER_QUORATES").or(std::env::var_os("OLDER_QUORATE"));
-    let Some(list) = list else {
-        return crate::skipping::skip(
-            "OLDER_QUORATE",
-            "set it to an older binary, which .ci/older builds",
-        );
-    };
-    std::env::split_paths(&list).for_each(|older| upgrade_from(&older));
-}
-
-fn pay(client: &mut Client, batch: u128) {
-    create_transfers(client, &large_transfers(1 + batch * BATCH, BATCH));
-}
-
-/// Checks the state after `batches` batches: the payee's balance, every transfer by its id, and the
-/// payee's ten oldest transfers.
-fn check(client: &mut Client, batches: u128) {
-    assert_eq!(credits(client), batches * BATCH);
-    let mut read = |operation, body: &[u8]| {
-        client
-            .request(GroupId(0), operation, body.to_vec())
-            .expect("an answer")
-    };
-    let as_sent = |found: &[u8]| -> Vec<Transfer> {
-        let found = <[Transfer]>::ref_from_bytes(found)
-            .expect("transfers")
-            .iter();
-        found
-            .map(|one| Transfer {
-                timestamp: 0.into(),
-                ..*one
-            })
-            .collect()
-    };
-    for first in (1..batches * BATCH).step_by(BATCH as usize) {
-        let ids: Vec<u128> = (first..first + BATCH).collect();
-        let found = read(operation::LOOKUP_TRANSFERS, ids.as_bytes());
-        assert!(
-            as_sent(&found) == large_transfers(first, BATCH),
-            "from {first}"
-        );
+#[ignore = "slow"]
+fn a_stopped_cluster_of_an_old_level_rises_and_refuses_its_old_program() {
+    if let Some((_, earlier)) = releases().split_last() {
+        earlier.iter().for_each(|older| upgrade_stopped(older));
     }
-    let mut filter = AccountFilter::new_zeroed();
-    // The flags value 3 selects both debits and credits.
-    (filter.account_id, filter.limit, filter.flags) = (2.into(), 10.into(), 3.into());
-    let oldest = read(operation::GET_ACCOUNT_TRANSFERS, filter.as_bytes());
-    assert_eq!(as_sent(&oldest), large_transfers(1, 10));
 }
 
-fn has_file(folder: &Path, part: &str) -> bool {
-    files_below(folder).iter().any(|path| {
-        let path = path.to_string_lossy();
-        path.contains(part) && !path.ends_with("partial")
-    })
+#[test]
+#[ignore = "slow"]
+fn the_last_release_is_upgraded_node_by_node_under_load() {
+    if let Some(last) = releases().last() {
+        upgrade_running(last, "lz4");
+        upgrade_running(last, "zstd");
+    }
 }
 
-fn upgrade_from(older: &Path) {
-    eprintln!("from {}", older.display());
-    let plan = Cluster::of(3).program(older).flags("--image-after 4MiB");
-    let mut cluster = plan.started();
-    let mut client = cluster.client(1);
-    create_accounts(&mut client);
-    (0..BATCHES).for_each(|batch| pay(&mut client, batch));
-    until("there are chapters and snapshots", || {
-        let mut dirs = (0..3).map(|node| cluster.folder_of(node));
-        dirs.all(|dir| has_file(&dir, "chapter") && has_file(&dir, "manifest"))
+fn releases() -> Vec<PathBuf> {
+    let Some(list) = std::env::var_os("EARLIER_QUORATES") else {
+        crate::skipping::skip("EARLIER_QUORATES", "set it to the output of .ci/older");
+        return Vec::new();
+    };
+    std::env::split_paths(&list).collect()
+}
+
+fn upgrade_stopped(older: &Path) {
+    println!("from {}", older.display());
+    let plan = Cluster::of(3).program(older);
+    let mut cluster = plan.flags("--image-after 1MiB --cold @store").formatted();
+    std::fs::create_dir(cluster.path("store")).expect("a folder");
+    cluster.start_all("");
+    let (mut client, group) = (cluster.client(1), GroupId(0));
+    create_accounts(&mut client, group);
+    (0..BATCHES).for_each(|batch| pay(&mut client, group, batch));
+    until("every node has a chapter and a snapshot", || {
+        let mut replicas = (0..3).map(|node| cluster.group(node));
+        replicas.all(|one| one["chapters"].as_u64() > Some(0) && one["image"].as_u64() > Some(0))
     });
     cluster.kill_all();
 
-    let [mut first, _second] = [0, 1].map(|at| cluster.start_as(quorate(&[]), at, ""));
-    check(&mut client, BATCHES);
-    let raised = cluster
-        .remote()
-        .document("upgrade --without 3 --timeout 2m");
-    assert!(!raised.is_null());
-    (BATCHES..2 * BATCHES).for_each(|batch| pay(&mut client, batch));
-    let state = |cluster: &Cluster, node| cluster.group(node)["digest"].clone();
-    if raised["level_before"].as_u64() < raised["level"].as_u64() {
-        cluster.start(2, "");
-        first.says("protocol versions");
-        assert_ne!(
-            state(&cluster, 2),
-            state(&cluster, 0),
-            "it was sent nothing"
-        );
+    cluster.program = CURRENT.into();
+    let [mut first, _second] = [0, 1].map(|node| cluster.start(node, ""));
+    check(&mut client, group, BATCHES);
+    (BATCHES..2 * BATCHES).for_each(|batch| pay(&mut client, group, batch));
+    assert_eq!(cluster.group(0)["level"], LEVEL_MIN);
+
+    cluster.start_as(Command::new(older), 2, "");
+    first.says("protocol versions");
+    let last = |node| cluster.group(node)["last"].as_u64();
+    assert!(last(2) < last(0), "the old program is sent nothing");
+
+    cluster.start(2, "");
+    await_equal_replicas(&cluster);
+    check(&mut client, group, 2 * BATCHES);
+    check_backup(&cluster, &[2 * BATCHES]);
+}
+
+/// Each node leads one group, so both versions compress segments for the same store, and each group's
+/// leader changes between the versions.
+fn upgrade_running(older: &Path, codec: &str) {
+    let flags =
+        format!("--image-after 1MiB --cold @store --cold-every 1s --cold-compression {codec}");
+    let plan = Cluster::of(3).groups(3).program(older);
+    let mut cluster = plan.flags(&flags).formatted();
+    std::fs::create_dir(cluster.path("store")).expect("a folder");
+    cluster.start_all("");
+    let (mut client, groups) = (cluster.client(1), [0, 1, 2].map(GroupId));
+    for group in groups {
+        create_accounts(&mut client, group);
     }
-    cluster.start_as(quorate(&[]), 2, "");
-    until("all have one state", || {
-        !state(&cluster, 2).is_null() && state(&cluster, 0) == state(&cluster, 2)
+    let (is_done, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    std::thread::scope(|scope| {
+        let _done = SetOnDrop(&is_done);
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                for group in groups {
+                    pay(&mut client, group, rounds.load(Ordering::Relaxed));
+                }
+                rounds.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        await_progress(&cluster, &rounds);
+        // The first node returns to the release once, as after an upgrade that is called off.
+        let current = Path::new(CURRENT);
+        for (node, program) in [
+            (0, current),
+            (0, older),
+            (0, current),
+            (1, current),
+            (2, current),
+        ] {
+            cluster.stop(&[node]);
+            cluster.program = program.to_owned();
+            cluster.start(node, "");
+            until("the node leads again", || cluster.leads(node));
+            await_progress(&cluster, &rounds);
+        }
     });
-    check(&mut client, 2 * BATCHES);
+    let rounds = rounds.into_inner();
+    await_equal_replicas(&cluster);
+    cluster.remote().await_health();
+    for group in groups {
+        check(&mut client, group, rounds);
+    }
+    check_backup(&cluster, &[rounds; 3]);
+}
+
+/// Waits until every group has booked further transfers, and has stored further segments.
+fn await_progress(cluster: &Cluster, rounds: &AtomicU64) {
+    let newest_segment = |group: u64| {
+        let folder = cluster.path(&format!("store/v1/{group:016x}/segments"));
+        files_below(&folder).pop()
+    };
+    for _ in 0..2 {
+        let (round, segments) = (
+            rounds.load(Ordering::Relaxed),
+            [0, 1, 2].map(newest_segment),
+        );
+        until("the cluster books and stores", || {
+            let mut before = (0..).zip(&segments);
+            rounds.load(Ordering::Relaxed) > round
+                && before.all(|(group, segment)| newest_segment(group) > *segment)
+        });
+    }
+}
+
+fn await_equal_replicas(cluster: &Cluster) {
+    let digests = |node| {
+        let replicas = cluster.groups(node)?.into_iter();
+        Some(Vec::from_iter(replicas.map(|one| one["digest"].clone())))
+    };
+    until("all replicas have the same digests", || {
+        let first = digests(0);
+        first.is_some() && digests(1) == first && digests(2) == first
+    });
+}
+
+/// Verifies the store, and checks that its backup has this many batches in each group.
+fn check_backup(cluster: &Cluster, batches: &[u64]) {
+    let now = jiff::Timestamp::now().as_nanosecond() as u64;
+    // A restore point covers a time only if a group has changed since then.
+    let account = Account::new(999, ledger_of(GroupId(0)), 1);
+    let body = account.as_bytes();
+    request(
+        &mut cluster.client(2),
+        GroupId(0),
+        operation::CREATE_ACCOUNTS,
+        body,
+    );
+
+    let plan = Cluster::of(1).id(CLUSTER + 1).groups(batches.len() as u32);
+    let mut restored = plan.program(Path::new(CURRENT)).unformatted();
+    let store = format!("file://{}", cluster.path("store").display());
+    eventually(|| {
+        let times = restored.restore(&store, Some(now), &[]);
+        times.map_err(|error| error.to_string())
+    });
+    cluster.local().text("backup verify --cold @store --replay");
+    restored.start(0, "");
+    for (group, batches) in (0..).zip(batches) {
+        check(&mut restored.client(1), GroupId(group), *batches);
+    }
+}
+
+fn ledger_of(group: GroupId) -> u32 {
+    600 + group.0 as u32
+}
+
+/// Returns the ids of a group's payer and payee.
+fn accounts_of(group: GroupId) -> [u128; 2] {
+    [1, 2].map(|account| u128::from(10 * group.0 + account))
+}
+
+fn batch_of(group: GroupId, batch: u64) -> Vec<Transfer> {
+    let first = (u128::from(group.0) << 32) + 1 + u128::from(batch) * BATCH;
+    let [payer, payee] = accounts_of(group);
+    let transfers = large_transfers(first, BATCH)
+        .into_iter()
+        .map(|one| Transfer {
+            ledger: ledger_of(group).into(),
+            ..one.between(payer, payee)
+        });
+    transfers.collect()
+}
+
+fn request(client: &mut Client, group: GroupId, operation: u8, body: &[u8]) -> Vec<u8> {
+    let reply = client.request(group, operation, body.to_vec());
+    reply.expect("an answer").to_vec()
+}
+
+fn create_accounts(client: &mut Client, group: GroupId) {
+    let accounts = accounts_of(group).map(|id| Account::new(id, ledger_of(group), 1));
+    request(
+        client,
+        group,
+        operation::CREATE_ACCOUNTS,
+        accounts.as_bytes(),
+    );
+}
+
+fn pay(client: &mut Client, group: GroupId, batch: u64) {
+    let transfers = batch_of(group, batch);
+    request(
+        client,
+        group,
+        operation::CREATE_TRANSFERS,
+        transfers.as_bytes(),
+    );
+}
+
+/// Checks a group after `batches` batches: the payee's balance, every transfer by its id, and the
+/// payee's ten oldest transfers.
+fn check(client: &mut Client, group: GroupId, batches: u64) {
+    let [_, payee] = accounts_of(group);
+    let mut read = |operation, body: &[u8]| request(client, group, operation, body);
+    let account = read(operation::LOOKUP_ACCOUNTS, payee.as_bytes());
+    let account = Account::read_from_bytes(&account).expect("the payee");
+    assert_eq!(account.credits_posted.get(), u128::from(batches) * BATCH);
+
+    let as_sent = |found: &[u8]| {
+        let mut found = <[Transfer]>::ref_from_bytes(found)
+            .expect("transfers")
+            .to_vec();
+        found.iter_mut().for_each(|one| one.timestamp = 0.into());
+        found
+    };
+    for batch in 0..batches {
+        let sent = batch_of(group, batch);
+        let ids = Vec::from_iter(sent.iter().map(|one| one.id));
+        let found = read(operation::LOOKUP_TRANSFERS, ids.as_bytes());
+        assert!(as_sent(&found) == sent, "{group:?}, batch {batch}");
+    }
+    let mut filter = AccountFilter::new_zeroed();
+    // The flags value 3 selects both debits and credits.
+    (filter.account_id, filter.limit, filter.flags) = (payee.into(), 10.into(), 3.into());
+    let oldest = read(operation::GET_ACCOUNT_TRANSFERS, filter.as_bytes());
+    assert_eq!(as_sent(&oldest), batch_of(group, 0)[..10]);
 }

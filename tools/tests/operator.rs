@@ -15,7 +15,7 @@ use zerocopy::IntoBytes;
 
 use crate::cluster::{Cluster, Node};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, create_accounts, outcome, quorate, transfers, until};
+use crate::processes::{CLUSTER, create_accounts, filler, outcome, quorate, until};
 
 /// Formats a node's folder with any text for `--nodes`, for lists that the testbed cannot produce.
 pub(crate) fn format(dir: &Path, node: &str, nodes: &str) {
@@ -40,7 +40,7 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
     let (mut log, address) = (cluster.log(0), cluster.address(0));
     let start = log.says("starts: version");
     assert_contains!(start, &format!("listens on {address}"));
-    log.says("settings: driver Threads");
+    log.says(&format!("settings: driver {:?}", cluster.options.io));
     log.says("node 1: core 0 has read its log");
     log.says("node 1, core 0: group 0: this node leads");
     let stranger = ClientConnection::connect(address, CLUSTER + 1, Duration::from_secs(60));
@@ -53,7 +53,7 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
 
 /// Runs the command `verb` against the node at `address`, and returns its exit code and output.
 fn run_at(verb: &str, cluster: u64, address: SocketAddr) -> (Option<i32>, String) {
-    let mut command = quorate(&[verb, "--output", "text"]);
+    let mut command = quorate(&Vec::from_iter(verb.split(' ').chain(["--output", "text"])));
     let (cluster, host) = (cluster.to_string(), format!("localhost:{}", address.port()));
     command.args(["--cluster", &cluster, "--addresses", &host]);
     outcome(&mut command)
@@ -65,7 +65,7 @@ fn a_wrong_cluster_number_is_told_with_its_origin_and_the_right_one() {
     let (mut log, address) = (cluster.log(0), cluster.address(0));
     log.says("this node leads");
     let wrong = CLUSTER + 1;
-    for verb in ["status", "history"] {
+    for verb in ["status", "debug log"] {
         let (code, printed) = run_at(verb, wrong, address);
         assert_eq!(code, Some(1), "{printed}");
         for part in [
@@ -96,15 +96,11 @@ fn status_and_the_log_say_that_the_log_is_full() {
     let (mut log, address) = (cluster.log(0), cluster.address(0));
     let mut writer = cluster.client(1);
     create_accounts(&mut writer);
-    writer.set_patience(Duration::from_secs(6));
-    let refused = (0..).map(|nth| {
-        let body = transfers(1 + nth * 8_000, 8_000).as_bytes().to_vec();
-        writer.request(GroupId(0), operation::CREATE_TRANSFERS, body)
+    writer.set_patience(Duration::from_secs(1));
+    until("a write is refused", || {
+        let answer = writer.request(GroupId(0), operation::CREATE_TRANSFERS, filler(1_000_000));
+        answer.is_err() && log.text().contains("the log is full")
     });
-    assert!(
-        refused.take(1_000).any(|answer| answer.is_err()),
-        "it is full"
-    );
     let full = log.says("the log is full, writes are refused");
     assert!(
         full.starts_with("error") && full.contains("--log-max"),
@@ -129,7 +125,9 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     let (mut log, address) = (cluster.log(0), cluster.address(0));
     log.says("this node leads");
     let status = || run_at("status", CLUSTER, address);
-    assert!(status().1.starts_with("healthy: a single node"));
+    until("it is healthy", || {
+        status().1.starts_with("healthy: a single node")
+    });
     create_accounts(&mut cluster.client(1));
     let full = log.says("2 of at most 2 accounts, more are refused");
     assert!(full.starts_with("error"), "{full}");
@@ -157,13 +155,13 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
         third.as_bytes().to_vec(),
     );
     assert!(refused.is_err(), "as status says");
-    cluster.remote().text("limits --accounts-max 9");
-    let (_, limits) = run_at("limits", CLUSTER, address);
+    cluster.remote().text("cluster limits --accounts-max 9");
+    let (_, limits) = run_at("cluster limits", CLUSTER, address);
     assert!(
         limits.starts_with("group 0: 2 of 9 accounts, 0 of 281474976710656 transfers"),
         "{limits}"
     );
-    assert_eq!(status().0, Some(0));
+    until("it is healthy again", || status().0 == Some(0));
 }
 
 #[test]
@@ -231,13 +229,7 @@ fn a_node_whose_name_gets_another_address_is_found_by_nodes_that_go_on_running()
         .zip(names)
         .map(|(id, (name, port))| format!("{id}={name}:{port}"));
     let nodes = nodes.collect::<Vec<_>>().join(",");
-    let start = |dir: &Path| {
-        Node::start_as(
-            with_hosts(&hosts),
-            dir,
-            "--io threads --reserve-transfers 0",
-        )
-    };
+    let start = |dir: &Path| Node::start_as(with_hosts(&hosts), dir, "--reserve-transfers 0");
     let dirs: Vec<_> = (1..=3).map(|id| base.path().join(id.to_string())).collect();
     for (dir, id) in dirs.iter().zip(["1", "2", "3"]) {
         format_as(with_hosts(&hosts), dir, id, &nodes);
@@ -248,14 +240,13 @@ fn a_node_whose_name_gets_another_address_is_found_by_nodes_that_go_on_running()
     // Node 2 restarts at another IP address, as a rescheduled container does.
     drop(running.remove(1));
     name("127.0.0.3");
-    let (clock, mut moved) = (bench::clock::Clock::start(), start(&dirs[1]));
+    let mut moved = start(&dirs[1]);
     moved
         .log
         .says(&format!("listens on 127.0.0.3:{}", ports[1]));
     for node in &mut running {
         node.log.says("node 2 is connected");
     }
-    println!("found after {} ms", clock.now() / 1_000_000);
 }
 
 #[test]
@@ -263,14 +254,8 @@ fn the_version_names_the_commit_when_there_is_one() {
     let (_, version) = outcome(&mut quorate(&["--version"]));
     let usual = format!("quorate {}", env!("CARGO_PKG_VERSION"));
     let rest = version.strip_prefix(&usual).expect("its name and number");
-    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.git");
-    if !repository.exists() {
-        assert_eq!(rest, "\n", "nothing is said where nothing is known");
-        return;
+    match option_env!("QUORATE_COMMIT") {
+        Some(commit) => assert_eq!(rest, format!(" ({commit})\n")),
+        None => assert_eq!(rest, "\n"),
     }
-    let commit = rest
-        .strip_prefix(" (")
-        .and_then(|rest| rest.strip_suffix(")\n"));
-    let commit = commit.expect("a commit in brackets");
-    assert!(commit.len() == 12 && commit.bytes().all(|digit| digit.is_ascii_hexdigit()));
 }

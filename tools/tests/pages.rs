@@ -3,7 +3,7 @@
 
 mod commands;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -114,6 +114,7 @@ fn flags(command: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn commands_named_in_prose_exist_with_their_flags() {
+    let mut flags_of = BTreeMap::new();
     for page in pages() {
         for code in page.code() {
             let Some(line) = code.strip_prefix("quorate ") else {
@@ -124,7 +125,9 @@ fn commands_named_in_prose_exist_with_their_flags() {
                 !word.starts_with('-') && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
             };
             let command: Vec<&str> = words.iter().take_while(is_verb).copied().collect();
-            let known = flags(&command);
+            let known = flags_of
+                .entry(command.join(" "))
+                .or_insert_with(|| flags(&command));
             for flag in words.iter().filter(|word| word.starts_with("--")) {
                 let flag = flag.split('=').next().unwrap_or_default();
                 assert!(known.contains(flag), "{}: `{code}`: {flag}", page.name);

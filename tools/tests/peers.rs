@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::processes::{CLUSTER, create_accounts, output_of, quorate};
 
 fn findings(addresses: &str, cluster: u64) -> (Output, Vec<Value>) {
-    let mut doctor = quorate(&["doctor", "--watch", "10ms", "--peers", addresses]);
+    let mut doctor = quorate(&["doctor", "--duration", "10ms", "--peers", addresses]);
     let output = output_of(doctor.args(["--cluster", &cluster.to_string(), "--output", "json"]));
     let report: Value = serde_json::from_slice(&output.stdout).expect("a document");
     let checks = report["checks"].as_array().expect("a list").clone();

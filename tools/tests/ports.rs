@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bench::testbed::{free_ports, loopback};
 use engine::NodeAddress;
 
-/// Returns an address with `ports` consecutive free ports, which no other test of this process gets.
+/// Returns an address with `ports` consecutive free ports, which no other test gets.
 pub(crate) fn free_address(ports: u16) -> SocketAddr {
     loopback(free_ports(ports.into()).expect("free ports").0)
 }

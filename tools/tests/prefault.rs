@@ -3,8 +3,6 @@
 
 use std::fs;
 
-use bench::options::Io;
-
 use crate::cluster::{Cluster, Node};
 use crate::processes::{create_accounts, create_transfers, quorate, transfers, until};
 
@@ -28,10 +26,10 @@ fn anonymous_bytes(pid: u32) -> u64 {
 
 #[test]
 fn an_idle_node_takes_little_and_one_that_is_told_to_touches_more_while_it_serves() {
-    let mut cluster = Cluster::of(3).io(Io::Glommio).formatted();
+    let mut cluster = Cluster::of(3).formatted();
     let mut admin = cluster.client(1);
     // These nodes have the default settings for memory, unlike those that the cluster starts.
-    let start = |node| Node::start_as(quorate(&[]), &cluster.folder_of(node), "--io glommio");
+    let start = |node| Node::start_as(quorate(&[]), &cluster.folder_of(node), "");
     let nodes = [0, 1, 2].map(start);
     create_accounts(&mut admin);
     for (node, running) in (1..).zip(&nodes) {

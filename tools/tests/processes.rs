@@ -1,14 +1,17 @@
 //! The small steps that tests of real processes share: commands, waits, clients and payments.
 
+use std::fs::OpenOptions;
 use std::net::SocketAddr;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bench::BenchError;
-use bench::testbed::{Attempt, poll};
+use bench::testbed::Attempt;
+use engine::clock::SystemClock;
 use engine::{Client, GroupId, Layout};
+use foundation::split_mix::SplitMix64;
 use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::transfer::Transfer;
@@ -19,6 +22,16 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(crate) const CLUSTER: u64 = 5;
 
+/// The variable that selects the miniature configuration, and gives the rows of a chapter. All
+/// processes that use the files or the store of a cluster need the same value.
+pub(crate) const MINIATURE: &str = "QUORATE_MINIATURE";
+/// The rows of a chapter (a file of transfers), unless a test chooses another number.
+pub(crate) const CHAPTER_ROWS: u128 = 1_024;
+/// The rows of a chapter in a released program. They suit a test that sends very many transfers.
+pub(crate) const PRODUCTION_CHAPTER_ROWS: u128 = 65_536;
+
+/// Returns a command that runs `quorate` in the miniature configuration. The benchmarks and the demo
+/// start nodes of their own, and keep the configuration that users have.
 pub(crate) fn quorate(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command
@@ -28,12 +41,19 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
         .env("QUORATE_ADMIN", "none")
         .stdin(Stdio::null())
         .stdout(Stdio::null());
+    if has_miniature(arguments) {
+        command.env(MINIATURE, CHAPTER_ROWS.to_string());
+    }
     command
+}
+
+pub(crate) fn has_miniature(arguments: &[&str]) -> bool {
+    !matches!(arguments, ["bench" | "demo", ..])
 }
 
 pub(crate) fn client(layout: &Layout, identity: u128) -> Client {
     let mut client = Client::new(layout.clone(), identity);
-    client.set_patience(Duration::from_secs(60));
+    client.set_patience(TIMEOUT);
     client
 }
 
@@ -42,13 +62,10 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits until the core at `address` has opened its storage, and returns its status.
 pub(crate) fn status(address: SocketAddr) -> Value {
-    loop {
-        let report = try_status(address).expect("it answers");
-        if report["storage"] != "starting" {
-            return report;
-        }
-        std::thread::yield_now();
-    }
+    eventually(|| {
+        let report = try_status(address).filter(|report| report["storage"] != "starting");
+        report.ok_or_else(|| format!("the core at {address} has not started"))
+    })
 }
 
 /// Returns the status of the core at `address`, or `None` if it does not answer, as during a
@@ -101,27 +118,50 @@ pub(crate) fn large_transfers(first: u128, count: u128) -> Vec<Transfer> {
     transfers
 }
 
-/// Waits until a condition holds, for a minute at most.
-#[track_caller]
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let attempt = || Ok::<_, BenchError>(is_so().then_some(()).ok_or_else(String::new));
-    let found = poll(Duration::from_secs(60), Duration::from_millis(5), attempt);
-    assert!(found.is_ok(), "not within a minute: {what}");
+/// Returns the body of a request that makes the log grow by `bytes`, which cannot be compressed. Its
+/// transfers are invalid, so they add no rows.
+pub(crate) fn filler(bytes: usize) -> Vec<u8> {
+    let mut random = SplitMix64::new(SystemClock.wall());
+    let mut transfer = || {
+        // The first two words are the id, which stays 0.
+        std::array::from_fn::<_, 16, _>(|word| if word < 2 { 0 } else { random.next_u64() })
+    };
+    let transfers = Vec::from_iter((0..bytes / size_of::<Transfer>()).map(|_| transfer()));
+    transfers.as_bytes().to_vec()
 }
 
-/// Repeats an attempt until it finds something, and otherwise fails with its last error. The pauses
-/// suit attempts that start a process or read a file.
+/// Makes the log of group 0 grow by at most a megabyte, which brings its next snapshot nearer.
+#[track_caller]
+pub(crate) fn lengthen_log(client: &mut Client, bytes: usize) {
+    let reply = client.request(GroupId(0), operation::CREATE_TRANSFERS, filler(bytes));
+    reply.expect("the request is acknowledged");
+}
+
+/// Waits until a condition holds.
+#[track_caller]
+pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    eventually(|| is_so().then_some(()).ok_or_else(|| what.to_owned()));
+}
+
+/// Repeats an attempt until it finds something, and otherwise fails with its last error.
 #[track_caller]
 pub(crate) fn eventually<T>(attempt: impl FnMut() -> Attempt<T>) -> T {
     eventually_within(TIMEOUT, attempt)
 }
 
+/// The pauses grow with the wait, so that attempts which start a process leave the processors to the
+/// nodes.
 #[track_caller]
 pub(crate) fn eventually_within<T>(limit: Duration, mut attempt: impl FnMut() -> Attempt<T>) -> T {
-    let attempt = || Ok::<_, BenchError>(attempt());
-    match poll(limit, Duration::from_millis(50), attempt) {
-        Ok(found) => found,
-        Err(error) => panic!("{error}"),
+    const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(250)];
+    let began = SystemClock.now();
+    loop {
+        let waited = Duration::from_nanos(SystemClock.now().since(began));
+        match attempt() {
+            Ok(found) => return found,
+            Err(missing) => assert!(waited < limit, "not within {limit:?}: {missing}"),
+        }
+        std::thread::park_timeout((waited / 6).clamp(PAUSES[0], PAUSES[1]));
     }
 }
 
@@ -183,6 +223,7 @@ pub(crate) fn wrapped(wrapper: &[&str]) -> Command {
     let mut command = Command::new(wrapper[0]);
     command.args(&wrapper[1..]).stdin(Stdio::null());
     command.arg(env!("CARGO_BIN_EXE_quorate"));
+    command.env(MINIATURE, CHAPTER_ROWS.to_string());
     command
 }
 
@@ -209,6 +250,17 @@ pub(crate) fn archive_files(folder: &Path, kind: &str) -> Vec<PathBuf> {
     let part = format!("/archive/{kind}");
     paths.retain(|path| path.to_string_lossy().contains(&part) && path.extension().is_none());
     paths
+}
+
+/// Flips one bit of a file, even while a node uses the file.
+pub(crate) fn flip(path: &Path, offset: u64) {
+    let file = OpenOptions::new().read(true).write(true).open(path);
+    let file = file.expect("a file of the node");
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset).expect("it is there");
+    file.write_all_at(&[byte[0] ^ 0x10], offset)
+        .expect("it can be written");
+    file.sync_all().expect("it reaches the disk");
 }
 
 /// Sets a flag when it is dropped, so that a failed assertion ends the other threads of a scope.

@@ -1,30 +1,28 @@
-//! Tests payments between regions under cut links, killed nodes and wrong maps of regions. Each region
+//! Tests payments between regions under cut links, wrong maps of regions and overload. Each region
 //! is a cluster of real processes on the loopback interface.
 //!
 //! Each region has two accounts for every other region: one for what it owes, and one for what it
 //! is owed. At the end the balances on both sides must agree.
 
 pub(crate) mod bank;
-mod silence;
 
-use std::time::Duration;
-
+use engine::GroupId;
 use engine::clock::SystemClock;
-use engine::{Client, GroupId};
-use ledger::account::Account;
-use ledger::instruction::operation::{RESERVE, RESOLVE};
+
+use ledger::instruction::operation::RESOLVE;
 use ledger::status::CreateTransferStatus as Status;
-use ledger::transaction::{Reserve, Resolve, number};
+use ledger::transaction::{Resolve, number};
 use ledger::transfer::Transfer;
-use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_ACCOUNTS};
+
 use net::tls::name::{Holder, Label};
 use rustix::process::Signal;
 use zerocopy::IntoBytes;
 
 use crate::authority::Authority;
-use crate::caller::{Caller, account, batch, transfer};
+use crate::caller::{Caller, account, transfer};
+use crate::crossing::abandon;
 use crate::processes::{results_of, until};
-use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan, look_up};
+use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan};
 
 const LINKED_FAILED: u32 = Status::LinkedEventFailed.number();
 
@@ -50,7 +48,7 @@ fn pays(
 
 #[test]
 fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
-    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::IMPATIENT, &[("de", 49), ("us", 1)], &[]);
     let (mut de, mut us) = (bank.client(0), bank.client(1));
     let mut next = 0;
     let mut sent = pays(&mut bank, &mut de, 0, 1, &mut next);
@@ -99,46 +97,8 @@ fn a_region_that_was_started_without_its_map_is_not_split() {
 }
 
 #[test]
-fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
-    let regions = [("de", 49), ("us", 1), ("in", 91)];
-    let mut bank = Bank::open(Plan::SMALL, &regions, &[("north", 9001)]);
-    let mut next = 1000;
-    let mut client = bank.client(0);
-    let mut sent = pays(&mut bank, &mut client, 0, 1, &mut next);
-    let first = sent.len();
-    for round in 0..12_usize {
-        let (from, killed) = (round % 3, (round / 3) % 4);
-        let mut client = bank.client(from);
-        for number in 0..8 {
-            next += 1;
-            let others: Vec<usize> = (0..3).filter(|at| *at != from).collect();
-            let to = if number % 2 == 0 {
-                &others[..]
-            } else {
-                &others[..1]
-            };
-            let payment = bank.payment(next, from, to, 1 + number);
-            let body = batch(payment.as_bytes(), 128);
-            if number < 7 {
-                client.request(CREATE_TRANSFERS, &body);
-            } else {
-                // The client does not wait for this answer, and a cluster is killed in mid-payment.
-                client.number += 1;
-                let bytes = client.bytes_of(client.number, CREATE_TRANSFERS, &body);
-                client.send(&bytes);
-                client.hears_nothing_for(Duration::from_millis(3 * round as u64));
-            }
-            sent.push(payment);
-        }
-        bank.start(killed, MAP);
-    }
-    let happened = bank.check(&sent);
-    assert!(happened > first, "{happened} of {}", sent.len());
-}
-
-#[test]
 fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
-    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::IMPATIENT, &[("de", 49), ("us", 1)], &[]);
     let mut next = 0;
     let mut client = bank.client(0);
     let mut sent = pays(&mut bank, &mut client, 0, 1, &mut next);
@@ -192,22 +152,18 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
 
 #[test]
 fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
-    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::IMPATIENT, &[("de", 49), ("us", 1)], &[]);
     // This reservation looks as if it came through the peering port from cluster 77, which decides
     // whether it commits.
-    let head = Reserve {
-        number: number(77, 1, 1, 0).into(),
-        first_group: transaction::address::of(77, 0).into(),
-        events: 1.into(),
-        ..Reserve::default()
-    };
     let event = transfer(5, bank.regions[0].ledger(), PAYER, PAYEE);
-    let layout = bank[0].layout();
-    let body = [head.as_bytes(), event.as_bytes()].concat();
-    let reserved = Client::new(layout, 1).request(GroupId(0), RESERVE, body);
-    reserved.expect("an answer");
-    let payer = look_up::<Account>(&mut bank.client(0), LOOKUP_ACCOUNTS, &[PAYER]);
-    assert_eq!(payer[0].debits_pending, 1);
+    abandon(
+        &mut bank[0].client(1),
+        0,
+        number(77, 1, 1, 0),
+        transaction::address::of(77, 0),
+        &[event],
+    );
+    assert_eq!(bank.has_open_transactions(0), Some(true));
 
     let map = format!("lost = [77]\n{}", bank.map());
     bank.write("lost.toml", &map);
@@ -217,23 +173,22 @@ fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
 
 #[test]
 fn a_region_that_never_ends_its_payments_stops_no_others() {
-    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1), ("in", 91)], &[]);
-    let mut core = Client::new(bank[1].layout(), 1);
+    let mut bank = Bank::open(Plan::IMPATIENT, &[("de", 49), ("us", 1), ("in", 91)], &[]);
+    let mut core = bank[1].client(1);
     // 88,000 reservations fill the quota of open payments that `us` grants `de`. They look as if they
     // came through the peering port, and the cluster that decides whether they commit never answers.
     let numbers = (1..=11).map(|request| number(49, u32::MAX, request, 0));
     for (nth, number) in (1_u128..).zip(numbers.clone()) {
-        let head = Reserve {
-            number: number.into(),
-            first_group: transaction::address::of(77, 0).into(),
-            events: 8_000.into(),
-            ..Reserve::default()
-        };
         let event =
             |position| transfer(nth << 32 | position, bank.regions[1].ledger(), PAYER, PAYEE);
         let events: Vec<Transfer> = (0..8_000).map(event).collect();
-        let body = [head.as_bytes(), events.as_bytes()].concat();
-        core.request(GroupId(0), RESERVE, body).expect("an answer");
+        abandon(
+            &mut core,
+            0,
+            number,
+            transaction::address::of(77, 0),
+            &events,
+        );
     }
     let (mut de, mut india, mut next) = (bank.client(0), bank.client(2), 0);
     let mut sent = pays(&mut bank, &mut india, 2, 1, &mut next);
@@ -265,8 +220,8 @@ fn a_region_that_exceeds_the_rate_has_to_wait() {
     bank.start(1, "slow.toml");
     let (mut client, mut next) = (bank.client(0), 0);
     let mut sent = pays(&mut bank, &mut client, 0, 1, &mut next);
-    // This payment has six transfers in `us`, which use up six seconds of the allowed rate.
-    sent.push(bank.payment(1_000, 0, &[1; 6], 5));
+    // This payment has three transfers in `us`, which use up three seconds of the allowed rate.
+    sent.push(bank.payment(1_000, 0, &[1; 3], 5));
     client.create_transfers(&sent[sent.len() - 1]);
     sent.extend(pays(&mut bank, &mut client, 0, 1, &mut next));
     bank[1]

@@ -9,9 +9,9 @@ use std::time::Duration;
 use engine::ledger_client::LedgerClient;
 
 use crate::cluster::{Cluster, Node};
-use crate::corruption::flip;
+
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, copy, create_accounts, results_of, transfers, until};
+use crate::processes::{CLUSTER, copy, create_accounts, flip, results_of, transfers, until};
 use crate::shell::trouble;
 
 /// Waits until these nodes report a trouble (a lasting problem) with this name and these words, and
@@ -42,7 +42,7 @@ fn balance(addresses: &[SocketAddr]) -> u128 {
 
 /// Starts a cluster of three nodes, and makes 100 transfers of the amount 1.
 fn paid_cluster() -> (Cluster, Vec<SocketAddr>) {
-    let cluster = Cluster::of(3).flags("--awake-us 0").started();
+    let cluster = Cluster::of(3).started();
     let all = cluster.addresses();
     create_accounts(&mut cluster.client(1));
     pay(&all, 1, 100);
@@ -77,7 +77,7 @@ fn status_names_the_survivor_and_its_one_command_continues_from_it() {
     cluster.start(2, flags);
     cluster.remote().await_health();
     assert_eq!(balance(&all), 100);
-    assert!(cluster.log(0).text().contains("the loss is accepted"));
+    cluster.log(0).says("the loss is accepted");
 }
 
 /// Returns the files of a core's log that contain `wanted`, each with the offset of the first
@@ -122,7 +122,7 @@ fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
         assert!(has(&copy, BEHIND));
         let (_, printed) = cluster
             .local()
-            .run(&format!("inspect wal --data-dir {}", copy.display()));
+            .run(&format!("debug inspect wal --data-dir {}", copy.display()));
         assert_contains!(printed, "DAMAGE");
     }
 }
@@ -135,7 +135,7 @@ fn a_cluster_serves_after_two_of_its_folders_were_moved_and_one_node_got_a_new_a
     (0..2).for_each(|node| copy(cluster.folder_of(node), &folders[node]));
     all[0] = free_address(1);
     cluster.target.nodes[0].base = all[0];
-    let flags = format!("--awake-us 0 --nodes 1={}", all[0]);
+    let flags = format!("--nodes 1={}", all[0]);
     let _nodes = folders.map(|folder| Node::start(&folder, &flags));
     cluster.remote().await_health();
     pay(&all, 101, 1);
@@ -159,10 +159,7 @@ fn copies_that_are_started_for_a_trial_stay_out_of_the_running_cluster() {
     // twice.
     let _trial = [0, 1, 2].map(|at| {
         let flag = if at == 0 { "--nodes 1=" } else { "--listen " };
-        let flags = format!(
-            "--awake-us 0 {flag}{} --tigerbeetle {}",
-            ports[at], gateways[at]
-        );
+        let flags = format!("{flag}{} --tigerbeetle {}", ports[at], gateways[at]);
         Node::start(&copies[at], &flags)
     });
     for (at, node) in (0..3).zip(1..) {

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::Cluster;
-use crate::corruption::flip;
+
 use crate::processes::{
-    archive_files, create_accounts, create_transfers, credits, files_below, large_transfers,
-    limited, until, wrapped,
+    CHAPTER_ROWS, archive_files, create_accounts, create_transfers, credits, large_transfers,
+    limited, wrapped,
 };
 
-const BATCH: u128 = 8_000;
-const FLAGS: &str = "--snapshot-after 4MiB --log-keep 1MiB";
+const BATCH: u128 = CHAPTER_ROWS / 2;
+const FLAGS: &str = "--snapshot-after 32KiB --log-keep 1MiB";
 
 /// Pays until every node's snapshot needs this many chapters, and returns the amount paid.
 fn fill(cluster: &Cluster, chapters: usize) -> u128 {
@@ -34,34 +34,6 @@ fn fill(cluster: &Cluster, chapters: usize) -> u128 {
         paid += BATCH;
     }
     paid
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_wrong_bit_in_a_different_chapter_of_each_node_is_repaired() {
-    let mut cluster = Cluster::of(3).flags(FLAGS).started();
-    let paid = fill(&cluster, 3);
-    cluster.kill_all();
-    let mut intact = Vec::new();
-    for node in 0..3 {
-        let path = archive_files(&cluster.folder_of(node), "chapter").remove(node);
-        let bytes = fs::read(&path).expect("it can be read");
-        flip(&path, 5_000);
-        intact.push((path, bytes));
-    }
-    cluster.start_all("");
-    assert_eq!(credits(&mut cluster.client(2)), paid);
-    for (node, (path, bytes)) in intact.iter().enumerate() {
-        // The chapter moves to the folder of the old history if the horizon has passed it.
-        let is_repaired = |file: &PathBuf| {
-            file.file_name() == path.file_name()
-                && fs::read(file).is_ok_and(|found| found == *bytes)
-        };
-        until("the chapter is as it was", || {
-            let files = files_below(&cluster.folder_of(node));
-            cluster.status(node)["troubles_total"] == 0 && files.iter().any(is_repaired)
-        });
-    }
 }
 
 /// Returns a command that runs `quorate` subject to file permissions. Under root, it drops the

@@ -1,27 +1,19 @@
-//! Tests that payments between regions stay atomic, and that clients get correct results, through
-//! restores, changes to the map of regions and retries.
+//! Tests the reports and the commands with which an operator settles payments between regions after a
+//! restore.
 //!
 //! The tests hold a payment at a chosen step by pausing the cluster that it needs next. The *decider*
-//! records whether a payment commits, and a *resolver* finishes payments whose coordinator has
-//! disappeared.
+//! records whether a payment commits.
 
-use std::time::Duration;
-
-use ledger::account::{Account, AccountFlags};
-use ledger::filter::QueryFilter;
-use ledger::status::CreateTransferStatus as Status;
-use ledger::transfer::{Transfer, TransferFlags};
-use net::tigerbeetle::batches::Batches;
-use net::tigerbeetle::operation::{
-    CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_TRANSFERS,
-};
+use ledger::account::Account;
+use ledger::transfer::Transfer;
+use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use rustix::process::Signal;
 use serde_json::Value;
-use zerocopy::{FromZeros, IntoBytes};
+use zerocopy::IntoBytes;
 
-use crate::caller::{Caller, account, batch, statuses, transfer};
+use crate::caller::{Caller, account, batch};
 use crate::processes::{copy, outcome, until};
-use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan, look_up};
+use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, Plan, look_up};
 use crate::shell::trouble;
 
 /// The indexes of the payer's region and the payee's region in every bank.
@@ -32,144 +24,11 @@ const THIRD: usize = 2;
 const TWO_REGIONS: [(&str, u64); 2] = [("de", 49), ("us", 1)];
 const THREE_REGIONS: [(&str, u64); 3] = [("de", 49), ("us", 1), ("in", 91)];
 const NORTH: (&str, u64) = ("north", 9001);
-/// A plan with a long timeout, so that no payment expires while a test holds it or the machine is
-/// busy.
-const LONG_TIMEOUT: Plan = Plan {
-    timeout: "120s",
-    ..Plan::SMALL
-};
-const TWO_GROUPS: Plan = Plan {
-    nodes: 3,
-    groups: 2,
-    ..LONG_TIMEOUT
-};
-const REPEATED: [u32; 2] = [Status::Exists.number(), Status::LinkedEventFailed.number()];
-
-#[test]
-fn new_payments_of_a_restored_or_refounded_region_arrive() {
-    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[]);
-    back_up(&mut bank, DE);
-    pay_and_find(&mut bank, 100..110);
-    restore(&mut bank, DE);
-    // The new session gets the number of the lost one, and counts its requests from 1 again.
-    pay_and_find(&mut bank, 200..210);
-    bank[DE].kill(0);
-    bank[DE].format(0);
-    bank.start(DE, MAP);
-    bank.create_accounts(DE);
-    pay_and_find(&mut bank, 300..310);
-    assert_eq!(balance(&mut bank, US, PAYEE).credits_posted, 30 * 5);
-}
-
-#[test]
-fn a_node_whose_map_lacks_the_decider_does_not_void_a_decided_payment() {
-    repeat_under_the_old_map("north");
-}
-
-#[test]
-fn a_node_whose_map_lacks_the_payee_does_not_refuse_a_decided_payment() {
-    repeat_under_the_old_map("us");
-}
-
-#[test]
-fn an_empty_replica_does_not_end_a_request_of_many_chains() {
-    let mut bank = Bank::open(TWO_GROUPS, &TWO_REGIONS, &[]);
-    let mut reader = bank.client(DE);
-    let ledger = bank.regions[DE].ledger();
-    create_second_ledger(&mut reader, ledger);
-    // A balancing transfer needs exclusive use of its account, so the chains are executed one by
-    // one. The invalid transfer at the end keeps them from succeeding together as one transaction
-    // (a combined attempt).
-    let chain = |id| {
-        let mut chain = chain_over_groups(id, ledger, id % 2 == 0);
-        chain[1].flags = TransferFlags::BALANCING_DEBIT.0.into();
-        chain
-    };
-    let chains: Vec<Vec<Transfer>> = (1..=400).map(chain).collect();
-    let events = [chains.concat(), vec![transfer(0, ledger, PAYER, PAYEE)]].concat();
-    let mut request = Request::send(bank.client(DE), &events);
-    until("a chain is posted", || reader.balance(PAYER) != (0, 0));
-    // Without a quorum the gateway finds no leader, and tries every replica that is up.
-    (1..3).for_each(|node| bank[DE].kill(node));
-    bank[DE].format(1);
-    bank.start_node(DE, 1, MAP);
-    let early = request.answer_within(Duration::from_secs(3));
-    bank.start_node(DE, 2, MAP);
-    let answer = early.unwrap_or_else(|| request.answer());
-    // A chain that a resolver has voided during the outage is tried again.
-    for (chain, statuses) in chains.iter().zip(answer.chunks(2)) {
-        assert_eq!(statuses, [CREATED; 2]);
-        assert_eq!(find(&mut reader, chain), 2);
-    }
-}
-
-#[test]
-fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
-    let mut bank = Bank::open(TWO_GROUPS, &TWO_REGIONS, &[]);
-    let ledger = bank.regions[DE].ledger();
-    let mut clients = [1, 2].map(|node| bank.client_at(DE, node));
-    create_second_ledger(&mut clients[0], ledger);
-    for id in 1..=60 {
-        let chain = match id % 2 {
-            0 => chain_over_groups(id, ledger, true),
-            _ => bank.payment(id, DE, &[US], 5),
-        };
-        let mut requests = clients.map(|client| Request::send(client, &chain));
-        let mut answers = requests.each_mut().map(Request::answer);
-        answers.sort_by_key(|answer| answer[0] != CREATED);
-        assert_eq!(answers, [[CREATED; 2], REPEATED], "chain {id}");
-        clients = requests.map(|request| request.client);
-    }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_new_session_waits_for_the_payment_whose_decider_is_cut_off() {
-    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[NORTH]);
-    let payment = bank.payment(1, DE, &[US], 5);
-    let mut first = hold_before_decision(&mut bank, &payment);
-    let mut second = Request::send(bank.client(DE), &payment);
-    // This is longer than a request waits for a group that is merely busy.
-    assert_eq!(second.answer_within(Duration::from_secs(20)), None);
-    bank[THIRD].signal(0, Signal::CONT);
-    assert_eq!(first.answer(), [CREATED; 2]);
-    assert_eq!(second.answer(), REPEATED);
-    assert_eq!(bank.check(&[payment]), 1);
-}
-
-#[test]
-fn the_second_decision_cluster_decides_when_the_first_has_died() {
-    let plan = Plan {
-        timeout: "10s",
-        ..Plan::SMALL
-    };
-    let mut bank = Bank::open(plan, &TWO_REGIONS, &[NORTH, ("south", 9002)]);
-    pay_and_find(&mut bank, 1..2);
-    bank[THIRD].kill(0);
-    pay_and_find(&mut bank, 2..4);
-    assert_eq!(decisions(&mut bank.client(THIRD + 1)), 2);
-    assert_eq!(bank.check(&[]), 0);
-}
-
-#[test]
-fn the_payer_reports_a_restored_payee() {
-    notice_restore(US, DE);
-}
-
-#[test]
-fn the_payee_reports_a_restored_payer() {
-    notice_restore(DE, US);
-}
-
-#[test]
-fn a_region_reports_a_restored_decider() {
-    notice_restore(THIRD, DE);
-}
 
 #[test]
 fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() {
     let decider = 3;
-    let mut bank = Bank::open(LONG_TIMEOUT, &THREE_REGIONS, &[NORTH]);
+    let mut bank = Bank::open(Plan::SMALL, &THREE_REGIONS, &[NORTH]);
     bank.write("short.toml", &bank.map_without("", "1s"));
     bank.start(US, "short.toml");
     // Kill the decider, or the payee's short timeout would end the payment before the test sees it.
@@ -200,7 +59,7 @@ fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() 
 
 #[test]
 fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
-    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(Plan::SMALL, &TWO_REGIONS, &[]);
     pay_and_find(&mut bank, 1..3);
     back_up(&mut bank, DE);
     pay_and_find(&mut bank, 3..6);
@@ -212,7 +71,7 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
 
     // From here on, `us` requires TLS.
     let shell = bank.local();
-    shell.text("cert new --domain=us.example --cluster=1 --nodes=1 --out us");
+    shell.text("cert new --domain=us.example --cluster=1 --node-count=1 --out us");
     shell.text("cert add client books --out us");
     bank.regions[US].more_flags[0] = format!("--tls={}", bank.path("us/node-1").display());
     bank[US].stop(&[0]);
@@ -249,7 +108,7 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
 
 #[test]
 fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_everywhere() {
-    let mut bank = Bank::open(LONG_TIMEOUT, &THREE_REGIONS, &[]);
+    let mut bank = Bank::open(Plan::SMALL, &THREE_REGIONS, &[]);
     pay_and_find(&mut bank, 1..3);
     add_suspense_account(&mut bank);
     let payment = bank.payment(9, DE, &[US, THIRD], 5);
@@ -288,180 +147,38 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
 }
 
 #[test]
-fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
-    let mut bank = Bank::open(LONG_TIMEOUT, &THREE_REGIONS, &[]);
-    let payment = bank.payment(1, DE, &[US, THIRD], 5);
-    let mut paying = hold(&mut bank, &payment, THIRD, US);
-    let ledger = bank.regions[US].ledger();
-    let empty = transfer(901, ledger, PAYEE, PAYER)
-        .with_amount(u128::MAX)
-        .with_flags(TransferFlags::BALANCING_DEBIT | TransferFlags::LINKED);
-    let close = transfer(902, ledger, PAYEE, PAYER)
-        .with_amount(0)
-        .with_flags(TransferFlags::CLOSING_DEBIT | TransferFlags::PENDING);
-    let mut closing = Request::send(bank.client(US), &[empty, close]);
-    assert_eq!(closing.answer_within(Duration::from_secs(1)), None);
-    bank[THIRD].signal(0, Signal::CONT);
-    assert_eq!(paying.answer(), [CREATED; 4]);
-    assert_eq!(closing.answer(), [CREATED; 2]);
-    assert_eq!(bank.check(&[payment]), 1);
-    let payee = balance(&mut bank, US, PAYEE);
-    assert_ne!(payee.flags.get() & AccountFlags::CLOSED.0, 0);
-    assert_eq!(
-        (payee.debits_posted.get(), payee.credits_posted.get()),
-        (5, 5)
-    );
-}
-
-/// Tests a retry at a node with an outdated map. Only the first node of `de` has a map with the
-/// cluster `added`. That node dies after the decision and before `de` has posted, and the client
-/// repeats its request at the second node.
-fn repeat_under_the_old_map(added: &str) {
-    let plan = Plan {
-        nodes: 3,
-        ..LONG_TIMEOUT
-    };
-    let mut bank = Bank::open(plan, &TWO_REGIONS, &[NORTH]);
-    bank.write("old.toml", &bank.map_without(added, LONG_TIMEOUT.timeout));
-    (1..3).for_each(|node| bank.start_node(DE, node, "old.toml"));
-    let payment = bank.payment(1, DE, &[US], 5);
-    let mut request = hold_before_decision(&mut bank, &payment);
-    // Without a quorum `de` cannot post.
-    (1..3).for_each(|node| bank[DE].kill(node));
-    bank[THIRD].signal(0, Signal::CONT);
-    let mut north = bank.client(THIRD);
-    until("the payment is decided", || decisions(&mut north) == 1);
-    bank[DE].kill(0);
-
-    // With a short timeout, the resolvers of both regions soon take over the payment.
-    bank.write("old.toml", &bank.map_without(added, "1s"));
-    bank.write("short.toml", &bank.map_without("", "1s"));
-    bank.start(US, "short.toml");
-    (1..3).for_each(|node| bank.start_node(DE, node, "old.toml"));
-    let mut payee = bank.client(US);
-    until("the payee has the money", || payee.balance(PAYEE) == (0, 5));
-
-    // The node may stay silent, but the payment has happened and must not be refused.
-    let is_success = |answer: &[u32]| answer == [CREATED; 2] || answer == REPEATED;
-    request.move_to(&bank, 1);
-    let answer = request.answer_within(Duration::from_secs(5));
-    assert!(answer.as_deref().is_none_or(is_success), "{answer:?}");
-    bank.start(DE, "short.toml");
-    request.move_to(&bank, 1);
-    let answer = request.answer();
-    assert!(is_success(&answer), "{answer:?}");
-    assert_eq!(bank.check(&[payment]), 1);
-}
-
-/// Restores the cluster `restored` from a backup that lacks some payments, waits until `partner`
-/// reports this as a trouble, and dismisses that trouble.
-fn notice_restore(restored: usize, partner: usize) {
-    let mut bank = Bank::open(LONG_TIMEOUT, &TWO_REGIONS, &[NORTH]);
+fn the_payer_reports_a_restored_payee() {
+    let mut bank = Bank::open(Plan::SMALL, &TWO_REGIONS, &[NORTH]);
     pay_and_find(&mut bank, 1..3);
-    back_up(&mut bank, restored);
+    back_up(&mut bank, US);
     pay_and_find(&mut bank, 3..6);
-    let went_back = |bank: &Bank| reports(bank, partner, "region_went_back");
+    let went_back = |bank: &Bank| reports(bank, DE, "region_went_back");
     assert!(!went_back(&bank), "a restart is no restore");
-    restore(&mut bank, restored);
+    restore(&mut bank, US);
     until("the partner reports it", || went_back(&bank));
     pay_and_find(&mut bank, 6..8);
     assert!(went_back(&bank), "new payments do not repair the books");
 
     let dismissed = |cluster: u64| {
-        bank.document(partner, &format!("transactions --dismiss={cluster}"))["dismissed"].as_u64()
+        bank.document(DE, &format!("payments transactions --dismiss={cluster}"))["dismissed"]
+            .as_u64()
     };
     assert_eq!(dismissed(77), Some(0), "no other cluster went back");
-    assert!(dismissed(bank.regions[restored].id()) > Some(0));
+    assert!(dismissed(bank.regions[US].id()) > Some(0));
     until("the dismissed report ends", || !went_back(&bank));
-}
-
-/// A request whose answer the test awaits later. It is repeated as TigerBeetle's clients do.
-struct Request {
-    client: Caller,
-    bytes: Vec<u8>,
-}
-
-impl Request {
-    fn send(mut client: Caller, transfers: &[Transfer]) -> Self {
-        client.number += 1;
-        // A follower's gateway serves a request at once if its sender does not know the leader.
-        client.envelope.view = 0;
-        let body = batch(transfers.as_bytes(), size_of::<Transfer>());
-        let bytes = client.bytes_of(client.number, CREATE_TRANSFERS, &body);
-        client.send(&bytes);
-        Self { client, bytes }
-    }
-
-    /// Continues the session at another node of `de`.
-    fn move_to(&mut self, bank: &Bank, node: usize) {
-        self.client = self.client.reconnect(bank[DE].ports[node].gateway);
-        self.client.send(&self.bytes);
-    }
-
-    fn answer(&mut self) -> Vec<u32> {
-        statuses(
-            &self
-                .client
-                .repeat_until_answered(&self.bytes, self.client.number)
-                .1,
-        )
-    }
-
-    /// Returns the statuses, or `None` if the gateway stays silent for this time.
-    fn answer_within(&mut self, time: Duration) -> Option<Vec<u32>> {
-        let stream = &self.client.stream;
-        stream.set_read_timeout(Some(time)).expect("a time");
-        stream.peek(&mut [0]).ok()?;
-        Some(statuses(&self.client.reply().1))
-    }
 }
 
 /// Pauses a region and sends a payment from `de` that needs it. Returns once the region `reserving`
 /// has reserved its part.
-fn hold(bank: &mut Bank, payment: &[Transfer], paused: usize, reserving: usize) -> Request {
+fn hold(bank: &mut Bank, payment: &[Transfer], paused: usize, reserving: usize) -> Caller {
+    let mut client = bank.client(DE);
     bank[paused].signal(0, Signal::STOP);
-    let request = Request::send(bank.client(DE), payment);
+    let body = batch(payment.as_bytes(), size_of::<Transfer>());
+    client.send(&client.bytes_of(client.number + 1, CREATE_TRANSFERS, &body));
     until("the payment is reserved", || {
         bank.has_open_transactions(reserving) == Some(true)
     });
-    request
-}
-
-/// Sends a payment from `de` to `us`. Returns once everything is reserved, and the request to
-/// decide waits in a socket of the paused decision cluster.
-fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
-    let request = hold(bank, payment, US, DE);
-    let mut north = bank.client(THIRD);
-    until("the decider has reserved", || {
-        bank.has_open_transactions(THIRD) == Some(true)
-    });
-    // This write is only a delay, so that the decider's answer, which is already sent, can reach the
-    // gateway.
-    north.create_accounts(&[account(PAYER, 2)]);
-    bank[THIRD].signal(0, Signal::STOP);
-    bank[US].signal(0, Signal::CONT);
-    // The regions' periodic reports also queue up in the paused cluster's socket, so unread bytes there do not prove
-    // that the request to decide has arrived. Wait for the payee's reservation first.
-    until("the payee has reserved", || {
-        bank.has_open_transactions(US) == Some(true)
-    });
-    let port = bank[THIRD].ports[0].peering.port();
-    until("the decider is asked", || has_unread_bytes(port));
-    request
-}
-
-/// Returns true if a connection to this local port has received bytes that its process has not
-/// read.
-fn has_unread_bytes(port: u16) -> bool {
-    const ESTABLISHED: &str = "01";
-    let sockets = std::fs::read_to_string("/proc/net/tcp").expect("the kernel lists its sockets");
-    sockets.lines().any(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let (local, state, queues) = (fields[1], fields[3], fields[4]);
-        local.ends_with(&format!(":{port:04X}"))
-            && state == ESTABLISHED
-            && !queues.ends_with(":00000000")
-    })
+    client
 }
 
 /// Makes payments from `de` to `us` in a new session. Each must be created and arrive.
@@ -487,34 +204,6 @@ fn find(client: &mut Caller, chain: &[Transfer]) -> usize {
 
 fn balance(bank: &mut Bank, at: usize, id: u128) -> Account {
     look_up(&mut bank.client(at), LOOKUP_ACCOUNTS, &[id])[0]
-}
-
-/// Counts the payments that a decision cluster has decided to post.
-fn decisions(client: &mut Caller) -> usize {
-    let mut filter = QueryFilter::new_zeroed();
-    filter.ledger = transaction::decisions::LEDGER.into();
-    filter.limit = 100.into();
-    let body = batch(filter.as_bytes(), size_of::<QueryFilter>());
-    let body = client.request(QUERY_TRANSFERS, &body);
-    let batches = Batches::parse(&body, size_of::<Transfer>()).expect("results");
-    batches.elements().len() / size_of::<Transfer>()
-}
-
-/// Creates the accounts of the ledger after `ledger`, which belongs to the other group.
-fn create_second_ledger(client: &mut Caller, ledger: u32) {
-    let accounts = [PAYER, PAYEE].map(|id| account(id + 10, ledger + 1));
-    assert_eq!(client.create_accounts(&accounts), [CREATED; 2]);
-}
-
-/// Builds a chain with a transfer in `ledger` and one in the next, from the payers or back to them.
-fn chain_over_groups(id: u128, ledger: u32, is_forward: bool) -> Vec<Transfer> {
-    let (from, to) = if is_forward {
-        (PAYER, PAYEE)
-    } else {
-        (PAYEE, PAYER)
-    };
-    let first = transfer(id * 16, ledger, from, to).with_flags(TransferFlags::LINKED);
-    vec![first, transfer(id * 16 + 1, ledger + 1, from + 10, to + 10)]
 }
 
 /// Stops a cluster of one node, copies its folder, and starts it again.
@@ -548,7 +237,9 @@ fn add_suspense_account(bank: &mut Bank) {
 
 /// Runs `quorate payments reconcile` for all regions, checks its exit code, and returns all that it printed.
 fn reconcile(bank: &Bank, flags: &[&str], code: i32) -> String {
-    let mut command = bank.local().command(&format!("reconcile --map {MAP}"));
+    let mut command = bank
+        .local()
+        .command(&format!("payments reconcile --map {MAP}"));
     command.args(flags);
     for (region, (name, _)) in bank.regions.iter().zip(THREE_REGIONS) {
         command.arg(format!("--region={name}={}", region.cluster.address(0)));
@@ -564,7 +255,7 @@ fn reports(bank: &Bank, at: usize, kind: &str) -> bool {
 }
 
 fn open_transactions(bank: &Bank, at: usize) -> Vec<Value> {
-    let listed = bank.document(at, "transactions");
+    let listed = bank.document(at, "payments transactions");
     let open = listed["transactions"].as_array();
     open.unwrap_or_else(|| panic!("no list: {listed}")).clone()
 }

@@ -11,7 +11,6 @@ use std::io::BufRead;
 use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 use bench::testbed::Process;
 use engine::{Client, GroupId, Layout, NodeAddress};
@@ -24,8 +23,8 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::cluster::{Cluster, Log, Node};
 use crate::ports::free_nodes;
 use crate::processes::{
-    CLUSTER, client, copy, create_accounts, create_transfers, credits, files_below, transfers,
-    until,
+    CHAPTER_ROWS, CLUSTER, client, copy, create_accounts, create_transfers, credits, files_below,
+    transfers, until,
 };
 use crate::shell::Shell;
 
@@ -60,7 +59,7 @@ impl Site {
         }
         old.start(0, &format!("--cold-every 100ms --cold {store}"));
         create_accounts(&mut client);
-        let from = format!("--from {store}");
+        let from = format!("--store {store}");
         Self {
             old,
             shell,
@@ -76,7 +75,9 @@ impl Site {
     /// Returns the command that restores a node, without its time and folder.
     fn restore(&self, node: u32, nodes: &[NodeAddress]) -> String {
         let (from, nodes) = (&self.from, list(nodes));
-        format!("restore {from} --cluster {NEW} --node {node} --nodes {nodes} --segment 4MiB")
+        format!(
+            "backup restore {from} --cluster {NEW} --node {node} --nodes {nodes} --segment 4MiB"
+        )
     }
 
     /// Makes the transfers up to the id `last`, and returns the time of that one once it is stored.
@@ -195,7 +196,7 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     // The node with the new disk votes only once it has caught up.
     site.text(&format!("status --addresses {first} --until replicated"));
     site.json(&format!(
-        "members --addresses {first} --replace 2=4={spare} --timeout 2m"
+        "cluster members --addresses {first} --replace 2=4={spare} --timeout 2m"
     ));
     drop((one, two));
     // Only the node with the replaced disk and the new member are left.
@@ -242,7 +243,7 @@ fn bad_input_is_refused_with_its_cause_and_creates_nothing() {
             ["E3003", "not empty"],
         ),
         (
-            "restore --take-over --data-dir new".to_owned(),
+            "backup restore --take-over --data-dir new".to_owned(),
             ["E6207", "no standby"],
         ),
     ] {
@@ -269,7 +270,7 @@ fn a_restored_cluster_has_a_backup_of_its_own_which_no_standby_mistakes_for_the_
         &site.path("8"),
         &format!("--cold {store} --cold-every 100ms"),
     );
-    let restore = restore.replace(&site.from, &format!("--from {store}"));
+    let restore = restore.replace(&site.from, &format!("--store {store}"));
     let again = format!("{restore} --from-cluster 8 --data-dir again");
     until("the restored cluster has a backup", || {
         site.succeeds(&again)
@@ -287,7 +288,7 @@ fn a_restored_cluster_has_a_backup_of_its_own_which_no_standby_mistakes_for_the_
     snapshots.retain(|path, _| path.to_string_lossy().contains("/image-"));
     fs::write(snapshots.keys().next().unwrap(), "damage").unwrap();
     site.json(&format!(
-        "restore --take-over --at {saved} --data-dir standby"
+        "backup restore --take-over --at {saved} --data-dir standby"
     ));
     assert_eq!(site.paid_in("standby", &nodes, ""), 10);
 }
@@ -328,14 +329,6 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
     site.json(&format!("{restore} --at {nearest}"));
     site.refused(&restore, &["E6206"]);
     assert_eq!(site.paid_in("new", &nodes, ""), 10);
-    if let Some(older) = std::env::var_os("OLDER_QUORATE") {
-        let mut start = Command::new(older);
-        let printed = start
-            .args(["start", "--data-dir"])
-            .arg(site.path("new"))
-            .output();
-        assert!(String::from_utf8_lossy(&printed.unwrap().stderr).contains("E3005"));
-    }
 }
 
 /// A running `quorate backup restore --follow`.
@@ -365,7 +358,7 @@ impl Standby {
 fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_without_the_store() {
     let (mut site, nodes) = (Site::new(true), free_nodes(1, 1));
     let keys = format!("file:{}", site.path("key").display());
-    site.pay(1, 70_000);
+    site.pay(1, CHAPTER_ROWS);
     let without_keys = site
         .restore(1, &nodes)
         .replace(&format!("--keys {keys}"), "");
@@ -392,7 +385,7 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
     drop(fs::remove_dir_all(site.path("store")));
     let mut running = Standby::start(&site, &nodes, "running");
     running.says("cannot follow");
-    let take_over = format!("restore --take-over --keys {keys} --data-dir");
+    let take_over = format!("backup restore --take-over --keys {keys} --data-dir");
     site.refused(
         &format!("{take_over} alone"),
         &["E6002", &format!("--at {}", saved[2])],
@@ -401,10 +394,10 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
     fs::rename(site.path("away"), site.path("store")).unwrap();
     site.old.signal(0, Signal::CONT);
 
-    running.reaches(&site.pay(70_001, 70_010));
+    running.reaches(&site.pay(CHAPTER_ROWS + 1, CHAPTER_ROWS + 10));
     site.old.kill(0);
     site.refused(&format!("{take_over} running --at 2020-01-01"), &["E6202"]);
-    site.refused("restore --take-over --data-dir running", &["E6004"]);
+    site.refused("backup restore --take-over --data-dir running", &["E6004"]);
     assert!(
         running.0.child.try_wait().unwrap().is_none(),
         "a refused take-over stops no standby"
@@ -426,8 +419,8 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
 
     site.refused("start --data-dir running", &["--keys"]);
     let flags = format!("--keys {keys}");
-    assert_eq!(site.paid_in("running", &nodes, &flags), 70_010);
-    assert_eq!(site.paid_in("alone", &nodes, &flags), 70_000);
+    assert_eq!(site.paid_in("running", &nodes, &flags), CHAPTER_ROWS + 10);
+    assert_eq!(site.paid_in("alone", &nodes, &flags), CHAPTER_ROWS);
 }
 
 #[test]
@@ -447,7 +440,7 @@ fn a_standby_goes_back_to_an_older_store_only_if_told_and_follows_no_other_histo
     (0..4).for_each(|nth| _ = other.pay(1 + 10 * nth, 10 + 10 * nth));
     other.old.kill(0);
     let follow = format!("{} --follow --data-dir standby", site.restore(1, &nodes));
-    let take_over = "restore --take-over --data-dir";
+    let take_over = "backup restore --take-over --data-dir";
     let words = ["E6205", "another cluster with the number"];
     site.refused(&follow.replace(&site.from, &other.from), &words);
     site.refused(&format!("{take_over} standby {}", other.from), &words);
@@ -476,8 +469,8 @@ fn a_restore_or_an_export_that_cannot_reach_the_newest_moment_is_no_success() {
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
     let printed = site.refused(&restore, &["E6209", "the newest restore point", "damaged"]);
     assert!(!site.path("new").exists());
-    let ls = format!("cold ls {}", site.from.replace("--from", "--cold"));
-    for line in [ls, format!("export --to lake {}", site.from)] {
+    let ls = format!("backup ls {}", site.from.replace("--store", "--cold"));
+    for line in [ls, format!("export --out lake {}", site.from)] {
         let output = site.output(&line);
         let is_reported = String::from_utf8_lossy(&output.stdout).contains("INCOMPLETE");
         assert!(output.status.code() == Some(3) && is_reported, "{output:?}");

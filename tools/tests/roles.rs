@@ -31,7 +31,7 @@ fn run(base: &Path, line: &str) -> String {
 /// Returns a folder with the certificates of node 1 and of these holders, such as `client a`.
 fn certificates(holders: &[&str]) -> TempDir {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let new = format!("cert new --domain bank.example --cluster {CLUSTER} --nodes 1");
+    let new = format!("cert new --domain bank.example --cluster {CLUSTER} --node-count 1");
     run(base.path(), &new);
     for holder in holders {
         run(base.path(), &format!("cert add {holder}"));

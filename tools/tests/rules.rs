@@ -207,7 +207,7 @@ fn an_import_that_the_rules_would_refuse_is_not_begun() {
     let office = Office::of(&target);
     office.expect("status --until healthy", 0, "");
     office.put(1, RULES);
-    let import = format!("import --from {gateway} --from-cluster {CLUSTER}");
+    let import = format!("import --source {gateway} --from-cluster {CLUSTER}");
     office.expect(
         &format!("{import} --dry-run"),
         0,
@@ -313,15 +313,15 @@ fn freeze_and_audit(office: &Office, http: &mut Http) {
         json!([{ "id": 16, "account_id": 3, "ledger": 2, "kind": "unmark", "name": "frozen" }]);
     assert_eq!(http.write("/v1/amendments", &unmark), ["created"]);
     assert_eq!(http.pay(&[transfer(17, 3, 4, 5, 2)]), ["created"]);
-    office.expect("credit --ledger 1 --account 2 --set 9", 0, "");
-    let log = office.json(&format!("rules log --since {checkpoint}"));
+    office.expect("account credit --ledger 1 --account 2 --set 9", 0, "");
+    let log = office.json(&format!("rules log --checkpoint {checkpoint}"));
     assert_eq!(
         crate::http::client::column(&log["records"], "kind"),
         ["mark", "refusal", "unmark", "credit_limit"]
     );
     office.expect(
         &format!(
-            "rules log --since 1{}",
+            "rules log --checkpoint 1{}",
             &checkpoint[checkpoint.find('-').expect("two parts")..]
         ),
         3,
@@ -331,7 +331,7 @@ fn freeze_and_audit(office: &Office, http: &mut Http) {
 
 #[test]
 fn the_benchmark_runs_under_rules() {
-    let line = "bench --rules --replicas 1 --groups 2 --duration 1s --warmup 0s --rate 20000 --batch 100 --io threads";
+    let line = "bench --with-rules --replicas 1 --groups 2 --duration 1s --warmup 0s --rate 20000 --batch 100";
     let output = output_of(&mut quorate(&Vec::from_iter(line.split(' '))));
     assert!(output.status.success(), "{output:?}");
 }
@@ -357,7 +357,7 @@ fn the_benchmark_names_the_right_that_its_client_lacks() {
 
 #[test]
 fn the_benchmark_of_sites_makes_small_and_large_payments() {
-    let line = "bench --sites --duration 1s --warmup 0s --io threads";
+    let line = "bench sites --duration 1s --warmup 0s";
     let output = output_of(&mut quorate(&Vec::from_iter(line.split(' '))));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(

@@ -35,7 +35,7 @@ fn no_key_shows_in_logs_answers_and_errors() {
     let shell = cluster.local();
     let (base, printed) = (&shell.base, |line: &str| shell.run(line).1);
     let mut all = printed(&format!(
-        "cert new --domain bank.example --cluster {CLUSTER} --nodes 3"
+        "cert new --domain bank.example --cluster {CLUSTER} --node-count 3"
     ));
     all += &printed("cert add client payments");
     let holders = [

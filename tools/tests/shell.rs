@@ -5,7 +5,9 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
-use crate::processes::{KillOnDrop, eventually, outcome, output_of, quorate};
+use crate::processes::{
+    CHAPTER_ROWS, KillOnDrop, MINIATURE, eventually, has_miniature, outcome, output_of, quorate,
+};
 
 /// Splits a line at its spaces. A word such as `@store` becomes the address of the object store in
 /// that subfolder of `base`.
@@ -23,6 +25,7 @@ pub(crate) struct Shell {
     pub(crate) base: PathBuf,
     pub(crate) flags: String,
     pub(crate) variables: &'static [(&'static str, &'static str)],
+    pub(crate) chapter_rows: u128,
 }
 
 impl Shell {
@@ -31,6 +34,7 @@ impl Shell {
             base: base.to_owned(),
             flags: String::new(),
             variables: &[],
+            chapter_rows: CHAPTER_ROWS,
         }
     }
 
@@ -42,9 +46,21 @@ impl Shell {
         }
     }
 
+    /// Returns a shell for a cluster whose chapters have this many rows.
+    pub(crate) fn with_chapter_rows(self, chapter_rows: u128) -> Self {
+        Self {
+            chapter_rows,
+            ..self
+        }
+    }
+
     pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = quorate(&[]);
-        command.args(words(&self.base, &format!("{line} {}", self.flags)));
+        let words = words(&self.base, &format!("{line} {}", self.flags));
+        let words = Vec::from_iter(words.iter().map(String::as_str));
+        let mut command = quorate(&words);
+        if has_miniature(&words) {
+            command.env(MINIATURE, self.chapter_rows.to_string());
+        }
         command.envs(self.variables.iter().copied());
         command.current_dir(&self.base);
         command

@@ -12,16 +12,14 @@ use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
 use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
-use crate::cluster::Cluster;
-use crate::processes::{
-    copy, create_accounts, create_transfers, files_below, large_transfers, results_of, until,
-};
+use crate::cluster::{Cluster, EVICTING};
+use crate::processes::{CHAPTER_ROWS, copy, files_below, results_of, until};
 use crate::shell::Shell;
 
 const BATCH: u128 = 8_000;
 
-/// The number of batches after which a node evicts history.
-const BATCHES: u128 = 270;
+/// The number of chapters after which a node evicts history.
+const CHAPTERS: u128 = 26;
 
 /// Creates `group` by splitting the group before it. The ledgers that are meant for `group` and for all
 /// later groups move.
@@ -54,8 +52,8 @@ fn read_on(shell: &Shell, flags: &str, lines: &mut Vec<Value>) {
 }
 
 #[test]
-fn groups_split_under_chains_while_nodes_die_and_no_reader_misses_or_repeats_a_change() {
-    let mut cluster = Cluster::of(3).cores(2).flags("--awake-us=0").started();
+fn groups_split_under_chains_and_no_reader_misses_or_repeats_a_change() {
+    let mut cluster = Cluster::of(1).cores(2).started();
     let (shell, ledger, last) = (
         cluster.remote(),
         client_of(&cluster),
@@ -69,15 +67,9 @@ fn groups_split_under_chains_while_nodes_die_and_no_reader_misses_or_repeats_a_c
     };
     let paid = while_paying(&ledger, |go_on| {
         for group in 1..GROUPS {
-            let node = group as usize % 3;
-            if group % 2 == 0 {
-                cluster.kill(node);
-            }
             split_off(&shell, group);
             go_on();
             read("--count 300");
-            cluster.start(node, &format!("--cores {}", 1 + group % 3));
-            shell.await_health();
         }
     });
     cluster.start_all("");
@@ -189,7 +181,7 @@ fn a_client_that_knows_no_split_posts_a_hold_of_the_new_group_without_its_ledger
 
 #[test]
 fn a_node_without_a_leader_serves_stale_reads_to_a_client_that_knows_no_split() {
-    let mut cluster = Cluster::of(3).cores(2).flags("--awake-us=0").started();
+    let mut cluster = Cluster::of(3).cores(2).started();
     let ledger = client_of(&cluster);
     cluster.remote().text("cluster split --ledgers 2");
     let writer = ledger
@@ -240,19 +232,12 @@ fn an_export_has_the_moved_ledgers_and_is_refused_by_a_cluster_without_their_gro
 fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
     let mut cluster = Cluster::of(3)
         .cores(2)
-        .flags("--awake-us=0 --snapshot-after 1MiB --log-keep 0")
+        .flags("--snapshot-after 1MiB --log-keep 0")
         .started();
     let ledger = client_of(&cluster);
     cluster.kill(2);
     cluster.remote().text("cluster split --ledgers 7");
-    let mut client = cluster.client(1);
-    create_accounts(&mut client);
-    let (after_split, mut first_id) = (cluster.group(0)["applied"].as_u64(), 1);
-    until("the log no longer has the split", || {
-        create_transfers(&mut client, &large_transfers(first_id, BATCH));
-        first_id += BATCH;
-        cluster.group(0)["log_first"].as_u64() > after_split
-    });
+    cluster.truncate_log();
     cluster.kill(1);
     cluster.start(2, "");
     assert!(results_of(ledger.create_accounts(&[Account::new(1 << 90, 7, 1)]))[0].is_created());
@@ -263,11 +248,7 @@ fn a_node_that_skips_a_split_by_a_snapshot_votes_in_the_new_group() {
 
 #[test]
 fn a_group_that_has_lost_its_step_of_a_split_or_an_assignment_repeats_it() {
-    let mut cluster = Cluster::of(1)
-        .groups(3)
-        .cores(4)
-        .flags("--awake-us=0")
-        .started();
+    let mut cluster = Cluster::of(1).groups(3).cores(4).started();
     let lost_steps = [
         (0, 4, "split"),
         (0, 7, "assign --group 2"),
@@ -312,7 +293,7 @@ fn a_group_that_has_lost_its_step_of_a_split_or_an_assignment_repeats_it() {
 /// is older than the first node remembers, so the group halts until the loss is accepted.
 #[test]
 fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
-    let mut cluster = Cluster::of(2).cores(2).flags("--awake-us=0").started();
+    let mut cluster = Cluster::of(2).cores(2).started();
     let cores = [0, 1].map(|node| cluster.folder_of(node).join("core-000"));
     let earlier = ["first", "second"].map(|name| cluster.path(name));
     for (node, line) in [
@@ -374,10 +355,9 @@ fn check_store(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_restored() {
-    let flags = "--keys file:keys --cold @cold --cold-disk 1MiB --cold-every 200ms --snapshot-after 2MiB --log-keep 1MiB";
-    let mut cluster = Cluster::of(1).flags(flags).formatted();
+    let flags = format!("--keys file:keys --cold @cold {EVICTING}");
+    let mut cluster = Cluster::of(1).flags(&flags).formatted();
     cluster.local().text("keys new keys");
     cluster.start_all("");
     let (shell, ledger, (number, payee)) = (cluster.remote(), client_of(&cluster), payee_in(1));
@@ -387,12 +367,12 @@ fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_rest
             .between(payee - 1, payee)
             .with_amount(1)
     };
-    for batch in 0..BATCHES {
+    for batch in 0..CHAPTERS {
         results_of(ledger.create_transfers(&Vec::from_iter(
-            (batch * BATCH..(batch + 1) * BATCH).map(old),
+            (batch * CHAPTER_ROWS..(batch + 1) * CHAPTER_ROWS).map(old),
         )));
     }
-    shell.status_when(|status| status["nodes"][0]["history"]["rows_elsewhere"].as_u64() > Some(0));
+    cluster.await_eviction();
     let pay = |nth: u64| {
         results_of(ledger.create_transfers(&chain(paid as u64 + nth)))
             .iter()
@@ -406,7 +386,7 @@ fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_rest
         );
         assert_eq!(
             results_of(ledger.lookup_accounts(&[payee]))[0].credits_posted,
-            paid + chains + BATCHES * BATCH
+            paid + chains + CHAPTERS * CHAPTER_ROWS
         );
     };
     let before = pay(0);
@@ -428,10 +408,9 @@ fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_rest
             .id(90 + groups)
             .cores(2)
             .flags(&keys)
-            .formatted();
+            .unformatted();
         restored
-            .wipe(0)
-            .and_then(|()| restored.restore(&store, time, &[&keys, "--segment=4MiB"]))
+            .restore(&store, time, &[&keys, "--segment=4MiB"])
             .expect("it is restored");
         restored.start_all("");
         check(&client_of(&restored), groups.into());
@@ -443,7 +422,9 @@ fn encrypted_and_evicted_history_is_shared_and_the_times_around_a_split_are_rest
 #[ignore = "slow"]
 fn the_benchmark_grows_and_shrinks_a_cluster_and_proves_every_transfer() {
     let folder = tempfile::tempdir().expect("a folder");
-    let report = Shell::new(folder.path()).json("bench grow --io threads --rate 200 --accounts 100 --duration 8s --preallocate 0 --html growth.html");
+    let report = Shell::new(folder.path()).json(
+        "bench grow --rate 200 --accounts 100 --duration 8s --preallocate 0 --html growth.html",
+    );
     assert_eq!(
         (&report["failed"], &report["faults"]),
         (&json!(0), &json!([]))

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message, Ping};
 
-use crate::cluster::Node;
+use crate::cluster::{Node, usual_driver};
 use crate::ports::free_address;
 use crate::processes::{TIMEOUT, document_of, limited, outcome, quorate, signal, until};
 
@@ -98,7 +98,7 @@ fn a_gateway_without_open_files_takes_clients_again_when_there_are_some(io: &str
 
 #[test]
 fn a_gateway_recovers_from_having_no_files_under_glommio() {
-    a_gateway_without_open_files_takes_clients_again_when_there_are_some("glommio");
+    a_gateway_without_open_files_takes_clients_again_when_there_are_some(usual_driver().as_str());
 }
 
 #[test]
@@ -186,7 +186,14 @@ fn of_service(line: &[&str]) -> Command {
     command
 }
 
-const DOCTOR: [&str; 6] = ["doctor", "--watch", "1ms", "--output", "json", "--data-dir"];
+const DOCTOR: [&str; 6] = [
+    "doctor",
+    "--duration",
+    "1ms",
+    "--output",
+    "json",
+    "--data-dir",
+];
 
 /// Formats a node and runs it until it is healthy. `command` makes each of the commands.
 fn serve_until_healthy(command: impl Fn(&[&str]) -> Command, folder: &str, flags: &str) {
@@ -216,10 +223,10 @@ fn what_file_systems_put_into_a_new_mount_keeps_nobody_from_running() {
     serve_until_healthy(of_service, &folder, &format!("--io threads --cold {cold}"));
     // The exit code is 3 if the node was killed between storing its first segment and its first restore
     // point.
-    let listed = of_service(&["cold", "ls", "--cold", &cold]).output();
+    let listed = of_service(&["backup", "ls", "--cold", &cold]).output();
     let listed = listed.expect("the binary runs");
     assert!(matches!(listed.status.code(), Some(0 | 3)), "{listed:?}");
-    let (code, text) = outcome(&mut of_service(&["inspect", "integrity", &folder]));
+    let (code, text) = outcome(&mut of_service(&["debug", "inspect", "integrity", &folder]));
     assert_eq!(code, Some(0), "{text}");
 }
 
@@ -253,7 +260,7 @@ fn a_folder_that_can_only_be_read_is_inspected() {
     let folder = format(&base.path().join("node"));
     let mounted = "mount --bind \"$1\" \"$1\" && mount -o remount,bind,ro \"$1\" || exit 99
         touch \"$1/LOCK\" 2>/dev/null && exit 98
-        exec \"$0\" inspect integrity \"$1\"";
+        exec \"$0\" debug inspect integrity \"$1\"";
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "sh", "-c", mounted]);
     command.args([env!("CARGO_BIN_EXE_quorate"), &folder]);

@@ -13,7 +13,7 @@ use engine::{Client, LedgerClient, LedgerClientError};
 use rustix::process::Signal;
 
 use crate::caller::Caller;
-use crate::cluster::{Builder, Cluster, caller_at};
+use crate::cluster::{Builder, Cluster, caller_at, usual_driver};
 use crate::ports::free_address;
 use crate::processes::{
     CLUSTER, KillOnDrop, copy, create_accounts, create_transfers, results_of, transfers, until,
@@ -25,7 +25,7 @@ use crate::shell::{Shell, trouble};
 fn certificates(base: &Path) {
     let shell = Shell::new(base);
     shell.json(&format!(
-        "cert new --domain bank.example --cluster {CLUSTER} --nodes 3"
+        "cert new --domain bank.example --cluster {CLUSTER} --node-count 3"
     ));
     shell.json("cert add client payments");
     shell.json("cert add auditor books");
@@ -53,7 +53,7 @@ fn start(plan: Builder) -> (Cluster, PathBuf) {
 fn the_benchmark_proves_a_run_of_random_ids_over_tls() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let load = "--clients 2 --batch 500 --accounts 100 --duration 500ms --warmup 0s";
-    let line = format!("bench --tls --random-ids --io threads --data-dir . {load}");
+    let line = format!("bench --with-tls --random-ids --data-dir . {load}");
     let report = Shell::new(base.path()).json(&line);
     assert_eq!(report["passed"], true);
     assert_eq!(report["replication"]["tls"], true);
@@ -120,7 +120,7 @@ fn a_cluster_serves_over_tls_and_nobody_else_under_threads() {
 
 #[test]
 fn a_cluster_serves_over_tls_and_nobody_else_under_glommio() {
-    a_cluster_serves_over_tls_and_nobody_else(Io::Glommio);
+    a_cluster_serves_over_tls_and_nobody_else(usual_driver());
 }
 
 /// Sends one transfer, and asserts that the request succeeds.
@@ -224,7 +224,7 @@ fn a_client_of_tigerbeetle_reaches_a_node_through_the_proxy() {
     create_accounts(&mut secured(&cluster, 1));
     let to = Vec::from_iter(cluster.ports.iter().map(|ports| ports.gateway.to_string())).join(",");
     let listen = free_address(3);
-    let line = format!("proxy --to {to} --listen {listen} --tls tls/client-payments");
+    let line = format!("proxy --gateways {to} --listen {listen} --tls tls/client-payments");
     let _proxy = cluster.local().spawn(&line);
     let mut caller = caller_at(listen, CLUSTER, 9);
     let created = caller.create_transfers(&transfers(1, 3));
@@ -286,7 +286,7 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
 fn a_gateway_on_all_addresses_asks_for_tls_except_from_its_own_user_on_the_loopback() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let script = r#"ip link set lo up && ip address add 192.0.2.1/32 dev lo || exit
-        "$0" cert new --domain bank.example --cluster 7 --nodes 1
+        "$0" cert new --domain bank.example --cluster 7 --node-count 1
         "$0" format --data-dir n --cluster 7 --node 1 --nodes 1=127.0.0.1:4000 --segment 4MiB
         "$0" start --data-dir n --tls tls/node-1 --tigerbeetle 0.0.0.0:3000 --reserve-transfers 0 2>log &
         held() { { head -c 256 /dev/zero; cat >/dev/null; } <>/dev/tcp/$1/3000 >&0; }

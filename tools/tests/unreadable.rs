@@ -3,27 +3,27 @@
 
 use std::fs::{self, OpenOptions};
 
-use bench::options::Io;
 use engine::GroupId;
 use ledger::instruction::operation;
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::processes::{archive_files, create_accounts, transfers, until};
+use crate::processes::{CHAPTER_ROWS, archive_files, create_accounts, large_transfers, until};
 
-/// The number of transfers in a request, which take about a mebibyte.
-const BATCH: u128 = 8_000;
+/// The number of transfers in a request.
+const BATCH: u128 = CHAPTER_ROWS / 8;
 /// The number of requests, which together have more transfers than a chapter holds.
 const BATCHES: u128 = 12;
 
-fn is_put_right(io: Io) {
+#[test]
+fn a_chapter_that_fails_under_its_reader_is_put_right() {
     // Scrubbing is off, so only a read of the chapter can notice the damage.
-    let flags = "--snapshot-after 8MiB --scrub-rate 0";
-    let cluster = Cluster::of(3).io(io).flags(flags).started();
+    let flags = "--snapshot-after 16KiB --scrub-rate 0";
+    let cluster = Cluster::of(3).flags(flags).started();
     let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     let mut send = |nth: u128| {
-        let body = transfers(1 + nth * BATCH, BATCH).as_bytes().to_vec();
+        let body = large_transfers(1 + nth * BATCH, BATCH).as_bytes().to_vec();
         let sent = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
         sent.expect("a quorum is there")
     };
@@ -54,14 +54,4 @@ fn is_put_right(io: Io) {
         }
         whole && is_level
     });
-}
-
-#[test]
-fn a_chapter_that_fails_under_its_reader_is_put_right_under_glommio() {
-    is_put_right(Io::Glommio);
-}
-
-#[test]
-fn a_chapter_that_fails_under_its_reader_is_put_right_under_threads() {
-    is_put_right(Io::Threads);
 }

@@ -145,7 +145,7 @@ fn a_trace_follows_a_payment_through_its_regions_and_its_decider() {
     let flags = [(DE, "de"), (US, "us"), (2, "north")]
         .map(|(at, name)| format!("--region={name}={}", bank[at].address(0)));
     let trace = |id: &str, regions: usize| {
-        let words = ["trace", id, "--output=json", "--timeout=1s"]
+        let words = ["payments", "trace", id, "--output=json", "--timeout=1s"]
             .into_iter()
             .chain(flags[..regions].iter().map(String::as_str));
         let (code, text) = run(&Vec::from_iter(words));

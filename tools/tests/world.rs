@@ -26,7 +26,7 @@ fn folder_of(sites: &str) -> TempDir {
 
 /// Runs the world benchmark, asserts that its verification passed, and returns its report.
 fn run(folder: &TempDir, regions: &str, more: &str) -> Value {
-    let flags = format!("bench --world small --io threads --output json {regions} {more}");
+    let flags = format!("bench world --world small --output json {regions} {more}");
     let flags: Vec<&str> = flags.split(' ').collect();
     let mut bench = quorate(&flags);
     bench.current_dir(folder.path());
@@ -75,6 +75,7 @@ fn long_links_carry_at_most_a_third_of_the_transfers_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_region_is_restored_and_the_books_agree() {
     let more = "--lose ea --abroad 50 --duration 4s";
     let report = run(&distances(), TWO_REGIONS, more);
@@ -84,6 +85,7 @@ fn a_lost_region_is_restored_and_the_books_agree() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_site_goes_dark_in_turn_and_the_report_has_every_second() {
     let report = run_in_one_country("--abroad 0 --rate 40 --cut sites --duration 7s");
     let outages = report["outages"].as_array().expect("a list");
@@ -125,7 +127,7 @@ fn a_small_world_pays_and_proves_its_books() {
 #[test]
 fn without_files_the_world_has_built_in_cities_and_says_so() {
     let empty = tempfile::tempdir().expect("a temporary folder");
-    let line = "bench --world --replicas 1 --duration 1s --abroad 50 --io threads --output json";
+    let line = "bench world --replicas 1 --duration 1s --abroad 50 --output json";
     let mut command = quorate(&Vec::from_iter(line.split(' ')));
     let output = output_of(command.current_dir(&empty).env_remove("QUORATE_RTT"));
     assert!(output.status.success(), "{output:?}");

@@ -15,9 +15,7 @@ use serde_json::Value;
 
 use super::{fill, json, quorate};
 use crate::cluster::Cluster;
-use crate::processes::{
-    CLUSTER, create_accounts, create_transfers, large_transfers, transfers, until,
-};
+use crate::processes::{CLUSTER, create_accounts, create_transfers, transfers, until};
 
 /// Runs a command that must fail with this error, and returns its message.
 fn refusal(line: &str, code: &str) -> String {
@@ -67,7 +65,7 @@ fn back_up(base: &Path, cold: &str) -> u64 {
     // A restore point may already cover both requests, and an idle cluster stores the next only after a minute.
     create_transfers(&mut client, &transfers(201, 1));
     until("the transfers can be restored", || {
-        let report = json(&quorate(&format!("cold ls {cold} --output json")));
+        let report = json(&quorate(&format!("backup ls {cold} --output json")));
         let last = report["backup"]["periods"][0].get("last");
         // The object that identifies the store may be uploaded after the first restore point.
         last.is_some_and(|last| nanoseconds(last) > paid)
@@ -87,13 +85,13 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
     let cold = format!("{keyless} --cold-keys {}", file.display());
     let paid = back_up(base.path(), &cold);
 
-    let listed = text(&format!("cold ls {cold}"));
+    let listed = text(&format!("backup ls {cold}"));
     let cluster = format!("backup of cluster {CLUSTER} ");
     for part in [&cluster, "can be restored: ", "estimate: "] {
         assert_contains!(listed, part);
     }
     let proved = quorate(&format!(
-        "cold verify {cold} --replay --at {paid} --output json"
+        "backup verify {cold} --replay --at {paid} --output json"
     ));
     assert!(proved.status.success(), "{proved:?}");
     let backup = &json(&proved)["backup"];
@@ -105,17 +103,17 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
     assert!(backup["verified"]["moments"].as_u64() > Some(0), "{backup}");
     let period = &backup["periods"][0];
     for (at, end) in [("2001-01-01", "first"), ("2200-01-01", "last")] {
-        let message = refusal(&format!("cold verify {cold} --replay --at {at}"), "E6202");
+        let message = refusal(&format!("backup verify {cold} --replay --at {at}"), "E6202");
         assert_contains!(message, period[end].as_str().expect("a time"));
     }
     refusal(
-        &format!("cold verify {cold} --replay --group 1"),
+        &format!("backup verify {cold} --replay --group 1"),
         "no group 1",
     );
 
-    refusal(&format!("cold verify {keyless} --replay"), "E6004");
+    refusal(&format!("backup verify {keyless} --replay"), "E6004");
     for action in ["ls", "verify --without-keys"] {
-        let output = quorate(&format!("cold {action} {keyless} --output json"));
+        let output = quorate(&format!("backup {action} {keyless} --output json"));
         assert!(output.status.success() && json(&output)["backup"]["restorable"].is_null());
     }
 
@@ -128,11 +126,11 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
         wrong.marks[0].digest ^= 1;
         wrong.put(store).await.expect("it is stored");
     });
-    refusal(&format!("cold verify {cold} --replay"), "E6208");
+    refusal(&format!("backup verify {cold} --replay"), "E6208");
 
     let object = name::moment(newest + 1);
     std::fs::write(folder.join(&object), b"rot").expect("written");
-    let verified = quorate(&format!("cold verify {cold} --replay --output json"));
+    let verified = quorate(&format!("backup verify {cold} --replay --output json"));
     assert_eq!(verified.status.code(), Some(3), "{verified:?}");
     let backup = &json(&verified)["backup"];
     assert_eq!(backup["damaged"][0]["object"], object);
@@ -147,7 +145,7 @@ fn a_store_that_has_lost_all_its_moments_is_damaged() {
     for folder in ["v2/moments", "v1"] {
         std::fs::remove_dir_all(base.path().join("cold").join(folder)).expect("it is there");
         for action in ["ls", "verify"] {
-            let output = quorate(&format!("cold {action} {cold}"));
+            let output = quorate(&format!("backup {action} {cold}"));
             assert_eq!(output.status.code(), Some(3), "{output:?}");
         }
     }
@@ -155,11 +153,14 @@ fn a_store_that_has_lost_all_its_moments_is_damaged() {
 
 /// Checks a store that has intact segments and no restore point.
 fn is_no_backup(cold: &str) {
-    let verified = quorate(&format!("cold verify {cold} --output json"));
+    let verified = quorate(&format!("backup verify {cold} --output json"));
     assert!(verified.status.success(), "{verified:?}");
     assert_eq!(json(&verified)["backup"]["restorable"], false);
-    assert!(text(&format!("cold ls {cold}")).contains("NOT A BACKUP"));
-    refusal(&format!("cold verify {cold} --replay"), "no restore point");
+    assert!(text(&format!("backup ls {cold}")).contains("NOT A BACKUP"));
+    refusal(
+        &format!("backup verify {cold} --replay"),
+        "no restore point",
+    );
 }
 
 #[test]
@@ -167,35 +168,9 @@ fn a_store_without_moments_does_not_pass_as_a_backup() {
     let folder = tempfile::tempdir().expect("a folder");
     let cold = format!("--cold file://{}", folder.path().display());
     refusal(
-        &format!("cold verify {cold} --replay"),
+        &format!("backup verify {cold} --replay"),
         "the store is empty",
     );
     fill(folder.path());
     is_no_backup(&cold);
-}
-
-#[test]
-fn stores_of_earlier_programs_open() {
-    let list = std::env::var_os("EARLIER_QUORATES").or(std::env::var_os("OLDER_QUORATE"));
-    let Some(list) = list else {
-        let why = "set it to an older binary, which .ci/older builds";
-        return crate::skipping::skip("OLDER_QUORATE", why);
-    };
-    for older in std::env::split_paths(&list) {
-        let mut cluster = Cluster::of(1).program(&older).formatted();
-        let folder = cluster.path("cold");
-        std::fs::create_dir(&folder).expect("a folder");
-        let cold = format!("--cold file://{}", folder.display());
-        let flags = format!("{cold} --image-after 4MiB --log-keep 4MiB --log-max 64MiB");
-        cluster.start(0, &flags);
-        let (mut client, mut firsts) = (cluster.client(1), (1..).step_by(8_000));
-        create_accounts(&mut client);
-        until("a segment is stored", || {
-            let first = firsts.next().expect("it has no end");
-            create_transfers(&mut client, &large_transfers(first, 8_000));
-            folder.join(cold::name::edit(0, 1)).exists()
-        });
-        cluster.kill(0);
-        is_no_backup(&cold);
-    }
 }

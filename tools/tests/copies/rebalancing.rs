@@ -1,15 +1,24 @@
 //! Tests the measurement of the load and `quorate cluster rebalance`, with two busy ledgers on one node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use super::*;
 use crate::processes::SetOnDrop;
 
 const REBALANCE: &str = "cluster rebalance --duration 6s --timeout 2m";
-const BATCH: u128 = 4_000;
+/// The transfers in a request, and the pause between two requests to a ledger.
+type Pace = (u128, Duration);
+const FULL_SPEED: Pace = (4_000, Duration::ZERO);
+const LEISURELY: Pace = (20, Duration::from_millis(10));
 
 /// Pays equally in both ledgers while `change` runs, and then checks the payees' balances.
-fn while_busy(client: &LedgerClient, ledgers: [u32; 2], change: impl FnOnce()) {
+fn while_busy(
+    client: &LedgerClient,
+    ledgers: [u32; 2],
+    (count, pause): Pace,
+    change: impl FnOnce(),
+) {
     let payer_in = |ledger: u32| OTHER_IDS * u128::from(ledger);
     for ledger in ledgers {
         let accounts = [0, 1].map(|at| Account::new(payer_in(ledger) + at, ledger, 1));
@@ -27,14 +36,15 @@ fn while_busy(client: &LedgerClient, ledgers: [u32; 2], change: impl FnOnce()) {
                             .between(payer, payer + 1)
                             .with_amount(1)
                     };
-                    let batch = Vec::from_iter((paid..paid + BATCH).map(payment));
+                    let batch = Vec::from_iter((paid..paid + count).map(payment));
                     assert!(
                         results_of(client.create_transfers(&batch))
                             .iter()
                             .all(|one| one.is_created())
                     );
                 }
-                paid += BATCH;
+                paid += count;
+                std::thread::park_timeout(pause);
             }
         });
         change();
@@ -56,31 +66,36 @@ fn two_busy_groups_on_one_node_are_parted_under_load_and_then_stay() {
     let neighbour = (1..before.len()).find(|group| before[*group] == before[0]);
     let busy = [0, neighbour.expect("each node has two groups")];
     let client = LedgerClient::new(cluster.layout()).expect("a client");
-    while_busy(&client, busy.map(|group| GROUPS + group as u32), || {
-        let proposal = shell.until(REBALANCE, |_, report| report["moves"][0]["kind"] == "copy");
-        assert!(
-            busy.iter()
-                .any(|group| proposal["moves"][0]["group"] == *group),
-            "{proposal:#}"
-        );
-        assert_eq!(holders(&change(&cluster, "")), before);
+    while_busy(
+        &client,
+        busy.map(|group| GROUPS + group as u32),
+        FULL_SPEED,
+        || {
+            let proposal = shell.until(REBALANCE, |_, report| report["moves"][0]["kind"] == "copy");
+            assert!(
+                busy.iter()
+                    .any(|group| proposal["moves"][0]["group"] == *group),
+                "{proposal:#}"
+            );
+            assert_eq!(holders(&change(&cluster, "")), before);
 
-        let apply = format!("{REBALANCE} --apply");
-        until("a move is made", || {
-            shell.run(&apply).1.contains("All changes were made")
-        });
-        let after = holders(&change(&cluster, ""));
-        assert!(after[busy[0]].is_disjoint(&after[busy[1]]));
-        assert_eq!(
-            before
-                .iter()
-                .zip(&after)
-                .filter(|(old, new)| old != new)
-                .count(),
-            1
-        );
-        assert_contains!(shell.text(&apply), "No move");
-    });
+            let apply = format!("{REBALANCE} --apply");
+            until("a move is made", || {
+                shell.run(&apply).1.contains("All changes were made")
+            });
+            let after = holders(&change(&cluster, ""));
+            assert!(after[busy[0]].is_disjoint(&after[busy[1]]));
+            assert_eq!(
+                before
+                    .iter()
+                    .zip(&after)
+                    .filter(|(old, new)| old != new)
+                    .count(),
+                1
+            );
+            assert_contains!(shell.text(&apply), "No move");
+        },
+    );
     shell.await_health();
 }
 
@@ -89,18 +104,23 @@ fn the_status_shows_the_load_of_the_nodes_that_have_the_busy_ledgers() {
     let cluster = founded(3);
     let (shell, holders) = (operator(&cluster), holders(&change(&cluster, "--copies 1")));
     let client = LedgerClient::new(cluster.layout()).expect("a client");
-    while_busy(&client, [GROUPS + 1, 2 * GROUPS + 1], || {
-        let status = shell.status_when(|status| {
-            status["load"]["ledgers"][1].is_object() && status["load"]["nodes"][2].is_object()
+    while_busy(&client, [GROUPS + 1, 2 * GROUPS + 1], LEISURELY, || {
+        // The nodes measure at different moments, so only a steady load makes their figures agree.
+        shell.status_when(|status| {
+            let rates = |list: &str| {
+                let rows = status["load"][list].as_array().into_iter().flatten();
+                Vec::from_iter(
+                    rows.map(|row| row["transfers_per_second"].as_f64().expect("a rate")),
+                )
+            };
+            let nodes = rates("nodes");
+            let busy = BTreeSet::from_iter((0..nodes.len()).filter(|node| nodes[*node] > 0.0));
+            let [groups, ledgers] =
+                ["groups", "ledgers"].map(|list| rates(list).iter().sum::<f64>());
+            (nodes.len(), rates("ledgers").len()) == (3, 2)
+                && busy == holders[1]
+                && (ledgers / groups - 1.0).abs() < 0.2
         });
-        let rates = |list: &str| {
-            let rows = status["load"][list].as_array().expect("a list").iter();
-            Vec::from_iter(rows.map(|row| row["transfers_per_second"].as_f64().expect("a rate")))
-        };
-        let busy = (0..3).filter(|node| rates("nodes")[*node] > 0.0);
-        assert_eq!(BTreeSet::from_iter(busy), holders[1], "{status:#}");
-        let [groups, ledgers] = ["groups", "ledgers"].map(|list| rates(list).iter().sum::<f64>());
-        assert!((ledgers / groups - 1.0).abs() < 0.2, "{status:#}");
         until("the text has both ledgers", || {
             let text = shell.text("status --watch 200ms --until healthy");
             ["busy, by core", "applying", "\n     7 ", "\n    13 "]

@@ -157,11 +157,11 @@ impl Pods {
     /// Checks that the fourth pod's settings are enough for commands, also after stopping that pod.
     fn check_settings_file(&self, pods: &mut Vec<KillOnDrop>) {
         for command in [
-            &["limits"][..],
-            &["history"],
-            &["transactions"],
-            &["balance", "1"],
-            &["members"],
+            &["cluster", "limits"][..],
+            &["debug", "log"],
+            &["payments", "transactions"],
+            &["account", "balance", "1"],
+            &["cluster", "members"],
         ] {
             let (code, printed) = outcome(quorate(command).arg("--config").arg(self.settings(3)));
             assert_eq!(code, Some(0), "{command:?}: {printed}");
@@ -202,6 +202,7 @@ impl Pods {
         let (code, printed) = self.exec(
             0,
             &[
+                "cluster",
                 "members",
                 "--add",
                 "4=quorate-3.quorate:4000",

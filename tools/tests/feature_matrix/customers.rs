@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use engine::clock::SystemClock;
 use engine::{AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags};
-use net::dice::Dice;
+use foundation::split_mix::SplitMix64;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::Value;
 
-use super::deployment::{Deployment, Release, WALLET};
+use super::deployment::{Deployment, WALLET};
 use super::interfaces::{Interface, deciding, http_of, list, number, to_json};
 use super::model::{Model, ledger_of, row_of};
 use crate::caller::account;
@@ -39,11 +39,10 @@ pub(super) struct Customers {
     pub(super) model: Model,
     /// The ids of the booked transfers that have a description.
     pub(super) described: BTreeSet<u128>,
-    random: Dice,
+    random: SplitMix64,
     holds: VecDeque<Transfer>,
     /// The requests since the present procedure began.
     requests: Vec<Request>,
-    has_descriptions: bool,
 }
 
 struct Request {
@@ -81,10 +80,9 @@ impl Customers {
         let mut this = Self {
             model,
             described: BTreeSet::new(),
-            random: Dice::new(seed ^ TILLS[0] as u64),
+            random: SplitMix64::new(seed ^ TILLS[0] as u64),
             holds: VecDeque::new(),
             requests: Vec::new(),
-            has_descriptions: false,
         };
         let customers = Vec::from_iter(this.model.credit_limits.keys().copied());
         let deposit = |id| vec![this.transfer(id - id % 100, id, DEPOSIT)];
@@ -99,7 +97,6 @@ impl Customers {
     pub(super) fn pay_during(&mut self, mut api: Api, procedure: impl FnOnce()) {
         let has_ended = AtomicBool::new(false);
         let goes_on = || !has_ended.load(Ordering::Relaxed);
-        self.has_descriptions = api.has_descriptions;
         std::thread::scope(|scope| {
             let _ending = SetOnDrop(&has_ended);
             scope.spawn(|| {
@@ -137,9 +134,6 @@ impl Customers {
             let ids = Vec::from_iter(transfers.iter().map(|one| one.id.get()));
             let rows = http.transfers(&ids).into_iter().map(|found| found.0);
             assert!(rows.eq(transfers.iter().map(row_of)), "{ids:?}");
-            if deployment.release < Release::This {
-                continue;
-            }
             let ids = Value::from_iter(ids.iter().map(u128::to_string));
             let found = http.post("/v1/lookup/transfers?details=true&timeout_ms=60000", &ids);
             for row in list(&found) {
@@ -153,7 +147,7 @@ impl Customers {
     /// Returns a transfer with a random id. The id has 64 bits, because the test's JSON parser would
     /// round a longer one.
     fn transfer(&mut self, debit: u128, credit: u128, amount: u128) -> Transfer {
-        let transfer = Transfer::new(self.random.roll().into(), ledger_of(debit), 1);
+        let transfer = Transfer::new(self.random.next_u64().into(), ledger_of(debit), 1);
         transfer.between(debit, credit).with_amount(amount)
     }
 
@@ -192,7 +186,7 @@ impl Customers {
             let status = self.model.book(&chain);
             for transfer in &chain {
                 let (id, mut event) = (transfer.id.get(), to_json(transfer));
-                let is_described = self.has_descriptions && transfer.pending_id == 0;
+                let is_described = transfer.pending_id == 0;
                 if is_described {
                     event["description"] = description(id).into();
                 }
@@ -229,7 +223,6 @@ pub(super) struct Api {
     nodes: VecDeque<(String, SocketAddr)>,
     config: Arc<ClientConfig>,
     connection: Option<Http<StreamOwned<ClientConnection, TcpStream>>>,
-    has_descriptions: bool,
 }
 
 impl Api {
@@ -240,7 +233,6 @@ impl Api {
             nodes: nodes.map(|node| (node.host(), node.http)).collect(),
             config: client_config(&certificates, Some(WALLET)),
             connection: None,
-            has_descriptions: deployment.release == Release::This,
         }
     }
 

@@ -17,7 +17,7 @@ use crate::caller::Caller;
 use crate::cluster;
 use crate::cluster::caller_at;
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, TIMEOUT, outcome, output_of, quorate, signal};
+use crate::processes::{CLUSTER, MINIATURE, TIMEOUT, outcome, quorate, signal};
 use crate::shell::Shell;
 
 /// The holders of certificates.
@@ -36,24 +36,8 @@ pub(super) const SUSPENSE_REMOTE: u128 = 100_003;
 pub(super) const SITES: [&str; 3] = ["Chennai", "Pune", "Hyderabad"];
 pub(super) const KEYS: &str = "--keys file:home.keys";
 
-/// The versions that can found the ledger, of which the first three were released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Release {
-    First,
-    Second,
-    Third,
-    This,
-}
-
-impl Release {
-    fn of(program: &Path) -> Self {
-        let help = output_of(Command::new(program).args(["start", "--help"])).stdout;
-        let help = String::from_utf8_lossy(&help);
-        let signs = [("--cold-disk", Self::Third), ("--tls", Self::Second)];
-        let found = signs.into_iter().find(|sign| help.contains(sign.0));
-        found.map_or(Self::First, |sign| sign.1)
-    }
-}
+/// The rows of a chapter. They are few, because every procedure is followed by a read of all rows.
+pub(super) const CHAPTER_ROWS: u128 = 256;
 
 pub(super) struct Node {
     pub(super) id: u32,
@@ -109,8 +93,6 @@ pub(super) struct Deployment {
     pub(super) remote: Node,
     /// The older binary that the nodes run, or `None` for this version.
     pub(super) older: Option<PathBuf>,
-    /// The release whose features the nodes are started with.
-    pub(super) release: Release,
     pub(super) store: String,
     pub(super) previous_store: Option<String>,
     /// The address of a bucket with object lock, and its options.
@@ -134,7 +116,6 @@ impl Deployment {
             nodes: local.collect(),
             cluster: CLUSTER,
             remote: Node::new(1, "abroad".to_owned(), "Virginia"),
-            release: older.as_deref().map_or(Release::This, Release::of),
             older,
             store: String::new(),
             previous_store: None,
@@ -172,9 +153,9 @@ impl Deployment {
     /// Returns a shell for commands that need no node.
     pub(super) fn local(&self) -> Shell {
         Shell {
-            // The older releases have no flag for the site of an export or a standby.
+            // The residency lets an export or a standby run only at one of the sites.
             variables: &[("QUORATE_LOG", "warn"), ("QUORATE_LOCATION", SITES[0])],
-            ..Shell::new(self.base.folder())
+            ..Shell::new(self.base.folder()).with_chapter_rows(CHAPTER_ROWS)
         }
     }
 
@@ -186,14 +167,12 @@ impl Deployment {
     /// Returns a shell for commands to the local region, with the certificate of a holder.
     pub(super) fn shell(&self, holder: &str) -> Shell {
         let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.listen.to_string()));
-        let mut flags = format!(
-            "--cluster {} --addresses {}",
+        let flags = format!(
+            "--cluster {} --addresses {} --tls {}/{holder}",
             self.cluster,
-            addresses.join(",")
+            addresses.join(","),
+            self.certificates()
         );
-        if self.release >= Release::Second {
-            flags += &format!(" --tls {}/{holder}", self.certificates());
-        }
         Shell {
             flags,
             ..self.local()
@@ -231,7 +210,7 @@ impl Deployment {
     pub(super) fn certify(&self) {
         let (cluster, out) = (self.cluster, self.certificates());
         self.run(&format!(
-            "cert new --domain bank.example --cluster {cluster} --nodes 3 --out {out}"
+            "cert new --domain bank.example --cluster {cluster} --node-count 3 --out {out}"
         ));
         for holder in [SHOP, TELLER, WALLET, AUDITOR] {
             self.run(&format!(
@@ -263,9 +242,7 @@ impl Deployment {
             accounts_of: vec![("home".to_owned(), vec![SETTLEMENT_REMOTE])],
             ..MapEntry::default()
         };
-        if self.release == Release::This {
-            remote.suspense.push(SUSPENSE_REMOTE);
-        }
+        remote.suspense.push(SUSPENSE_REMOTE);
         local.ledgers.push(1..=999);
         remote.ledgers.push(1000..=1999);
         let map = map_text(&self.map_settings, &[local, remote]);
@@ -298,6 +275,7 @@ impl Deployment {
             .older
             .as_ref()
             .map_or_else(|| quorate(&[]), Command::new);
+        command.env(MINIATURE, CHAPTER_ROWS.to_string());
         command.current_dir(self.base.folder());
         command
     }
@@ -308,17 +286,11 @@ impl Deployment {
 
     /// Returns the flags that the nodes of both regions have in common.
     fn start_line(&self, node: &Node, region: &str) -> String {
-        let mut line = format!(
-            "--io threads --reserve-transfers 0 --awake-us 0 --image-after 2MiB \
-             --log-keep 1MiB --tigerbeetle {}",
-            node.gateway
-        );
-        if self.release >= Release::Second {
-            let peering = node.peering;
-            line +=
-                &format!(" --map map.toml --region-tls tls/region-{region} --peering {peering}");
-        }
-        line
+        let (gateway, peering) = (node.gateway, node.peering);
+        format!(
+            "--reserve-transfers 0 --snapshot-after 2MiB --log-keep 1MiB --tigerbeetle {gateway} \
+             --map map.toml --region-tls tls/region-{region} --peering {peering}"
+        )
     }
 
     pub(super) fn start_remote(&mut self) {
@@ -333,14 +305,9 @@ impl Deployment {
         let (node, store) = (&self.nodes[at], &self.store);
         let mut line = self.start_line(node, "home");
         line += &format!(" --cold {store} --cold-retention lock:1 {more}");
-        if self.release >= Release::Second {
-            line += &format!(" {KEYS} --tls {}/node-{}", self.certificates(), node.id);
-        }
-        if self.release >= Release::Third {
-            let (http, site) = (node.http, node.site);
-            line +=
-                &format!(" --http {http} --location {site} --cold-disk 1MiB --cold-every 500ms");
-        }
+        line += &format!(" {KEYS} --tls {}/node-{}", self.certificates(), node.id);
+        let (http, site) = (node.http, node.site);
+        line += &format!(" --http {http} --location {site} --cold-disk 1 --cold-every 500ms");
         if let Some(previous) = &self.previous_store {
             line += &format!(" --cold-previous {previous}");
         }

@@ -29,7 +29,10 @@ pub(super) fn lose_a_site(bank: &mut Bank) {
     let new = add_nodes(&mut bank.deployment, &vec![site; lost.len()]);
     let replaced = lost.iter().zip(new);
     let replaced = Vec::from_iter(replaced.map(|(old, new)| format!("{}={new}", old.id)));
-    let line = format!("members --replace {} --timeout 2m", replaced.join(","));
+    let line = format!(
+        "cluster members --replace {} --timeout 2m",
+        replaced.join(",")
+    );
     // The command is refused until the new nodes have started.
     (bank.deployment.shell(OPERATOR)).until(&line, |is_done, _| is_done);
     bank.deployment.await_health();

@@ -1,6 +1,5 @@
 //! The table of ledger features that the test sets up and exercises.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -16,7 +15,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::customers::Customers;
 use super::deployment::{
-    AUDITOR, KEYS, OPERATOR, REMOTE, Release, SETTLEMENT_REMOTE, SHOP, SITES, TELLER,
+    AUDITOR, CHAPTER_ROWS, KEYS, OPERATOR, REMOTE, SETTLEMENT_REMOTE, SHOP, SITES, TELLER,
 };
 use super::interfaces::{Interface, list, number};
 use super::model::{DOLLARS, EUROS, POINTS, ledger_of, row_of};
@@ -25,7 +24,7 @@ use crate::caller::account;
 use crate::export;
 use crate::import::Source;
 use crate::processes::{
-    CLUSTER, KillOnDrop, TIMEOUT, eventually, eventually_within, files_below, results_of,
+    CLUSTER, KillOnDrop, eventually, files_below, lengthen_log, results_of, until,
 };
 use crate::regions::bank::CREATED;
 use crate::rules::Office;
@@ -33,8 +32,6 @@ use crate::rules::border::has_bytes;
 
 pub(super) struct Feature {
     pub(super) name: &'static str,
-    /// The oldest version under which the ledger gets the feature.
-    pub(super) since: Release,
     /// Gives the ledger the feature.
     pub(super) begin: fn(&mut Bank),
     /// Checks what earlier calls have left, and uses the feature again. It runs after `begin`, and
@@ -46,35 +43,29 @@ pub(super) struct Feature {
 /// it.
 #[rustfmt::skip]
 pub(super) const FEATURES: &[Feature] = &[
-    feature("imported rows",                Release::First,  import,           |_| ()),
-    feature("several groups",               Release::First,  open_accounts,    pay_in_each_group),
-    feature("open holds",                   Release::First,  open_holds,       post_the_oldest_hold),
-    feature("spent ids",                    Release::First,  |_| (),           spend_an_id),
-    feature("random ids",                   Release::First,  |_| (),           pay_with_a_random_id),
-    feature("chains over groups",           Release::Second, |_| (),           pay_across_groups),
-    feature("credit limits",                Release::Second, raise_the_limit,  use_up_the_limit),
-    feature("payments with another region", Release::Second, open_remote_accounts,      pay_remote),
-    feature("encrypted disks and objects",  Release::Second, |_| (),           keep_a_secret),
-    feature("open transactions",            Release::Third,  |_| (),           renew_the_transaction),
-    feature("rules and residency",          Release::Third,  put_rules,        read_the_rules),
-    feature("totals",                       Release::Third,  |_| (),           use_up_the_total),
-    feature("marks",                        Release::Third,  |_| (),           move_the_mark),
-    feature("rights",                       Release::Third,  |_| (),           stay_within_rights),
-    feature("details and transactions",     Release::This,   details::define,  details::exercise),
-    feature("evicted history",              Release::Third,  write_history,    await_eviction),
-    feature("readers of changes",           Release::Third,  |_| (),           read_changes),
-    feature("an export that follows",       Release::Third,  |_| (),           follow_the_export),
+    feature("imported rows",                import,               |_| ()),
+    feature("several groups",               open_accounts,        pay_in_each_group),
+    feature("open holds",                   open_holds,           post_the_oldest_hold),
+    feature("spent ids",                    |_| (),               spend_an_id),
+    feature("random ids",                   |_| (),               pay_with_a_random_id),
+    feature("chains over groups",           |_| (),               pay_across_groups),
+    feature("credit limits",                raise_the_limit,      use_up_the_limit),
+    feature("payments with another region", open_remote_accounts, pay_remote),
+    feature("encrypted disks and objects",  |_| (),               keep_a_secret),
+    feature("open transactions",            |_| (),               renew_the_transaction),
+    feature("rules and residency",          put_rules,            read_the_rules),
+    feature("totals",                       |_| (),               use_up_the_total),
+    feature("marks",                        |_| (),               move_the_mark),
+    feature("rights",                       |_| (),               stay_within_rights),
+    feature("details and transactions",     details::define,      details::exercise),
+    feature("evicted history",              write_history,        await_eviction),
+    feature("readers of changes",           |_| (),               read_changes),
+    feature("an export that follows",       |_| (),               follow_the_export),
 ];
 
-const fn feature(
-    name: &'static str,
-    since: Release,
-    begin: fn(&mut Bank),
-    exercise: fn(&mut Bank),
-) -> Feature {
+const fn feature(name: &'static str, begin: fn(&mut Bank), exercise: fn(&mut Bank)) -> Feature {
     Feature {
         name,
-        since,
         begin,
         exercise,
     }
@@ -97,12 +88,9 @@ const PAYEE_REMOTE: u128 = 100_002;
 /// The code by which the rule with a spending limit matches the spender.
 const SPENDER_CODE: u16 = 7;
 
-/// The length of the long history. It fills two files of the export, which rewrites its newest file
-/// at each update.
+/// The length of the long history, whose 31 chapters move the first eight below the horizon.
 const HISTORY_BATCHES: usize = 250;
-const BATCH_ROWS: u128 = 8_000;
-/// A file of the export with fewer rows has none of the long history.
-const SMALL_FILE_ROWS: usize = 100_000;
+const BATCH_ROWS: u128 = CHAPTER_ROWS / 8;
 
 /// All that the features carry from one step to the next, besides the model.
 #[derive(Default)]
@@ -125,9 +113,6 @@ pub(super) struct Memory {
     /// refused.
     checkpoint: Option<String>,
     refusal: Option<u128>,
-    /// The number of extra rows that cross-group chains wrote below format level 5. The model lacks
-    /// them.
-    pub(super) reservations: OnceCell<usize>,
     pub(super) holds: Vec<Transfer>,
     /// The first leg of each transaction that was booked over HTTP.
     pub(super) described: Vec<Transfer>,
@@ -203,7 +188,7 @@ fn spend_an_id(bank: &mut Bank) {
 /// The id has 64 bits, because the test's JSON parser would round a longer one.
 fn pay_with_a_random_id(bank: &mut Bank) {
     let mut transfer = bank.model.transfer(CASH, CUSTOMER, 3);
-    transfer.id = u128::from(bank.random.roll()).into();
+    transfer.id = u128::from(bank.random.next_u64()).into();
     assert_eq!(bank.send(&[transfer]), Status::Created);
 }
 
@@ -277,11 +262,9 @@ fn keep_a_secret(bank: &mut Bank) {
         let is_shown = |secret| has_bytes(&deployment.path(folder), &[secret]);
         assert!(!bank.memory.secret.is_some_and(is_shown), "{folder}");
     }
-    if deployment.release == Release::This {
-        folders.for_each(|it| drop(deployment.run(&format!("keys check {KEYS} --data-dir {it}"))));
-    }
+    folders.for_each(|it| drop(deployment.run(&format!("keys check {KEYS} --data-dir {it}"))));
     let mut transfer = bank.model.transfer(CASH, MERCHANT, 1);
-    let [high, low] = [(); 2].map(|()| u128::from(bank.random.roll()));
+    let [high, low] = [(); 2].map(|()| u128::from(bank.random.next_u64()));
     transfer.user_data_128 = (high << 64 | low).into();
     assert_eq!(bank.send(&[transfer]), Status::Created);
     bank.memory.secret = Some(transfer.user_data_128.to_bytes());
@@ -303,7 +286,7 @@ fn transact(bank: &Bank, operation: u8, body: &[u8]) -> Option<State> {
 }
 
 pub(super) fn void_the_transaction(bank: &mut Bank) {
-    let open = bank.deployment.shell(SHOP).json("transactions");
+    let open = bank.deployment.shell(SHOP).json("payments transactions");
     let expected = usize::from(bank.memory.transaction.is_some());
     assert_eq!(list(&open["transactions"]).count(), expected, "{open}");
     if let Some(number) = bank.memory.transaction.take() {
@@ -371,7 +354,7 @@ fn read_the_rules(bank: &mut Bank) {
         .memory
         .checkpoint
         .iter()
-        .map(|it| format!("--since {it}"));
+        .map(|it| format!("--checkpoint {it}"));
     let log = shell.json(&format!("rules log {}", String::from_iter(since)));
     bank.memory.checkpoint = Some(log["checkpoint"].as_str().expect("a checkpoint").to_owned());
 }
@@ -395,8 +378,8 @@ fn use_up_the_total(bank: &mut Bank) {
     assert_contains!(why, "had used 1 of 100");
 }
 
-/// Pays from both suspect accounts, and then moves the mark `frozen` from one to the other. From format
-/// level 6 on, the second account is frozen by marking its owner, whose id equals the account's.
+/// Pays from both suspect accounts, and then moves the mark `frozen` from one to the other. The
+/// second account is frozen by marking its owner, whose id equals the account's.
 fn move_the_mark(bank: &mut Bank) {
     for suspect in SUSPECTS {
         let transfer = bank.model.transfer(suspect, CASH, 1);
@@ -406,14 +389,14 @@ fn move_the_mark(bank: &mut Bank) {
     let earlier = std::mem::replace(&mut bank.model.frozen, BTreeSet::from([next]));
     let unmarked = earlier.into_iter().map(|id| ("unmark", id));
     for (verb, id) in unmarked.chain([("mark", next)]) {
-        let has_owners = bank.deployment.release == Release::This && id == SUSPECTS[1];
-        let mut lines = vec![format!("rules {verb} frozen {id} --ledger {EUROS}")];
-        // An earlier version may have marked the account itself.
-        lines.retain(|_| !has_owners || verb == "unmark");
-        lines.extend(has_owners.then(|| format!("rules {verb} frozen {id} --owner")));
-        for line in lines {
-            bank.deployment.shell(SHOP).text(&line);
-        }
+        let whose = if id == SUSPECTS[1] {
+            "--owner".to_owned()
+        } else {
+            format!("--ledger {EUROS}")
+        };
+        bank.deployment
+            .shell(SHOP)
+            .text(&format!("rules {verb} frozen {id} {whose}"));
     }
 }
 
@@ -430,7 +413,7 @@ fn stay_within_rights(bank: &mut Bank) {
 
 fn write_history(bank: &mut Bank) {
     let client = bank.deployment.ledger_client(SHOP);
-    for _ in (0..HISTORY_BATCHES).filter(|_| bank.has_long_history) {
+    for _ in 0..HISTORY_BATCHES {
         let first = bank.model.ids(BATCH_ROWS);
         let transfer = |id| {
             Transfer::new(id, EUROS, 1)
@@ -442,17 +425,25 @@ fn write_history(bank: &mut Bank) {
         assert!(results.iter().all(|result| result.is_created()));
         bank.model.record_history(&batch);
     }
+    // A chapter leaves the disk only when no snapshot needs it. The nodes also drop the history's log, so
+    // that a new disk cannot get its rows from there.
+    let mut client = bank.deployment.client(SHOP);
+    (0..12).for_each(|_| lengthen_log(&mut client, 1_000_000));
+    until("all nodes have evicted old history", || {
+        lengthen_log(&mut client, 1_000_000);
+        have_evicted(&bank.deployment.shell(OPERATOR).document("status"))
+    });
 }
 
 /// Waits until no node has the oldest rows, so that the next procedure meets evicted history too.
 fn await_eviction(bank: &mut Bank) {
-    bank.deployment
-        .shell(OPERATOR)
-        .until("status", |_, status| {
-            let nodes = status["nodes"].as_array().into_iter().flatten();
-            let has_evicted = |node: &&Value| node["history"]["rows_elsewhere"].as_u64() > Some(0);
-            !bank.has_long_history || nodes.filter(has_evicted).count() >= SITES.len()
-        });
+    bank.deployment.shell(OPERATOR).status_when(have_evicted);
+}
+
+fn have_evicted(status: &Value) -> bool {
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    let has_evicted = |node: &&Value| node["history"]["rows_elsewhere"].as_u64() > Some(0);
+    nodes.filter(has_evicted).count() >= SITES.len()
 }
 
 /// Continues a reader for each group after its cursor, and reads the oldest changes again.
@@ -460,13 +451,6 @@ fn read_changes(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let oldest = shell.text(&format!("changes --ledger {EUROS} --count 50"));
     assert_eq!(oldest.lines().count(), 50);
-    // Leave out the placeholders (changes with the id 0), because the third release does not show them.
-    let oldest = String::from_iter(
-        oldest
-            .lines()
-            .filter(|line| !line.contains("{\"id\":0}"))
-            .take(40),
-    );
     assert_eq!(
         &oldest,
         bank.memory.oldest_changes.get_or_insert(oldest.clone())
@@ -477,7 +461,7 @@ fn read_changes(bank: &mut Bank) {
         let start = match &earlier {
             Some((cursor, _)) => format!("--after {cursor}"),
             // A new reader leaves out most of the long history.
-            None if ledger == EUROS => format!("--from {}", bank.model.unsampled),
+            None if ledger == EUROS => format!("--first {}", bank.model.unsampled),
             None => String::new(),
         };
         let text = shell.text(&format!("changes --ledger {ledger} {start}"));
@@ -505,12 +489,12 @@ fn read_changes(bank: &mut Bank) {
 fn follow_the_export(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let export = bank.memory.export.get_or_insert_with(|| {
-        let mut command = shell.command("export --to lake --follow --every 200ms --timeout 10m");
+        let mut command =
+            shell.command("export --out lake --follow --interval 200ms --timeout 10m");
         KillOnDrop(command.spawn().expect("the binary runs"))
     });
     let (lake, accounts) = (bank.deployment.path("lake"), bank.model.local_accounts());
-    // The first round exports the whole evicted history.
-    eventually_within(5 * TIMEOUT, || {
+    eventually(|| {
         assert_eq!(
             export.0.try_wait().expect("it is ours"),
             None,
@@ -541,29 +525,22 @@ fn exported_accounts(lake: &Path) -> BTreeMap<u128, [u128; 4]> {
     rows.map(balances).collect()
 }
 
-/// Counts the exported transfers, and compares those in the small files. Parquet's reader of rows
-/// would take too long for the others.
+/// Counts the exported transfers, and compares those that are newer than the long history.
 pub(super) fn check_exported_transfers(bank: &Bank, lake: &Path) {
-    let (mut count, mut rows) = (0, Vec::new());
-    let files = files_below(&lake.join("transfers"));
-    for file in files
-        .iter()
-        .filter(|it| it.extension() == Some("parquet".as_ref()))
-    {
-        let in_file = export::count_rows(file);
-        count += in_file;
-        if in_file < SMALL_FILE_ROWS {
-            let fields = super::interfaces::ROW_FIELDS;
-            let row = |row: export::Row| fields.map(|field| export::number(&row, field));
-            rows.extend(export::rows_in(file).map(row));
-        }
-    }
+    let mut files = files_below(&lake.join("transfers"));
+    files.retain(|file| file.extension() == Some("parquet".as_ref()));
+    let fields = |row| super::interfaces::ROW_FIELDS.map(|field| export::number(&row, field));
+    let rows = Vec::from_iter(
+        files
+            .iter()
+            .flat_map(|file| export::rows_in(file))
+            .map(fields),
+    );
     let model = &bank.model;
     let customers = bank.memory.customers.iter();
     let of_customers: usize = customers.map(|all| all.model.transfers.len()).sum();
     let known = model.local_transfers().count() + model.unsampled + of_customers;
-    let reservations = bank.memory.reservations.get_or_init(|| count - known);
-    assert_eq!(count, known + reservations);
+    assert_eq!(rows.len(), known);
     for row in model.newer_than_history().map(row_of) {
         assert!(rows.contains(&row), "{row:?}");
     }

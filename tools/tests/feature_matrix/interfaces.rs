@@ -7,15 +7,15 @@ use engine::{
     Account, CreateTransferStatus as Status, LedgerClient, LedgerClientError, Transfer,
     TransferFlags,
 };
+use foundation::split_mix::SplitMix64;
 use ledger::filter::AccountFilter;
-use net::dice::Dice;
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{GET_ACCOUNT_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use super::deployment::{Deployment, Node, Release, SHOP};
+use super::deployment::{Deployment, Node, SHOP};
 use super::model::{Balances, DOLLARS, Row, row_of};
 use crate::caller::{Caller, batch};
 use crate::http::client::Http;
@@ -53,21 +53,18 @@ pub(super) trait Interface {
     fn statement(&mut self, account: u128) -> Vec<u128>;
 }
 
-/// Connects through every interface that the nodes' release has, to a random node and in a random order.
-pub(super) fn connect(deployment: &Deployment, random: &mut Dice) -> Vec<Box<dyn Interface>> {
+/// Connects through every interface, to a random node and in a random order.
+pub(super) fn connect(deployment: &Deployment, random: &mut SplitMix64) -> Vec<Box<dyn Interface>> {
     let node = &deployment.nodes[random.below(deployment.nodes.len() as u64) as usize];
-    let mut all: Vec<Box<dyn Interface>> = vec![Box::new(node.caller(deployment.cluster))];
-    if deployment.release >= Release::Second {
-        all.push(Box::new(deployment.ledger_client(SHOP)));
-    }
-    if deployment.release >= Release::Third {
-        let mut http = http_of(deployment, node, SHOP);
-        // Send a request at once, because a connection times out sooner before its first request than
-        // later.
-        http.accounts(&[super::features::CASH]);
-        all.push(Box::new(http));
-        all.push(Box::new(deployment.shell(SHOP)));
-    }
+    let mut http = http_of(deployment, node, SHOP);
+    // Send a request at once, because a connection times out sooner before its first request than later.
+    http.accounts(&[super::features::CASH]);
+    let mut all: Vec<Box<dyn Interface>> = vec![
+        Box::new(node.caller(deployment.cluster)),
+        Box::new(deployment.ledger_client(SHOP)),
+        Box::new(http),
+        Box::new(deployment.shell(SHOP)),
+    ];
     let first = random.below(all.len() as u64) as usize;
     all.rotate_left(first);
     all
@@ -309,7 +306,7 @@ impl Interface for Shell {
     }
 
     fn statement(&mut self, account: u128) -> Vec<u128> {
-        let text = self.text(&format!("statement {account} --output csv"));
+        let text = self.text(&format!("account statement {account} --output csv"));
         let id = |line: &str| {
             line.split(',')
                 .nth(2)?

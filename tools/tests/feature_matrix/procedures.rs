@@ -7,14 +7,14 @@ use engine::CreateTransferStatus as Status;
 use serde_json::Value;
 
 use super::deployment::{
-    AUDITOR, CORES_MAX, Deployment, KEYS, Node, OPERATOR, Release, SHOP, SITES, TELLER,
+    AUDITOR, CORES_MAX, Deployment, KEYS, Node, OPERATOR, SHOP, SITES, TELLER,
 };
 use super::features::{
     CASH, CUSTOMER, IMPORTED, SCHEME, check_exported_transfers, put_rules, void_the_transaction,
 };
 use super::interfaces::{Interface, list};
 use super::model::{EUROS, row_of};
-use super::{Bank, Buckets};
+use super::{Bank, Buckets, faults};
 use crate::ports::free_address;
 use crate::processes::{KillOnDrop, copy, eventually, files_below};
 use crate::shell::Shell;
@@ -31,6 +31,10 @@ pub(super) const PROCEDURES: &[Procedure] = &[
     Procedure { name: "a rotation of keys",                  run: rotate_keys },
     Procedure { name: "a crash and a restart",               run: |bank| bank.deployment.start_all() },
     Procedure { name: "a clean stop",                        run: stop_cleanly },
+    Procedure { name: "a node that hangs",                   run: faults::pause_a_node },
+    Procedure { name: "damaged chapters",                    run: faults::damage_chapters },
+    Procedure { name: "a log that has lost its files",       run: faults::cut_a_log },
+    Procedure { name: "an old copy of a folder",             run: faults::put_back_an_old_folder },
     Procedure { name: "other numbers of cores",              run: change_cores },
     Procedure { name: "a split",                             run: split },
     Procedure { name: "a new disk",                          run: replace_a_disk },
@@ -63,12 +67,7 @@ fn upgrade(bank: &mut Bank) {
     deployment.start_remote();
     restart_in_turn(deployment, "healthy");
     for shell in [deployment.shell(OPERATOR), deployment.remote_shell()] {
-        shell.text("upgrade --timeout 2m");
-    }
-    // The nodes get the flags that their release lacked.
-    if std::mem::replace(&mut deployment.release, Release::This) < Release::Third {
-        deployment.start_remote();
-        deployment.start_all();
+        shell.text("cluster upgrade --timeout 2m");
     }
 }
 
@@ -214,7 +213,10 @@ pub(super) fn add_nodes(deployment: &mut Deployment, sites: &[&'static str]) -> 
 pub(super) fn grow(bank: &mut Bank) {
     let deployment = &mut bank.deployment;
     let new = add_nodes(deployment, &SITES);
-    let line = format!("members --copies 3 --add {} --timeout 2m", new.join(","));
+    let line = format!(
+        "cluster members --copies 3 --add {} --timeout 2m",
+        new.join(",")
+    );
     // The command is refused until the new nodes have started.
     let report = deployment
         .shell(OPERATOR)
@@ -236,9 +238,10 @@ fn grow_and_shrink(bank: &mut Bank) {
     bank.check_everything();
 
     let deployment = &mut bank.deployment;
-    deployment
-        .shell(OPERATOR)
-        .text(&format!("members --remove {} --timeout 2m", old.join(",")));
+    deployment.shell(OPERATOR).text(&format!(
+        "cluster members --remove {} --timeout 2m",
+        old.join(",")
+    ));
     deployment.nodes.drain(..old.len());
     deployment.write_map();
 }
@@ -267,7 +270,7 @@ fn replace_a_member(bank: &mut Bank) {
     bank.deployment.start(at, "");
     let (old, new) = (before[at], &bank.deployment.nodes[at]);
     let line = format!(
-        "members --replace {old}={}={} --timeout 2m",
+        "cluster members --replace {old}={}={} --timeout 2m",
         new.id, new.listen
     );
     // With --copies, the command is refused until the new node has started.
@@ -327,7 +330,7 @@ fn lose_objects(bank: &mut Bank) {
     deployment.await_trouble("history_missing");
     fs::rename(deployment.path("replica"), &chapter).expect("it is ours");
     deployment.await_health();
-    let line = format!("cold verify {KEYS} --cold {}", deployment.store);
+    let line = format!("backup verify {KEYS} --cold {}", deployment.store);
     deployment.local().until(&line, |is_intact, _| is_intact);
 }
 
@@ -355,7 +358,7 @@ pub(super) fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<KillOn
     );
     let spawn = |id| {
         let line = format!(
-            "restore --from {store} {KEYS} --cluster {cluster} --node {id} --nodes {nodes} \
+            "backup restore --store {store} {KEYS} --cluster {cluster} --node {id} --nodes {nodes} \
              --data-dir node-{cluster}-{id} --segment 4MiB {flags}"
         );
         deployment.local().spawn(&line)
@@ -397,7 +400,7 @@ pub(super) fn start_successor(bank: &mut Bank, is_in_place: bool) {
     deployment.await_state("same-map --bank");
     let (local, remote) = (deployment.nodes[0].listen, deployment.remote.listen);
     deployment.run(&format!(
-        "reconcile --map map.toml --region home={local} --region abroad={remote} --tls home={}/node-1",
+        "payments reconcile --map map.toml --region home={local} --region abroad={remote} --tls home={}/node-1",
         deployment.certificates()
     ));
     if is_in_place {
@@ -445,7 +448,7 @@ fn take_over(bank: &mut Bank) {
     await_backup(bank);
     lose_all_disks(bank);
     let take_over = |folder: &String| {
-        let line = format!("restore --take-over {KEYS} --data-dir {folder}");
+        let line = format!("backup restore --take-over {KEYS} --data-dir {folder}");
         bank.deployment.local().spawn(&line)
     };
     await_success(folders.iter().map(take_over).collect());
@@ -534,7 +537,7 @@ fn export_the_backup(bank: &mut Bank) {
     let (deployment, lake) = (&bank.deployment, bank.deployment.path("lake-of-backup"));
     copy(deployment.path("lake"), &lake);
     deployment.run(&format!(
-        "export --to lake-of-backup {KEYS} --from {}",
+        "export --out lake-of-backup {KEYS} --store {}",
         deployment.store
     ));
     check_exported_transfers(bank, &lake);

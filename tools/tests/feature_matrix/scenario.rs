@@ -1,12 +1,9 @@
 //! The life of one bank, from an upgrade to the loss of its region, while its customers pay.
 
-use std::path::PathBuf;
-
 use super::customers::{Api, Customers};
 use super::disasters::{lose_a_site, lose_the_region};
 use super::procedures::{self, Procedure, UPGRADE};
-use super::{Bank, Buckets};
-use crate::skipping::skip;
+use super::{Bank, Buckets, last_release};
 
 #[rustfmt::skip]
 const LIFE: &[Procedure] = &[
@@ -20,32 +17,17 @@ const LIFE: &[Procedure] = &[
     Procedure { name: "the loss of the region",  run: lose_the_region },
 ];
 
-/// `.ci/scenario` builds the release 30c56ba7, starts an S3 server, and runs this test.
-#[test]
-fn a_bank_with_years_of_history_is_upgraded_grows_and_outlives_its_region() {
-    let Some(founder) = std::env::var_os("QUORATE_FOUNDER").map(PathBuf::from) else {
-        return skip("QUORATE_FOUNDER", ".ci/scenario runs this test");
-    };
-    let mut bank = Bank::found(Some(founder), 70);
-    bank.later_buckets = Buckets::All;
-    bank.add_features();
-    bank.memory.customers = Some(Customers::open(&bank.deployment, 70));
-    undergo_while_paying(&mut bank, &UPGRADE);
-    bank.add_features();
-    LIFE.iter()
-        .for_each(|one| undergo_while_paying(&mut bank, one));
-}
-
-/// The short form has no upgrade and no evicted history.
+/// `.ci/scenario` builds the last release, starts an S3 server, and runs this test with both.
 #[test]
 #[ignore = "slow"]
-fn a_young_bank_grows_and_outlives_its_region() {
-    let mut bank = Bank::found(None, 71);
-    bank.has_long_history = false;
-    bank.add_features();
-    bank.memory.customers = Some(Customers::open(&bank.deployment, 71));
-    LIFE.iter()
-        .for_each(|one| undergo_while_paying(&mut bank, one));
+fn a_bank_is_upgraded_grows_and_outlives_its_region() {
+    let mut bank = Bank::found(last_release(), 70);
+    bank.later_buckets = Buckets::All;
+    bank.memory.customers = Some(Customers::open(&bank.deployment, 70));
+    let upgrade = bank.deployment.older.is_some().then_some(&UPGRADE);
+    for procedure in upgrade.into_iter().chain(LIFE) {
+        undergo_while_paying(&mut bank, procedure);
+    }
 }
 
 fn undergo_while_paying(bank: &mut Bank, procedure: &Procedure) {

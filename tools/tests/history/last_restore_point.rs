@@ -14,7 +14,8 @@ use crate::processes::{create_accounts, create_transfers, credits, transfers, un
 /// Starts a cluster with two groups and two accounts. After its first restore point, it makes no
 /// periodic one during the test.
 fn start(count: u32) -> Cluster {
-    let flags = "--cold @store --cold-every 1h";
+    // A stopping node waits for its peers for some election timeouts, which must cover a stall of the machine.
+    let flags = "--cold @store --cold-every 1h --election-timeout 1s";
     let cluster = Cluster::of(count).groups(2).flags(flags).started();
     until("there is a moment", || {
         cluster.status(0)["beside"]["backup"]["newest_ns"].is_u64()
@@ -34,9 +35,8 @@ fn stop(cluster: &mut Cluster, nodes: &[usize]) -> bool {
 
 /// Restores the backup, and returns the number of its transfers.
 fn restored(lost: &Cluster) -> u128 {
-    let mut new = Cluster::of(1).id(6).groups(2).formatted();
+    let mut new = Cluster::of(1).id(6).groups(2).unformatted();
     let store = format!("file://{}", lost.path("store").display());
-    new.wipe(0).expect("the folder is ours");
     new.restore(&store, None, &["--segment=4MiB"])
         .expect("it is restored");
     new.start(0, "");

@@ -10,21 +10,19 @@ use ledger::instruction::operation;
 use serde_json::json;
 use zerocopy::IntoBytes;
 
-use crate::cluster::Cluster;
-use crate::corruption::flip;
+use crate::cluster::{Cluster, EVICTING};
 use crate::http::client::{Http, JSON};
 use crate::http::{flagged, transfer};
-use crate::last_copies::drop_start_of_log;
 use crate::ports::free_address;
 use crate::processes::{
-    archive_files, create_accounts, create_transfers, files_below, transfers, until,
+    CHAPTER_ROWS, archive_files, create_accounts, create_transfers, files_below, flip, transfers,
+    until,
 };
 use crate::rules::Office;
 
 /// The chapter that is lost, and a transfer in it.
 const CHAPTER: u64 = 2;
-const OLD_ID: u128 = 140_000;
-const BATCH: u128 = 8_000;
+const OLD_ID: u128 = CHAPTER as u128 * CHAPTER_ROWS + 100;
 
 /// The store's address, followed by the flag for the keys.
 const STORE: &str = "@store --keys file:key";
@@ -32,23 +30,19 @@ const STORE: &str = "@store --keys file:key";
 /// Returns a stopped node whose oldest eight chapters are only in the store, which also has a later
 /// snapshot. `begin` may write the first rows.
 fn with_evicted_history(begin: impl FnOnce(&Cluster)) -> Cluster {
-    let limits = "--cold-disk 1 --snapshot-after 2MiB --log-keep 1MiB";
-    let flags = format!("--cold-every 200ms {limits} --cold {STORE}");
+    let flags = format!("{EVICTING} --cold {STORE}");
     let mut cluster = Cluster::of(1).with_http().flags(&flags).formatted();
     cluster.local().text("keys new key");
     cluster.start(0, "");
-    let (mut client, mut firsts) = (cluster.client(1), (1..).step_by(BATCH as usize));
+    let (mut client, mut firsts) = (cluster.client(1), (1..).step_by(CHAPTER_ROWS as usize));
     create_accounts(&mut client);
     begin(&cluster);
     let mut pay = |count| {
         let first = firsts.next().expect("it has no end");
         create_transfers(&mut client, &transfers(first, count));
     };
-    (0..200).for_each(|_| pay(BATCH));
-    until("a volume is evicted", || {
-        pay(BATCH / 8);
-        cluster.status(0)["history"]["rows_elsewhere"].as_u64() > Some(0)
-    });
+    (0..26).for_each(|_| pay(CHAPTER_ROWS));
+    cluster.await_eviction();
     cluster.kill(0);
     // Delete the stored snapshots, because a node that finds none in the store uploads a new one at
     // once.
@@ -59,8 +53,8 @@ fn with_evicted_history(begin: impl FnOnce(&Cluster)) -> Cluster {
     cluster.start(0, "");
     until("a moment follows a new state", || {
         pay(1);
-        let listed = cluster.local().run(&format!("cold ls --cold {STORE}")).1;
-        listed.contains("snapshot at") && listed.contains("MiB of snapshots")
+        let listed = cluster.local().run(&format!("backup ls --cold {STORE}")).1;
+        listed.contains("snapshot at") && !listed.contains("for 0 B of snapshots")
     });
     cluster.kill(0);
     cluster
@@ -91,9 +85,8 @@ fn delete_the_first_segment(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn the_only_replica_fetches_the_damaged_chapters_of_its_snapshot_from_the_store() {
-    let mut cluster = with_evicted_history(drop_start_of_log);
+    let mut cluster = with_evicted_history(Cluster::truncate_log);
     let is_stored = |path: &PathBuf| {
         let number = path.to_string_lossy().rsplit('-').next().map(str::parse);
         let object = |number| name::history_block(0, number, 0, 0);
@@ -103,7 +96,7 @@ fn the_only_replica_fetches_the_damaged_chapters_of_its_snapshot_from_the_store(
     let mut chapters = archive_files(&cluster.folder_of(0), "chapter-");
     chapters.retain(is_stored);
     for chapter in &chapters {
-        flip(chapter, 12_345);
+        flip(chapter, 1_234);
     }
 
     cluster.start(0, "");
@@ -114,16 +107,15 @@ fn the_only_replica_fetches_the_damaged_chapters_of_its_snapshot_from_the_store(
 }
 
 #[test]
-#[ignore = "slow"]
 fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_restored() {
     let mut cluster = with_evicted_history(|_| {});
     let shell = cluster.local();
     let object = name::history_block(0, CHAPTER, 0, 0);
     let new = format!("--cluster 8 --node 1 --nodes 1={}", free_address(1));
-    let restore = format!("restore --from {STORE} {new} --segment 4MiB --data-dir");
+    let restore = format!("backup restore --store {STORE} {new} --segment 4MiB --data-dir");
     let (ls, verify) = (
-        format!("cold ls --cold {STORE}"),
-        format!("cold verify --cold {STORE}"),
+        format!("backup ls --cold {STORE}"),
+        format!("backup verify --cold {STORE}"),
     );
     shell.ends(&verify, 0, &["0 missing; each was read"]);
     lose_chapter(&cluster, CHAPTER);
@@ -159,7 +151,6 @@ fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_resto
 }
 
 #[test]
-#[ignore = "slow"]
 fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
     let hold = |description: &str| {
         let mut hold = flagged(transfer(1 << 40, 1, 2, 5, 1), "pending");
@@ -200,7 +191,7 @@ fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
         "booked"
     );
     cluster.remote().ends(
-        "backup accept-loss --rows 65536",
+        &format!("backup accept-loss --rows {CHAPTER_ROWS}"),
         0,
         &["given up", "descriptions"],
     );
@@ -214,7 +205,6 @@ fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
     let mut office = None;
     let mut cluster = with_evicted_history(|cluster| {
@@ -237,7 +227,11 @@ fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
         2,
         "[[rule]]\nname = \"large\"\nwhen = { amount_above = 10 }\nrefuse = true\n",
     );
-    (cluster.remote()).ends("backup accept-loss --rows 65536", 0, &["given up"]);
+    (cluster.remote()).ends(
+        &format!("backup accept-loss --rows {CHAPTER_ROWS}"),
+        0,
+        &["given up"],
+    );
 
     office.expect(
         "transfer make --id 99999999999 --debit 3 --credit 4 --amount 11",
@@ -266,7 +260,6 @@ fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_transaction_whose_reversal_may_be_lost_is_not_reversed_again() {
     let leg = json!({ "debit_account_id": 1, "credit_account_id": 2, "amount": 1 });
     let mut cluster = with_evicted_history(|cluster| {
@@ -277,7 +270,11 @@ fn a_transaction_whose_reversal_may_be_lost_is_not_reversed_again() {
     lose_chapter(&cluster, CHAPTER);
     delete_the_first_segment(&cluster);
     cluster.start(0, "").says("was not rebuilt");
-    (cluster.remote()).ends("backup accept-loss --rows 65536", 0, &["given up"]);
+    (cluster.remote()).ends(
+        &format!("backup accept-loss --rows {CHAPTER_ROWS}"),
+        0,
+        &["given up"],
+    );
 
     let mut http = Http::of(&cluster, 0);
     assert_eq!(http.get("/v1/transactions/@old")["may_be_reversed"], true);

@@ -413,12 +413,14 @@ fn a_file_with_details_reaches_the_api_the_statement_and_the_export() {
     );
     let shop = ledger::details::id_of_name("shop");
     shell.ends(
-        &format!("statement {shop} --details --decimals ledger --by-value-date --output csv"),
+        &format!(
+            "account statement {shop} --details --decimals ledger --by-value-date --output csv"
+        ),
         0,
         &["-12.50", "87.50", "'=1+1"],
     );
     shell.ends("changes --all --details", 0, &["flat"]);
-    shell.text("export --to lake");
+    shell.text("export --out lake");
     for (table, part) in [
         ("transfer_details", "=1+1"),
         ("account_details", "shop-yen"),
@@ -480,7 +482,7 @@ fn a_change_after_a_long_run_of_attachments_is_not_missed() {
 
 #[test]
 fn commands_neither_guess_nor_drop_details() {
-    let (cluster, _) = books();
+    let (cluster, mut http) = books();
     let shell = cluster.remote();
     let load = |rows: &[u8], code, part| {
         std::fs::write(
@@ -507,15 +509,20 @@ fn commands_neither_guess_nor_drop_details() {
     .expect("it is writable");
     shell.refused(
         "transfer load old.csv --ledger 1 --code 1",
-        &["not in UTF-8"],
+        &["not in UTF-8", "--encoding"],
     );
-    let files: [(&[u8], &[&str]); 2] = [
-        (b"id;debit;credit;amount;description\n1234567890123450000;@bank;@shop;1;Caf\xe9\n", &["not in UTF-8", "probably rounded"]),
-        (b"@r1;@bank;@shop;1;\"rent; June\"\nid;debit;credit;amount;description\n@r2;@bank;@shop;1;a\n", &["above the header"]),
+    shell.text("transfer load old.csv --ledger 1 --code 1 --encoding windows-1252");
+    assert_eq!(http.get("/v1/transfers/@caf%C3%A9")["amount"], "1");
+    let files: [(&[u8], &str); 2] = [
+        (b"id;debit;credit;amount;description\n1234567890123450000;@bank;@shop;1;Caf\xe9\n", "probably rounded"),
+        (b"@r1;@bank;@shop;1;\"rent; June\"\nid;debit;credit;amount;description\n@r2;@bank;@shop;1;a\n", "above the header"),
     ];
-    for (content, parts) in files {
+    for (content, part) in files {
         std::fs::write(cluster.path("odd.csv"), content).expect("it is writable");
-        shell.refused("transfer load odd.csv --ledger 1 --code 1", parts);
+        shell.refused(
+            "transfer load odd.csv --ledger 1 --code 1 --encoding windows-1252",
+            &[part],
+        );
     }
     for (amount, part) in [
         ("1.5 --decimals 3", "is defined with 2"),

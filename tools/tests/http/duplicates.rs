@@ -58,7 +58,7 @@ fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
         );
         serde_json::from_slice::<Value>(&output.stdout).expect("JSON")
     };
-    let balances = run("balance 1");
+    let balances = run("account balance 1");
     let debits = [0, 1].map(|at| &balances["accounts"][at]["debits_posted"]);
     assert_eq!(debits, [5, 70]);
     run("trial-balance");
@@ -68,7 +68,7 @@ fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
     ] {
         assert_eq!(run(line)[rows].as_array().map(Vec::len), Some(2), "{line}");
     }
-    let statement = run("statement 1 --ledger 1");
+    let statement = run("account statement 1 --ledger 1");
     assert!(
         statement["lines"][1]["balance"].to_string().contains("-70"),
         "{statement}"

@@ -180,20 +180,24 @@ fn faulty_requests_and_exchanges_that_wait_hold_up_no_others() {
     until("the payment is open", || {
         waits(&json!([transfer(10, 2, 2, 1, 1)]))
     });
-    for round in 1..=4 {
-        // These requests must wait: an import needs exclusive use of its group, and the open
-        // payment holds the id 10.
+    // These requests must wait: an import needs exclusive use of its group, and the open payment holds the
+    // id 10.
+    let requests = Vec::from_iter((1..=4).flat_map(|round| {
         let mut import = flagged(transfer(100 * round, 1, 2, 1, 1), "imported");
         import["timestamp"] = json!(5);
-        assert!(waits(&json!([
-            import,
-            transfer(100 * round + 1, 5, 6, 1, 10)
-        ])));
-        assert!(waits(&json!([
-            flagged(transfer(10, 2, 1, 1, 1), "linked"),
-            transfer(100 * round + 2, 5, 6, 1, 10)
-        ])));
-    }
+        let repeated = flagged(transfer(10, 2, 1, 1, 1), "linked");
+        [
+            json!([import, transfer(100 * round + 1, 5, 6, 1, 10)]),
+            json!([repeated, transfer(100 * round + 2, 5, 6, 1, 10)]),
+        ]
+    }));
+    // They arrive one after the other, so that each could take a session of its own.
+    std::thread::scope(|scope| {
+        for events in &requests {
+            scope.spawn(|| assert!(waits(events)));
+            std::thread::park_timeout(std::time::Duration::from_millis(100));
+        }
+    });
     let plain = json!([transfer(20, 5, 6, 1, 10), transfer(21, 1, 2, 1, 1)]);
     assert_eq!(http.write("/v1/transfers", &plain), ["created"; 2]);
     let exchange = json!([
@@ -209,7 +213,9 @@ fn a_full_table_refuses_one_chain_and_the_answer_shows_the_others_as_booked() {
     let [mut de, mut us] = [0, 1].map(|at| Http::of(&clusters[at], 0));
     create_accounts(&mut de, &[(1, 1), (2, 1)]);
     create_accounts(&mut us, &[(3, 2), (4, 2)]);
-    clusters[0].remote().text("limits --transfers-max=100000");
+    clusters[0]
+        .remote()
+        .text("cluster limits --transfers-max=100000");
     let hold = |id| flagged(transfer(id, 2, 1, 1, 1), "pending");
     de.write("/v1/transfers", &Value::from_iter((100..150).map(hold)));
     assert_eq!(de.pay(&[hold(150)]), ["pendings_full"]);

@@ -68,7 +68,7 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
     let cert = |line: &str| _ = shell.text(&format!("cert {line}"));
     for out in ["tls", "other"] {
         cert(&format!(
-            "new --domain bank.example --cluster {CLUSTER} --nodes 1 --out {out}"
+            "new --domain bank.example --cluster {CLUSTER} --node-count 1 --out {out}"
         ));
         cert(&format!("add client shop --out {out}"));
     }

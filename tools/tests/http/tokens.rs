@@ -18,7 +18,7 @@ const REQUESTS: [&str; 3] = [
 fn with_certificates() -> Cluster {
     let cluster = Cluster::of(1).groups(2).with_http().formatted();
     cluster.local().text(&format!(
-        "cert new --domain bank.example --cluster {CLUSTER} --nodes 1"
+        "cert new --domain bank.example --cluster {CLUSTER} --node-count 1"
     ));
     cluster.local().text("cert add client old");
     cluster
@@ -157,7 +157,7 @@ fn a_renewed_server_certificate_is_served_and_nothing_else_opens_the_port() {
 
     for name in ["first", "second"] {
         shell.text(&format!(
-            "cert new --domain {name}.example --cluster 1 --nodes 1 --out {name}"
+            "cert new --domain {name}.example --cluster 1 --node-count 1 --out {name}"
         ));
     }
     let link = cluster.path("web");

@@ -15,10 +15,11 @@ use ledger::instruction::operation;
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
+use crate::cluster::TIMERS;
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, client, count_found, create_transfers, files_below, large_transfers, outcome, quorate,
-    status, until,
+    CHAPTER_ROWS, CLUSTER, PRODUCTION_CHAPTER_ROWS, client, count_found, create_transfers,
+    files_below, large_transfers, outcome, status, until,
 };
 use crate::shell::{Shell, words};
 
@@ -26,12 +27,13 @@ use crate::shell::{Shell, words};
 /// in files.
 pub(super) const CANARY: u128 = u128::from_le_bytes(*b"a secret of ours");
 pub(super) const AMOUNT: u128 = 765_432_198_713;
-pub(super) const BATCH: u128 = 8_000;
+const BATCH: u128 = CHAPTER_ROWS / 2;
 
 pub(super) struct Bank {
     base: tempfile::TempDir,
     layout: Layout,
     transfers: u128,
+    chapter_rows: u128,
 }
 
 /// A running node and the path of its log's lock file. Dropping it kills the node and waits for the
@@ -88,6 +90,7 @@ impl Bank {
             base: tempfile::tempdir().expect("a temporary folder"),
             layout: Layout::new(CLUSTER, vec![NodeAddress { id: 1, address }], 1, 1),
             transfers: 0,
+            chapter_rows: CHAPTER_ROWS,
         };
         bank.run(&format!(
             "format --data-dir n --cluster {CLUSTER} --node 1 --nodes 1={address} --segment 4MiB"
@@ -132,13 +135,17 @@ impl Bank {
 
     /// Replaces the data folder by one that an earlier version wrote. The unpacked file `digest`
     /// contains the digest of that folder's state.
-    pub(super) fn unpack(&self, name: &str) {
+    pub(super) fn unpack(&mut self, name: &str) {
+        self.chapter_rows = PRODUCTION_CHAPTER_ROWS;
         let packed = format!("{}/tests/keys/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
         self.shell(&format!("rm -r n && tar -xzf '{packed}' --no-same-owner"));
     }
 
     pub(super) fn command(&self, line: &str) -> Command {
-        Shell::new(self.path()).with("--log trace").command(line)
+        Shell::new(self.path())
+            .with_chapter_rows(self.chapter_rows)
+            .with("--log trace")
+            .command(line)
     }
 
     fn output_text(&self, line: &str, succeeds: bool) -> String {
@@ -168,7 +175,7 @@ impl Bank {
         self.start_with(
             keys,
             &format!(
-                "{} --cold-compression none --snapshot-after 2MiB --log-keep 2MiB",
+                "{} --cold-compression none --snapshot-after 32KiB --log-keep 2MiB",
                 self.cold()
             ),
         )
@@ -179,27 +186,12 @@ impl Bank {
             .map(|keys| format!("--keys={keys}"))
             .unwrap_or_default();
         let flags = format!("--nodes 1={} {flags} {keys}", self.address());
-        self.start_as(quorate(&["--log", "trace"]), &flags)
-    }
-
-    fn start_as(&self, mut command: Command, flags: &str) -> RunningNode {
-        command.current_dir(self.path());
+        let mut command = self.command("");
+        command.envs(TIMERS);
         let flags = words(self.path(), &format!("--reserve-transfers 0 {flags}"));
         let process = Process::start_node(command, Path::new("n"), &flags, self.path().join("log"));
         let process = process.expect("the binary runs");
         RunningNode(Some(process), self.path().join("n/core-000/lock"))
-    }
-
-    /// Replaces the data folder by an empty one that the binary `older` formats.
-    pub(super) fn format_with(&self, older: &str) {
-        let address = self.layout.nodes[0].address;
-        self.shell(&format!(
-            "rm -r n && '{older}' format --data-dir n --cluster {CLUSTER} --node 1 --nodes 1={address} --segment 4MiB"
-        ));
-    }
-
-    pub(super) fn start_older(&self, older: &str) -> RunningNode {
-        self.start_as(Command::new(older), "")
     }
 
     pub(super) fn address(&self) -> std::net::SocketAddr {
@@ -252,7 +244,7 @@ impl Bank {
         self.open_accounts();
         until("there is a sealed segment", || {
             self.pay();
-            self.transfers > 70_000 && (self.has("/sealed-") || self.has("/segments/"))
+            self.transfers > 2 * CHAPTER_ROWS && (self.has("/sealed-") || self.has("/segments/"))
         });
         until("it is stored", || {
             ["/manifest-", "/chapter-", "/manifest/", "/moments/"]
@@ -263,7 +255,7 @@ impl Bank {
 
     /// Checks that transfers of all ages can be looked up.
     pub(super) fn look_up(&self) {
-        let ids = (1..=self.transfers).step_by(997);
+        let ids = (1..=self.transfers).step_by(97);
         assert_eq!(count_found(&mut self.client(), ids.clone()), ids.count());
     }
 

@@ -75,7 +75,10 @@ fn commands_that_change_keys_run_at_the_same_time() {
     assert!(stored.edition() > 4, "no rotation is lost");
 
     bank.shell("rm n/keyring; truncate -s 1T n/keyring");
-    bank.fails("inspect integrity n", &["n/keyring: missing or damaged"]);
+    bank.fails(
+        "debug inspect integrity n",
+        &["n/keyring: missing or damaged"],
+    );
     bank.run("keys check --keys file:k --data-dir n");
 }
 
@@ -120,7 +123,7 @@ fn a_process_with_a_key_cannot_be_dumped() {
     assert!(limits[0] == "1" || limits[1] == "0", "{limit}");
 
     bank.run(&format!(
-        "cert new --domain bank.example --cluster {CLUSTER} --nodes 2 --out tls"
+        "cert new --domain bank.example --cluster {CLUSTER} --node-count 2 --out tls"
     ));
     let address = free_address(1);
     bank.run(&format!(
@@ -132,7 +135,7 @@ fn a_process_with_a_key_cannot_be_dumped() {
 
     let file = File::open(bank.path().join("k")).expect("it is ours");
     file.lock().expect("nobody else has it");
-    for line in ["keys new k", &format!("cold ls {cold_keys}")] {
+    for line in ["keys new k", &format!("backup ls {cold_keys}")] {
         let command = spawn(line);
         until("it waits for the key", || waits_for_lock(&command.0));
         assert!(!is_dumpable(&command), "{line}");
@@ -150,15 +153,23 @@ fn a_check_that_finds_nothing_does_not_pass() {
             "NOTHING was opened",
         ),
         (
-            &format!("cold verify {}", bank.cold()),
+            &format!("backup verify {}", bank.cold()),
             3,
             "nothing is stored",
         ),
-        ("inspect integrity empty", 3, "NOTHING to verify"),
-        ("inspect manifest --data-dir n", 3, "NOTHING to verify"),
-        ("inspect manifest --data-dir n --core 1", 2, "has 1 core"),
-        ("inspect wal --data-dir n --core 1", 2, "has 1 core"),
-        ("inspect --data-dir n --core 1", 2, "has 1 core"),
+        ("debug inspect integrity empty", 3, "NOTHING to verify"),
+        (
+            "debug inspect manifest --data-dir n",
+            3,
+            "NOTHING to verify",
+        ),
+        (
+            "debug inspect manifest --data-dir n --core 1",
+            2,
+            "has 1 core",
+        ),
+        ("debug inspect wal --data-dir n --core 1", 2, "has 1 core"),
+        ("debug inspect --data-dir n --core 1", 2, "has 1 core"),
     ] {
         bank.fails(line, &[part]);
         assert_eq!(
@@ -167,8 +178,8 @@ fn a_check_that_finds_nothing_does_not_pass() {
             "{line}"
         );
     }
-    bank.run("inspect --data-dir n");
+    bank.run("debug inspect --data-dir n");
     bank.shell("rm n/core-000/segment-*");
-    bank.fails("inspect --data-dir n", &["NOTHING to verify"]);
-    bank.fails("inspect integrity n", &["NOTHING to verify"]);
+    bank.fails("debug inspect --data-dir n", &["NOTHING to verify"]);
+    bank.fails("debug inspect integrity n", &["NOTHING to verify"]);
 }

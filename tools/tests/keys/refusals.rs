@@ -90,7 +90,10 @@ fn an_encrypted_folder_starts_only_with_its_own_keys_and_keyring() {
         "start --data-dir n --keys file:other",
         &["E3050", "none of its keys"],
     );
-    bank.fails("inspect integrity n", &["n/keyring: missing or damaged"]);
+    bank.fails(
+        "debug inspect integrity n",
+        &["n/keyring: missing or damaged"],
+    );
     assert!(logs() == before);
 
     bank.run("keys rotate --keys file:k --data-dir n");

@@ -43,16 +43,17 @@ fn kinds_in_store(bank: &Bank) -> BTreeSet<Kind> {
 fn the_new_key_alone_opens_every_kind_of_object_a_standby_and_a_copy_that_was_set_aside() {
     let mut bank = Bank::new();
     let cold = bank.cold();
-    let flags = format!("{cold} --cold-every 100ms --cold-retention expire:8s");
+    let flags =
+        format!("{cold} --snapshot-after 32KiB --cold-every 100ms --cold-retention expire:8s");
     let node = bank.start_with(Some("file:k"), &flags);
     bank.open_accounts();
     until("the store has a state with a chapter", || {
         bank.pay();
         bank.has("/chapters/") && bank.has("/states/") && bank.has("/moments/")
     });
-    let from = cold.replace("--cold", "--from");
+    let from = cold.replace("--cold", "--store");
     let follow = format!(
-        "restore --follow {from} --keys file:k --cluster 9 --node 2 --nodes 2=127.0.0.1:1 --segment 4MiB --data-dir s"
+        "backup restore --follow {from} --keys file:k --cluster 9 --node 2 --nodes 2=127.0.0.1:1 --segment 4MiB --data-dir s"
     );
     let standby = KillOnDrop(
         bank.command(&follow)
@@ -80,7 +81,7 @@ fn the_new_key_alone_opens_every_kind_of_object_a_standby_and_a_copy_that_was_se
         bank.run(&format!("keys check --keys file:new {flags_of_store}"));
     }
     drop(standby);
-    bank.run("restore --take-over --keys file:new --data-dir s");
+    bank.run("backup restore --take-over --keys file:new --data-dir s");
     let written = [
         Kind::Owner,
         Kind::RewrappedKey,

@@ -19,7 +19,7 @@ use wal::cipher::file::{EncryptedFile, Encryptor};
 use wal::mapping::{self, Mapping};
 
 use super::bank::Bank;
-use crate::processes::until;
+use crate::processes::{CHAPTER_ROWS, MINIATURE, until};
 
 type Handler = extern "C" fn(c_int, *mut siginfo_t, *mut c_void);
 
@@ -45,6 +45,7 @@ fn in_child(host: fn()) -> ExitStatus {
         thread.name().expect("the test's name"),
         "--nocapture",
     ]);
+    command.env(MINIATURE, CHAPTER_ROWS.to_string());
     let ended = command.env(IS_CHILD, "1").stdout(Stdio::null()).status();
     ended.expect("this binary runs")
 }

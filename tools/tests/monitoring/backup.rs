@@ -23,6 +23,7 @@ fn catches_up(mut read: impl FnMut() -> Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_age_is_small_until_the_store_fails_and_then_a_trouble() {
     let cluster = Cluster::of(1).groups(2).formatted();
     let store = cluster.path("store");

@@ -72,7 +72,7 @@ fn prepare(base: &Path) -> PathBuf {
     let etc = base.join("etc");
     crate::operator::format(&etc.join("node-1"), "1", &format!("1={}", free_address(1)));
     for line in [
-        "cert new --domain bank.example --cluster 5 --nodes 2 --out tls",
+        "cert new --domain bank.example --cluster 5 --node-count 2 --out tls",
         "cert new --domain bank.example --regions de,us --out bank",
         "keys new node.keys",
         "keys new cold.keys",

@@ -78,7 +78,7 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
 fn nodes_with_certificates_learn_of_each_other() {
     let cluster = Cluster::of(2).formatted();
     cluster.local().text(&format!(
-        "cert new --domain=bank.example --nodes=2 --cluster={CLUSTER}"
+        "cert new --domain=bank.example --node-count=2 --cluster={CLUSTER}"
     ));
     let nodes = [1, 2].map(|id| {
         Node::start(

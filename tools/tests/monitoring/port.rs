@@ -102,7 +102,7 @@ fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
     let node = Node::start_as(quorate(&[]), &cluster, 1, "#more", Some(writer.into()));
     node.shows("/ready", &["200 OK"]);
     // Each reload writes two log lines, and a busy machine needs minutes for enough reloads.
-    node.reload("#more", "awake_us = 1");
+    node.reload("#more", "connections_max = 9");
     eventually_within(Duration::from_secs(600), || {
         for _ in 0..100 {
             kill_process(Pid::from_child(&node.child.0), Signal::HUP).expect("it is ours");
@@ -134,7 +134,7 @@ fn the_journal_gets_priorities() {
     );
     let node = Node::start_as(command, &cluster, 1, "", None);
     node.logs("node.starting");
-    node.reload("log_format = 'json'", "awake_us = 1");
+    node.reload("log_format = 'json'", "connections_max = 9");
     until_has(
         &["\n<6>the reload changed log_format", "\n<4>only a restart"],
         || node.log(),

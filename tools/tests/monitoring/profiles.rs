@@ -11,11 +11,13 @@ use crate::processes::{create_accounts, outcome};
 #[test]
 #[ignore = "slow"]
 fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
-    let cluster = Cluster::of(1).formatted();
+    let cluster = Cluster::of(1)
+        .chapter_rows(PRODUCTION_CHAPTER_ROWS)
+        .formatted();
     let node = Node::start(&cluster, 1, "#more");
     node.shows("/ready", &["200 OK"]);
     let profile = |flags: &str| {
-        let mut command = quorate(&["profile", "--config", "node-1.toml"]);
+        let mut command = quorate(&["debug", "profile", "--config", "node-1.toml"]);
         outcome(
             command
                 .args(flags.split(' '))
@@ -36,7 +38,7 @@ fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
         let results = [
             "--duration 2s --out cpu.folded",
             "--duration 1s",
-            "--slow-requests",
+            "--slowest",
         ]
         .map(profile);
         is_done.store(true, Ordering::Relaxed);
@@ -66,7 +68,7 @@ fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
     node.reload("#more", "admin_token_file = 'token'\nslow_requests = 0");
     node.shows("/trace", &["401"]);
     node.shows("/profile", &["401"]);
-    until_has(&["with 0 requests"], || profile("--slow-requests").1);
+    until_has(&["with 0 requests"], || profile("--slowest").1);
 }
 
 #[test]
@@ -173,6 +175,7 @@ fn the_console_shows_the_load_that_another_node_has_measured() {
         scope.spawn(|| {
             for id in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
                 create_transfers(&mut payer, &processes::transfers(id, 1));
+                std::thread::park_timeout(Duration::from_millis(10));
             }
         });
         // Only the leader measures the load per ledger, and an empty table has no headings. So the

@@ -30,7 +30,7 @@ const BAD: [(&str, &str); 43] = [
     ("io =", "write TOML"),
     ("data_dir = 'b'", "duplicate key"),
     ("log_max = '1GiB'\n[log]\nmax = '2GiB'", "log_max = 1GiB (node.toml, line 2) is set a second time"),
-    ("image_after = 0\nsnapshot-after = 1", "a second time"),
+    ("snapshot_after = 0\nsnapshot-after = 1", "a second time"),
     ("log_max = 'much'", "log_max = \"much\""),
     ("log_max = -1", "log_max = \"-1\""),
     ("log_max = [1, 500]", "not a list"),
@@ -170,15 +170,17 @@ fn a_file_is_read_as_people_and_windows_save_it() {
 
 #[test]
 fn a_reload_under_load_changes_what_can_change_and_a_bad_file_nothing() {
-    let cluster = Cluster::of(1).formatted();
+    let cluster = Cluster::of(1)
+        .chapter_rows(PRODUCTION_CHAPTER_ROWS)
+        .formatted();
     let node = Node::start(&cluster, 1, "location = 'Oslo'");
     let mut payer = cluster.client(1);
     create_accounts(&mut payer);
     let mut paid = 0;
     let mut pay_until = |what: &str, is_so: &dyn Fn() -> bool| {
         until(what, || {
-            (paid..paid + 5).for_each(|nth| pay(&mut payer, nth));
-            paid += 5;
+            (paid..paid + 25).for_each(|nth| pay(&mut payer, nth));
+            paid += 25;
             is_so()
         });
     };

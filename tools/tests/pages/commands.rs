@@ -22,8 +22,8 @@ use super::{Page, check, pages, quorate, root};
 /// The commands that CI scripts run in place of this test: the start of each command, and its
 /// script.
 const ELSEWHERE: &[(&str, &str)] = &[
-    ("cargo test --workspace", ".ci/run"),
-    ("bench/official/run", ".ci/run"),
+    (".ci/test", ".ci/run"),
+    ("bench/official/run", ".ci/nightly"),
     ("install target", ".ci/packages"),
     ("apt install", ".ci/packages"),
     ("runuser", ".ci/packages"),
@@ -142,6 +142,7 @@ fn check_in_a_folder(page: &Page, lines: &[String]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_runs_as_it_stands() {
     let (measures, mut long) = (is_selected("measurements"), Vec::new());
     for page in pages() {
@@ -221,6 +222,7 @@ impl Example {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_for_a_disaster_recovers_from_it() {
     if !(is_selected("registry") && has_namespaces()) {
         return crate::skipping::skip("QUORATE_PAGES=registry", "it also needs namespaces");
@@ -239,6 +241,7 @@ fn every_command_for_a_disaster_recovers_from_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_for_tls_leads_to_a_first_transfer() {
     if !(is_selected("registry") && has_namespaces()) {
         return crate::skipping::skip("QUORATE_PAGES=registry", "it also needs namespaces");

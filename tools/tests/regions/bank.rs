@@ -46,10 +46,16 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// No payment of this plan expires, however busy the machine is.
     pub(crate) const SMALL: Self = Self {
         nodes: 1,
         groups: 1,
-        timeout: "2s",
+        timeout: "120s",
+    };
+    /// The plan of a test that waits for a payment to expire. Any other payment may expire too.
+    pub(crate) const IMPATIENT: Self = Self {
+        timeout: "1s",
+        ..Self::SMALL
     };
 }
 
@@ -262,7 +268,7 @@ impl Bank {
 
     /// Returns whether a cluster has an open transaction, or `None` if it does not answer.
     pub(crate) fn has_open_transactions(&self, at: usize) -> Option<bool> {
-        let listed = self.document(at, "transactions");
+        let listed = self.document(at, "payments transactions");
         Some(!listed["transactions"].as_array()?.is_empty())
     }
 

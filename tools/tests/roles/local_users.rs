@@ -81,7 +81,7 @@ impl Gateway {
 /// Starts `quorate proxy` through `command`, and returns once it listens. Returns `None` if it ends
 /// before that.
 fn proxy(mut command: Command, base: &Path, listen: SocketAddr, to: &str) -> Option<KillOnDrop> {
-    command.args(["proxy", "--tls", "tls/client-a", "--to", to]);
+    command.args(["proxy", "--tls", "tls/client-a", "--gateways", to]);
     command
         .args(["--listen", &listen.to_string()])
         .current_dir(base);

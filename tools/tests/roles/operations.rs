@@ -168,7 +168,7 @@ fn requests() -> Vec<(u8, Vec<Vec<u8>>)> {
     }
     let target = Target {
         number: 9,
-        level: 5,
+        level: net::handshake::LEVEL_MAX,
         voters: vec![NodeId(1), NodeId(2)],
         ..Target::default()
     };
@@ -249,7 +249,10 @@ fn no_operation_of_a_reader_or_a_client_changes_what_others_notice() {
     let auditor = bank.client("auditor-a");
     let found = auditor.query_transfers(&filter);
     assert_eq!(found.expect("room").wait().expect("answered").len(), 2);
-    assert!(bank.run_as("auditor-a", "members").contains("voter"));
+    assert!(
+        bank.run_as("auditor-a", "cluster members")
+            .contains("voter")
+    );
 }
 
 /// Sends `count` requests without waiting, and returns how many of them were refused as busy.

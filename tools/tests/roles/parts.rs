@@ -75,9 +75,7 @@ fn a_ledger_client_with_a_certificate_is_still_told_of_a_full_table() {
     let mut sessions = engine::gateway::with_sessions(GroupId(1), ledger);
     let accounts = [1, 2].map(|id| Account::new(id, 1, 1));
     let (sender, body) = (Sender::new(7, false, 0), batch(accounts.as_bytes(), 128));
-    sessions.raise(4);
-    assert_eq!(sessions.confine(sender, CREATE_ACCOUNTS_ONCE, &body), None);
-    sessions.raise(5);
+    sessions.raise(net::handshake::LEVEL_MAX);
     let confined = sessions.confine(sender, CREATE_ACCOUNTS_ONCE, &body);
     let (operation, payload) = confined.expect("it gets an origin");
     assert_eq!(sessions.confine(sender, operation, &payload), None);

@@ -302,7 +302,7 @@ fn no_operation_through_the_proxy_and_the_gateway_reaches_a_forbidden_ledger() {
             "proxy",
             "--tls",
             &format!("tls/client-{name}"),
-            "--to",
+            "--gateways",
             &bank.gateway().to_string(),
         ]);
         let _proxy = crate::processes::KillOnDrop(
@@ -343,11 +343,11 @@ fn a_client_exports_within_the_residency_although_it_may_not_read_the_rules() {
     let shell = Shell::new(bank.base.path()).with(&format!("{flags}client-wide"));
     let office = Office::open(shell, CLUSTER);
     office.expect(
-        "export --to lake --location Virginia",
+        "export --out lake --location Virginia",
         1,
         "keep the data at Pune",
     );
-    office.expect("export --to lake --location Pune", 0, "4 new transfers");
+    office.expect("export --out lake --location Pune", 0, "4 new transfers");
 }
 
 #[test]
@@ -363,7 +363,7 @@ fn an_export_neither_repeats_nor_removes_a_transfer_when_its_rights_grow() {
         results_of(client.create_transfers(&payments));
         bank.run_as(
             &format!("client-{holder}"),
-            "export --to lake --location Pune",
+            "export --out lake --location Pune",
         );
         ids.push(id);
     }

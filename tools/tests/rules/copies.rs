@@ -24,8 +24,9 @@ fn standbys_restores_and_exports_obey_the_residency() {
     let secret = pay_secretly(&cluster, 10);
     office.await_backup();
 
-    let restore =
-        format!("restore --from {store} --cluster 6 --node 1 --nodes 1=127.0.0.1:1 --data-dir");
+    let restore = format!(
+        "backup restore --store {store} --cluster 6 --node 1 --nodes 1=127.0.0.1:1 --data-dir"
+    );
     for (line, words) in [
         (
             format!("{restore} plain --cold-keys region.keys"),
@@ -40,12 +41,12 @@ fn standbys_restores_and_exports_obey_the_residency() {
             "\"Virginia\"",
         ),
         (
-            format!("export --to lake --from {store} {keys}"),
+            format!("export --out lake --store {store} {keys}"),
             "keep the data at Pune",
         ),
         (
             format!(
-                "export --to lake --location Virginia {}",
+                "export --out lake --location Virginia {}",
                 office.shell.flags
             ),
             "keep the data at Pune",
@@ -58,7 +59,7 @@ fn standbys_restores_and_exports_obey_the_residency() {
         );
     }
     assert!(!has_bytes(cluster.folder(), &[secret]));
-    office.expect("export --to lake --location Pune", 0, "not encrypted");
+    office.expect("export --out lake --location Pune", 0, "not encrypted");
     let (code, reply) = office.local(&format!("{restore} plain {keys}"));
     assert_eq!(code, 0, "{reply}");
 }

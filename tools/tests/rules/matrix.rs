@@ -1,6 +1,5 @@
-//! Combines every requirement of a rule with every way to move money, in a region whose rules were
-//! installed before an upgrade, and again after that region was restored. Each requirement has a
-//! transfer code of its own.
+//! Combines every requirement of a rule with every way to move money, in a region and again after that
+//! region was restored. Each requirement has a transfer code of its own.
 
 use engine::clock::SystemClock;
 use engine::{Account, Transfer, TransferFlags};
@@ -246,7 +245,7 @@ fn reported(office: &Office) -> usize {
 }
 
 #[test]
-fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
+fn every_demand_holds_on_every_way_before_and_after_a_restore() {
     let plan = Plan {
         groups: 2,
         timeout: "30s",
@@ -254,15 +253,10 @@ fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
     };
     let mut bank = Bank::open(plan, &[("de", 1), ("us", 2)], &[]);
     let store = format!("file://{}", bank.path("store").display());
-    bank[0].kill(0);
-    bank[0].format(0);
-    crate::levels::describe_as_level(&bank[0].folder_of(0), 5);
     bank.regions[0].more_flags[0] = format!("--cold={store} --cold-every=100ms");
     bank.start(0, MAP);
-    bank.create_accounts(0);
     let office = Office::of(&bank[0]);
     office.put(1, &rules());
-    assert_eq!(office.json("upgrade")["level_before"], 5);
     let (mut local, remote) = (bank.client(0), bank.client(1));
     assert_eq!(
         local.create_accounts(&[21, 22].map(|id| Account::new(id, OTHER_GROUP, 1))),
@@ -280,8 +274,7 @@ fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
     assert_eq!(reported(&office), WAYS.len() - 1);
 
     office.await_backup();
-    let mut successor = Cluster::of(1).id(7).groups(2).with_gateways().formatted();
-    successor.wipe(0).expect("it is ours");
+    let mut successor = Cluster::of(1).id(7).groups(2).with_gateways().unformatted();
     successor
         .restore(&store, None, &[])
         .expect("it is restored");

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-const NEW: &str = "cert new --domain bank.example --cluster 5 --nodes 1";
+const NEW: &str = "cert new --domain bank.example --cluster 5 --node-count 1";
 
 /// Runs a command line, and returns everything that it printed and its exit code.
 fn run_command(base: &Path, line: &str) -> (String, Option<i32>) {
@@ -92,7 +92,7 @@ fn every_file_has_a_limit_of_size_and_a_key_is_at_most_readable_by_its_group() {
     let base = base.path();
     certificates(base);
     let (open, renew) = (
-        "proxy --to 127.0.0.1:1 --tls tls/node-1",
+        "proxy --gateways 127.0.0.1:1 --tls tls/node-1",
         "cert renew tls/node-1",
     );
     for (file, line, limit) in [

@@ -101,7 +101,7 @@ fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, line: &str) 
 /// Starts a proxy with the certificate in `folder`, and registers a client through it.
 fn through_proxy(base: &Path, folder: &str, gateway: SocketAddr) -> (KillOnDrop, TcpStream) {
     let listen = free_address(1);
-    let line = format!("proxy --to {gateway} --listen {listen} --tls {folder}");
+    let line = format!("proxy --gateways {gateway} --listen {listen} --tls {folder}");
     let proxy = Shell::new(base).spawn(&line);
     let stream = caller_at(listen, CLUSTER, 9).stream;
     stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
@@ -129,7 +129,7 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
     let volume = base.join("tls/node-1");
     secret(&volume, "node/1", &kept, hour, &[&kept, &removed]);
     let (core, gateway) = (cluster.address(0), cluster.ports[0].gateway);
-    cluster.start(0, "--awake-us=0 --tls tls/node-1");
+    cluster.start(0, "--tls tls/node-1");
     let holder = |name: &str, issuer: &Root, seconds: u64| {
         let folder = name.replace('/', "-");
         let dir = base.join("tls").join(&folder);
@@ -194,7 +194,7 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
 
 #[test]
 fn the_certificate_of_a_removed_node_is_refused_after_a_restart_too() {
-    let (mut cluster, ref base) = start(Cluster::of(1).flags("--awake-us=0"));
+    let (mut cluster, ref base) = start(Cluster::of(1));
     let (first, second) = (cluster.address(0), cluster.add().expect("free ports"));
     let shell = cluster
         .local()
@@ -210,9 +210,11 @@ fn the_certificate_of_a_removed_node_is_refused_after_a_restart_too() {
     ));
     cluster.start(1, "--tls tls/node-2");
     shell.json(&format!(
-        "members --add 2={second} --timeout 2m --at {first}"
+        "cluster members --add 2={second} --timeout 2m --addresses {first}"
     ));
-    shell.json(&format!("members --remove 2 --timeout 2m --at {first}"));
+    shell.json(&format!(
+        "cluster members --remove 2 --timeout 2m --addresses {first}"
+    ));
     until("it is refused", is_refused);
     cluster.kill_all();
     cluster.start(0, "--tls tls/node-1");

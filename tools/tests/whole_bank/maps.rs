@@ -2,12 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use engine::{Client, GroupId};
-use ledger::instruction::operation::RESERVE;
-use ledger::transaction::{Reserve, number};
-use zerocopy::IntoBytes;
+use ledger::transaction::number;
 
 use super::*;
+use crate::crossing::abandon;
 use crate::processes::SetOnDrop;
 
 const JP: usize = 2;
@@ -19,7 +17,7 @@ fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
     let plan = Plan {
         nodes: 3,
         groups: 2,
-        timeout: "20s",
+        ..Plan::SMALL
     };
     let mut bank = Bank::open(
         plan,
@@ -84,22 +82,6 @@ fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
     assert_eq!(bank.check(&sent), sent.len());
 }
 
-/// Leaves a reservation in the first region that waits for the decision of this cluster.
-fn reserve_for(bank: &Bank, decider: u64) {
-    let head = Reserve {
-        number: number(1, 1, 1, 0).into(),
-        first_group: transaction::address::of(decider, 0).into(),
-        events: 1.into(),
-        ..Reserve::default()
-    };
-    let event = Transfer::new(5, bank.regions[DE].ledger(), 1).between(PAYER, PAYER + 1);
-    let layout = bank[DE].layout();
-    let body = [head.as_bytes(), event.as_bytes()].concat();
-    Client::new(layout, 1)
-        .request(GroupId(0), RESERVE, body)
-        .expect("an answer");
-}
-
 /// Returns maps that a running node of `de` must refuse, each with a part of the expected error.
 fn harmful_changes(map: &str, own_port: &str) -> [(String, &'static str); 7] {
     let without_decider = &map[..map
@@ -149,7 +131,15 @@ fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differ
     bank.write("de.toml", &map);
     bank.start(DE, "de.toml");
     until_healthy(&bank);
-    reserve_for(&bank, 9001);
+    // This part of a payment waits for the decision cluster, which the map must therefore keep.
+    let event = Transfer::new(5, bank.regions[DE].ledger(), 1).between(PAYER, PAYER + 1);
+    abandon(
+        &mut bank[DE].client(1),
+        0,
+        number(1, 1, 1, 0),
+        transaction::address::of(9001, 0),
+        &[event],
+    );
     let own_port = bank[DE].ports[0].peering.to_string();
     let mut client = bank.client(DE);
     for (id, (new, cause)) in (1..).zip(harmful_changes(&map, &own_port)) {

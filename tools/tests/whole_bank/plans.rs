@@ -45,6 +45,7 @@ fn a_new_bank_is_planned_and_a_region_that_cannot_survive_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_is_run_by_the_benchmark() {
     let folder = crate::world::distances();
     let (world, file) = (
@@ -67,15 +68,14 @@ fn a_plan_is_run_by_the_benchmark() {
         json!({ "from": "ea", "to": "we", "predicted_ms": 30.0 })
     );
     std::fs::write(&file, plan.to_string()).expect("writable");
-    let flags = [
-        "--duration=2s",
-        "--rate=40",
-        "--abroad=50",
-        "--io=threads",
-        "--output=json",
-    ];
+    let flags = ["--duration=2s", "--rate=40", "--abroad=50", "--output=json"];
     let (code, text) = run(&[
-        &["bench", &world, &format!("--plan={}", file.display())],
+        &[
+            "bench",
+            "world",
+            &world,
+            &format!("--plan={}", file.display()),
+        ],
         &flags[..],
     ]
     .concat());

@@ -12,9 +12,9 @@ use ledger::transfer::Transfer;
 use net::checksum::crc;
 use net::client::{ClientConnection, ClientOptions};
 use net::request::{ReplyHead, RequestHead, Status};
-use transaction::carrier::{Across, Chain};
+
 use transaction::routes::{Route, Routes};
-use transaction::sequence::IntentCoordinator;
+use transaction::sequence::{Across, Chain, IntentCoordinator};
 use transaction::{Ask, address, numbers};
 
 use crate::processes::{TIMEOUT, until};
