@@ -24,6 +24,10 @@ impl SeededRandom {
         range.start + usize::try_from(self.0.next_u64() % choices).expect("below a usize")
     }
 
+    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.within(0..choices.len())]
+    }
+
     /// Returns a random permutation of the numbers below `count`.
     pub(crate) fn permutation(&mut self, count: usize) -> Vec<usize> {
         let mut permutation: Vec<usize> = (0..count).collect();
@@ -45,6 +49,6 @@ fn choices_hang_on_seed_and_name_and_reach_everything() {
     assert!(sorted.into_iter().eq(0..9));
     let mut random = SeededRandom::new(1, "kill");
     let mut seen = [false; 3];
-    (0..100).for_each(|_| seen[random.within(0..3)] = true);
+    (0..100).for_each(|_| seen[random.one_of(&[0, 1, 2])] = true);
     assert_eq!(seen, [true; 3]);
 }
