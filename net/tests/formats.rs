@@ -46,6 +46,15 @@ fn hello() -> Hello {
     )
 }
 
+/// The examples have fixed version numbers, so that their bytes are the same at every level.
+fn example_hello() -> Hello {
+    Hello {
+        version_min: 1,
+        version_max: 1,
+        ..hello()
+    }
+}
+
 fn request() -> RequestHead {
     RequestHead {
         id: 7,
@@ -99,18 +108,10 @@ fn examples() -> Vec<(&'static str, Outgoing)> {
     let welcome = hello()
         .answer(&identity(), |_| true)
         .expect("they belong together");
-    // The examples have fixed version numbers, so that their bytes are the same at every level.
-    let (hello, welcome) = (
-        Hello {
-            version_min: 1,
-            version_max: 1,
-            ..hello()
-        },
-        Welcome {
-            version: 1,
-            ..welcome
-        },
-    );
+    let welcome = Welcome {
+        version: 1,
+        ..welcome
+    };
     let inspect = InspectHead {
         id: 8,
         topic: Topic::Digests,
@@ -136,7 +137,7 @@ fn examples() -> Vec<(&'static str, Outgoing)> {
         status: PartStatus::Ok,
     };
     vec![
-        ("HELLO", hello.encode()),
+        ("HELLO", example_hello().encode()),
         ("WELCOME", welcome.encode()),
         ("ENVELOPE", envelope()),
         (
@@ -220,7 +221,7 @@ fn what_the_page_shows_is_read_back() {
         );
         assert_eq!(read.bulk, frame.bulk.concat(), "{name}");
         match read.kind {
-            Kind::HELLO => assert_eq!(Hello::decode(&read.head), Ok(hello())),
+            Kind::HELLO => assert_eq!(Hello::decode(&read.head), Ok(example_hello())),
             Kind::REQUEST => assert_eq!(RequestHead::decode(&read.head), Ok(request())),
             Kind::REPLY => assert_eq!(ReplyHead::decode(&read.head), Ok(reply())),
             Kind::ENVELOPE => {

@@ -73,9 +73,10 @@ pub(crate) fn envelope(sequence: u64, bulk_len: usize) -> Outgoing {
 }
 
 pub(crate) fn bulk(sequence: u64, len: usize) -> Bytes {
-    (0..len)
-        .map(|at| (at as u64 * 31 + sequence) as u8)
-        .collect()
+    let period = Vec::from_iter((0..256).map(|at| (at * 31 + sequence) as u8));
+    let mut bytes = period.repeat(len.div_ceil(period.len()));
+    bytes.truncate(len);
+    bytes.into()
 }
 
 /// Checks the content of an envelope made by [`envelope`], and returns its sequence number.

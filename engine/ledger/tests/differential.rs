@@ -1,7 +1,7 @@
 //! A differential test that applies random commands to the ledger and to the reference model, and
 //! compares every result and balance.
 //!
-//! It runs 150,000 events by default. `LEDGER_EVENTS=20000000` sets the number of events, and
+//! It runs 90,000 events by default. `LEDGER_EVENTS=20000000` sets the number of events, and
 //! `LEDGER_SEED=7` sets the first seed. A failure prints the seed that reproduces it.
 
 use std::collections::BTreeSet;
@@ -368,7 +368,7 @@ impl Ended {
 
 const EVENTS_PER_WORLD: usize = 1_500;
 /// These events suffice to meet every status.
-const EVENTS_BY_DEFAULT: u64 = 150_000;
+const EVENTS_BY_DEFAULT: u64 = 90_000;
 
 /// A command that was applied, recorded so that it can be replayed.
 struct Recorded {

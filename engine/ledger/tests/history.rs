@@ -262,22 +262,29 @@ impl Pair {
 /// indexes.
 #[test]
 fn nothing_shows_of_history_out_of_memory() {
-    for (seed, random_ids) in [(1, false), (2, true)] {
-        let mut pair = Pair::new(seed, LIMITS.chapter_rows, 1_000_000_000);
-        let mut past = Past::new(seed, random_ids);
-        pair.live(&mut past, 61_000);
-        assert!(pair.compare_random_queries(&mut past, 300) > 100_000);
-        assert!(pair.twin.ledger.unattached() < 16);
-        assert!(pair.twin.restored > 3, "{}", pair.twin.restored);
-        let versions = |tier| -> Vec<u32> {
-            let chapters = pair.twin.chapters_of(tier).into_iter();
-            chapters.map(|[version, ..]| version).collect()
-        };
-        assert_eq!(versions(2), [1]);
-        assert_eq!(versions(3), [[3; 32], [4; 32]].concat());
-        let middle = versions(1);
-        assert!(middle.is_sorted() && [middle[64], middle[95]] == [1, 4]);
-    }
+    compare_long_history(1, false);
+}
+
+#[test]
+fn nothing_shows_of_history_with_random_ids_out_of_memory() {
+    compare_long_history(2, true);
+}
+
+fn compare_long_history(seed: u64, random_ids: bool) {
+    let mut pair = Pair::new(seed, LIMITS.chapter_rows, 1_000_000_000);
+    let mut past = Past::new(seed, random_ids);
+    pair.live(&mut past, 61_000);
+    assert!(pair.compare_random_queries(&mut past, 300) > 100_000);
+    assert!(pair.twin.ledger.unattached() < 16);
+    assert!(pair.twin.restored > 3, "{}", pair.twin.restored);
+    let versions = |tier| -> Vec<u32> {
+        let chapters = pair.twin.chapters_of(tier).into_iter();
+        chapters.map(|[version, ..]| version).collect()
+    };
+    assert_eq!(versions(2), [1]);
+    assert_eq!(versions(3), [[3; 32], [4; 32]].concat());
+    let middle = versions(1);
+    assert!(middle.is_sorted() && [middle[64], middle[95]] == [1, 4]);
 }
 
 /// Returns a ledger with some history, its chapters and its snapshot. The ledger is at format level 2

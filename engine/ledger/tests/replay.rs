@@ -22,13 +22,15 @@ fn payment(credit_account: u128) -> Transfer {
         .with_amount(5)
 }
 
-fn state(ledger: &mut Ledger, operation: u8, body: &[u8]) -> State {
+/// Applies a request, and returns the state and the status of its answer.
+fn state(ledger: &mut Ledger, operation: u8, body: &[u8]) -> (State, u32) {
     let answer = Answer::read_from_bytes(&apply(ledger, 1, operation, body)).expect("one answer");
-    State::from_number(answer.state.get()).expect("a state")
+    let state = State::from_number(answer.state.get()).expect("a state");
+    (state, answer.status.get())
 }
 
 /// Asks for a reservation, which a request without a context gets at every level.
-fn reserve(ledger: &mut Ledger, event: Transfer) -> State {
+fn reserve(ledger: &mut Ledger, event: Transfer) -> (State, u32) {
     let head = Reserve {
         number: NUMBER.into(),
         events: 1.into(),
@@ -42,7 +44,7 @@ fn reserve(ledger: &mut Ledger, event: Transfer) -> State {
 }
 
 /// Returns a ledger that was asked to reserve the event at level 4 and has risen since, with its answer.
-fn risen_after(event: Transfer) -> (Ledger, State) {
+fn risen_after(event: Transfer) -> (Ledger, (State, u32)) {
     let mut ledger = Ledger::new(ROOMY).expect("sound limits");
     ledger.raise(SPARSE_LEVEL);
     let accounts = [1, 2].map(|id| Account::new(id, 1, 1));
@@ -59,7 +61,7 @@ fn an_open_reservation_holds_its_id_until_it_is_posted_or_voided() {
         (0, State::Void, CreateTransferStatus::Created),
     ] {
         let (mut ledger, answer) = risen_after(payment(2));
-        assert_eq!(answer, State::Reserved);
+        assert_eq!(answer.0, State::Reserved);
         assert!(ledger.is_held(CREATE_TRANSFERS, payment(2).as_bytes()));
         plant(Some(Mutant::PromiseForgotten));
         assert!(!ledger.is_held(CREATE_TRANSFERS, payment(2).as_bytes()));
@@ -69,7 +71,7 @@ fn an_open_reservation_holds_its_id_until_it_is_posted_or_voided() {
             posts: posts.into(),
             ..Resolve::default()
         };
-        assert_eq!(state(&mut ledger, RESOLVE, resolve.as_bytes()), end);
+        assert_eq!(state(&mut ledger, RESOLVE, resolve.as_bytes()).0, end);
         assert!(!ledger.is_held(CREATE_TRANSFERS, payment(2).as_bytes()));
         let reply = apply(&mut ledger, 1, CREATE_TRANSFERS, payment(2).as_bytes());
         assert_eq!(
@@ -85,19 +87,25 @@ fn an_open_reservation_holds_its_id_until_it_is_posted_or_voided() {
 }
 
 #[test]
-fn a_refused_reservation_stays_refused_although_its_cause_is_gone() {
-    let is_refused_again = |mutant| {
+fn a_refused_reservation_keeps_its_answer_although_its_cause_is_gone() {
+    let repeats_refusal = |mutant| {
         plant(mutant);
-        let (mut ledger, answer) = risen_after(payment(3));
-        assert_eq!(answer, State::Refused);
+        let (mut ledger, first) = risen_after(payment(3));
+        assert_eq!(
+            first,
+            (
+                State::Refused,
+                CreateTransferStatus::CreditAccountNotFound.number()
+            )
+        );
         apply(
             &mut ledger,
             1,
             CREATE_ACCOUNTS,
             Account::new(3, 1, 1).as_bytes(),
         );
-        reserve(&mut ledger, payment(3)) == State::Refused
+        reserve(&mut ledger, payment(3)) == first
     };
-    assert!(is_refused_again(None));
-    assert!(!is_refused_again(Some(Mutant::RefusalForgotten)));
+    assert!(repeats_refusal(None));
+    assert!(!repeats_refusal(Some(Mutant::RefusalForgotten)));
 }

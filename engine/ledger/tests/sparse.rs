@@ -83,11 +83,14 @@ fn ids_are_indexed_while_they_are_scattered_or_below_those_that_rose_before() {
 
 #[test]
 fn no_id_makes_a_second_transfer_whichever_chapter_has_it() {
-    // With 25,000 transfers all parts of the top-tier index exist, and with 20,000 only some do.
-    for transfers in [25_000, 20_000] {
-        repeat(&mut lived(scattered, 16, transfers), scattered, transfers);
-    }
+    // With 25,000 transfers all parts of the top-tier index exist.
+    repeat(&mut lived(scattered, 16, 25_000), scattered, 25_000);
     repeat(&mut lived(|nth| 2 * nth, 16, 3_000), |nth| 2 * nth, 3_000);
+}
+
+#[test]
+fn no_id_makes_a_second_transfer_while_only_some_parts_of_the_top_tier_index_exist() {
+    repeat(&mut lived(scattered, 16, 20_000), scattered, 20_000);
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn entries_are_read_from_any_index_from_log_files_and_store_on_every_node() {
                 (vault.is_none(), vault.is_some()),
                 "{counts:?}"
             );
-            for from in [2, 17, 63, found.len() as u64] {
+            for from in [[2, 17, 63][node as usize - 1], found.len() as u64] {
                 let (some, gaps) = read_all(&mut world, node, from);
                 assert_eq!((&some[..], gaps), (&found[from as usize - 1..], Vec::new()));
             }

@@ -219,7 +219,8 @@ fn successors(sites: [&str; 3]) -> [u32; 2] {
         let mut world = World::new(3, 1);
         world.set_sites(&sites);
         world.run_for(3 * SECOND);
-        assert_eq!(world.leader(0), Some(1));
+        // A node at a forbidden site gets no entries, so it does not know the leader.
+        assert_eq!(newest_leader(&world), Some(1));
         match is_killed {
             true => world.kill(1, Crash::Everything),
             false => (2..=3).for_each(|other| world.wire.cut(1, other)),

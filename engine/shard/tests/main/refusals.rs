@@ -84,14 +84,14 @@ fn a_log_that_waits_for_files_in_the_making_makes_clients_wait_and_refuses_none(
             assert_eq!(status, Status::Ok);
         }
     };
-    for first in (0..300).step_by(5) {
+    for first in (0..200).step_by(5) {
         taken(&mut world, first..first + 5);
     }
     let refused = world.shard(1).log_stats().storage_full;
     assert!(refused > 0, "its log was never full");
     // When snapshots cannot be written, clients must be refused instead of waiting.
     world.stores[0].set_full(true);
-    let refused = (300..700).any(|number| {
+    let refused = (200..600).any(|number| {
         let id = world.request(1, 0, ADD, &payload(number, 30_000), false);
         // The request that filled the log gets no reply, because its outcome is still open.
         world.run_for(SECOND);

@@ -91,7 +91,7 @@ fn a_crash_at_any_step_of_sealing_leaves_each_entry_in_the_log_or_in_a_file() {
         let mut world = World::retention(1, 1, SMALL, Some(TINY), None);
         world.elect();
         let (mut added, mut sealed) = (0, 0);
-        for crash in 0..30_u64 {
+        for crash in 0..40_u64 {
             let until = world.stores[0].steps() + 1 + (crash * 5 + seed) % 29;
             while world.stores[0].steps() < until {
                 world.add(0, &payload(added, 30_000));
