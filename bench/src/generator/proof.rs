@@ -43,18 +43,9 @@ pub(crate) struct Case<'a> {
     pub(crate) limit: Duration,
 }
 
-/// Verifies a run. Failed checks are part of the result; an error means that a replica did not
-/// answer.
+/// Verifies a run, including its cross-group chains. Failed checks are part of the result; an error
+/// means that a replica did not answer.
 pub(crate) fn prove(
-    case: &Case,
-    observers: &mut Observers,
-    progress: &mut dyn Progress,
-) -> Result<Correctness, BenchError> {
-    prove_with(case, &[], observers, progress).map(|(correctness, _)| correctness)
-}
-
-/// Verifies a run as `prove` does, including its cross-group chains.
-pub(crate) fn prove_with(
     case: &Case,
     chains: &[ChainLog],
     observers: &mut Observers,

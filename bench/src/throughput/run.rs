@@ -8,7 +8,7 @@ use crate::basics::options::Options;
 use crate::basics::progress::{Phase, Progress};
 use crate::basics::worker::check_cancelled;
 use crate::generator::load::Plan;
-use crate::generator::proof::{Case, prove_with};
+use crate::generator::proof::{Case, prove};
 use crate::generator::ruled;
 use crate::generator::setup::{Observers, Watch, await_memory, create_accounts, wait_for_leaders};
 use crate::generator::supervisor::Supervisor;
@@ -349,7 +349,7 @@ fn measure(
         clock,
         limit: options.settle_limit,
     };
-    let (correctness, chains) = prove_with(&case, &loaded.chains, &mut observers, progress)?;
+    let (correctness, chains) = prove(&case, &loaded.chains, &mut observers, progress)?;
     let disk = disk.cloned();
     Ok(Measured {
         loaded,
