@@ -4,7 +4,7 @@
 use raft::ids::{GroupId, NodeId};
 
 use super::size::ByteSize;
-use super::{ConfigError, Io, Layout, Options, RULES};
+use super::{ConfigError, Layout, Options, RULES};
 
 const GOOD: &str = r#"
 cluster = 7

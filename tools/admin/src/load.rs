@@ -12,8 +12,8 @@ use crate::words::thousands;
 /// The key under which a node adds the load of its cores to its published summary.
 pub(crate) const KEY: &str = "load";
 
-/// Reads the load of a node's cores from its published summary. The list is empty if the node runs an
-/// older version or has only just started.
+/// Reads the load of a node's cores from its published summary. The list is empty if the node has
+/// only just started.
 pub(crate) fn of_summary(summary: &Value) -> Vec<CoreLoad> {
     Vec::deserialize(&summary[KEY]).unwrap_or_default()
 }
@@ -22,8 +22,11 @@ pub(crate) fn of_summary(summary: &Value) -> Vec<CoreLoad> {
 /// busiest come first.
 #[derive(Debug, Default, Serialize)]
 pub struct ClusterLoad {
+    /// The load of each node.
     pub nodes: Vec<NodeLoad>,
+    /// The busiest groups.
     pub groups: Vec<GroupLoad>,
+    /// The busiest ledgers.
     pub ledgers: Vec<LedgerLoad>,
     /// The pairs of ledgers within a group that occur in the same linked chains, each with the number
     /// of such chains per second.
@@ -31,29 +34,40 @@ pub struct ClusterLoad {
     pub chains: Vec<([u32; 2], f64)>,
 }
 
+/// The load of one node.
 #[derive(Debug, Serialize)]
 pub struct NodeLoad {
+    /// The node's id.
     pub node: u32,
     /// The rate at which the node's own replicas apply transfers.
     pub transfers_per_second: f64,
+    /// The fraction of its disk that is in use.
     pub disk_used_ratio: f64,
+    /// The load of each core, in their order.
     pub cores: Vec<CoreTotals>,
 }
 
+/// The load of one core.
 #[derive(Debug, Serialize)]
 pub struct CoreTotals {
+    /// The fraction of its time in which the core worked.
     pub busy_ratio: f64,
     /// The fraction of the core's time that was spent on groups that are not in its list of busiest
     /// groups.
     #[serde(skip)]
     pub unlisted_ratio: f64,
+    /// The rate at which the core applies transfers.
     pub transfers_per_second: f64,
 }
 
+/// The load of one group, over all its replicas.
 #[derive(Debug, Serialize)]
 pub struct GroupLoad {
+    /// The group's number.
     pub group: u64,
+    /// The id of the node that leads it.
     pub leader: Option<u32>,
+    /// The rate at which the group applies transfers.
     pub transfers_per_second: f64,
     /// The fraction of a core that each replica needs to apply the group's entries.
     pub apply_ratio: f64,

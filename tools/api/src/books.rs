@@ -152,7 +152,9 @@ pub async fn describe(
 /// The posted sums of an account. They are displayed as its balance, which is the credits minus the debits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Posted {
+    /// The posted debits.
     pub debits: u128,
+    /// The posted credits.
     pub credits: u128,
 }
 

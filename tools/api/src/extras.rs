@@ -1,7 +1,7 @@
 //! Processes the values of a request that cannot be parsed directly into the ledger's fixed-size records: details,
 //! dates and decimal amounts. These values are called *extras*.
 
-use engine::{Details, LedgerClient, LedgerClientError, Transfer, TransferFlags};
+use engine::{Details, LedgerClient, Transfer, TransferFlags};
 use ledger::pieces::Events;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,16 +1,15 @@
 //! Serves the routes that concern a region's rules. They block, so they run on a separate thread.
 
-use engine::{Client, ClientError};
+use engine::Client;
 use ledger::amendment::Amendment;
 use ledger::customers::{Marked, MarkedFilter, Name, TotalUsage, TotalsFilter};
-use net::request::Status;
 use rulebook::stored::ReadError;
 use rulebook::{customers, explanation};
 use serde_json::{Value, json};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::clients::{unavailable, unread};
-use crate::problem::{NOT_FOUND, OUTCOME_UNKNOWN, Problem};
+use crate::problem::{NOT_FOUND, Problem};
 use crate::records::{ID, MARK_FILTER};
 use crate::routes::{Form, Route};
 

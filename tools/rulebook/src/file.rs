@@ -13,7 +13,6 @@ use rules::residency::{Network, Residency, Site};
 use rules::rights::{Right, Rights};
 use rules::version::Version;
 use toml::de::DeTable;
-use transaction::syntax;
 
 use self::values::{Reader, Value};
 use crate::keys;

@@ -1,6 +1,6 @@
 //! Reads the versions of the rules and the audit trail that a cluster has stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use engine::changes::Source;
 use engine::{ClientError, GroupId};

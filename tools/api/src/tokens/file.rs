@@ -166,7 +166,8 @@ pub fn add(
     holder: Holder,
     until: Option<u64>,
 ) -> Result<(String, String), String> {
-    let random = generate(&SystemRandom::new()).map_err(|_| "the system has no random numbers")?;
+    let random = generate::<[u8; 32]>(&SystemRandom::new())
+        .map_err(|_| "the system has no random numbers")?;
     let token = format!("{PREFIX}{}", hex::encode(random.expose()));
     let hash = hex::encode(digest(&token));
     *text += &format!("\n[[token]]\nholder = \"{holder}\"\n");

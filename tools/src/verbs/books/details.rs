@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use engine::{CreateResult, Details, LedgerDefinition, StoredDetails};
-use ledger::detail_lookup::DetailKey;
-use ledger::pieces::Subject;
 use ledger::status::PutStatus;
 
 use tables::attachment::Attachment;
@@ -13,7 +11,7 @@ use tables::notation;
 
 use super::{Connection, for_clap, refuse_value};
 use crate::answer::Answer;
-use crate::catalogue::{cluster, usage};
+use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::client::Ledger;
 use crate::failure::Failure;

@@ -16,7 +16,7 @@ use serde::Serialize;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
-use crate::catalogue::{cluster, cold};
+use crate::catalogue::cold;
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::instants::display_instant;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::{ClientError, GroupId, Transfer};
+use engine::{GroupId, Transfer};
 use ledger::transfer::TransferFlags;
 use zerocopy::IntoBytes;
 
