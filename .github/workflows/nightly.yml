@@ -22,6 +22,7 @@ jobs:
           - nightly simulation
           - nightly upgrades
           - nightly bench
+          - nightly years
           - nightly stores
           - nightly scenario
           - nightly http

@@ -21,6 +21,7 @@ use net::tls::credentials::{Credentials, CredentialsError, Files};
 use net::tls::stream::Reception;
 
 use crate::config::clock::SystemClock;
+use crate::config::miniature;
 use crate::network::tls::folder::Folder;
 pub use crate::network::tls::folder::{
     AUTHORITIES_BYTES_MAX, LIST_BYTES_MAX, PEM_BYTES_MAX, certificate_in, certificate_path,
@@ -28,7 +29,9 @@ pub use crate::network::tls::folder::{
 
 /// How often the files are checked. An error is reported when it is seen twice, because files are
 /// replaced one after the other.
-const LOOK: Duration = Duration::from_secs(4);
+fn look_every() -> Duration {
+    Duration::from_millis(if miniature::is_on() { 250 } else { 4_000 })
+}
 
 /// The reason why a folder of certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -155,7 +158,7 @@ impl Tls {
 /// Checks the files periodically until the last `Tls` handle is dropped.
 fn watch(watched: &Weak<Watched>, end: &Receiver<()>, mut folder: Folder, mut in_force: Files) {
     let mut seen = None;
-    while end.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+    while end.recv_timeout(look_every()) == Err(RecvTimeoutError::Timeout) {
         let Some(watched) = watched.upgrade() else {
             return;
         };

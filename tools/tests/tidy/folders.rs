@@ -27,7 +27,7 @@ const CRATES: [Layers; 4] = [
     },
     Layers {
         root: "engine/ledger/src/",
-        order: "records memory chapter volumes tables execute query legacy persist operations instruction seen \
+        order: "records memory chapter volumes tables execute query replay persist operations instruction seen \
                 ledger commands long_books old_names",
         exempts_tests: true,
     },
