@@ -72,7 +72,8 @@ impl Builder {
         self
     }
 
-    pub(crate) fn chapter_rows(self, chapter_rows: u128) -> Self {
+    pub(crate) fn chapter_rows(self, rows: impl TryInto<u128, Error: std::fmt::Debug>) -> Self {
+        let chapter_rows = rows.try_into().expect("a number of rows");
         Self {
             chapter_rows,
             ..self
