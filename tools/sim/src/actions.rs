@@ -1,9 +1,8 @@
 //! The actions of an operator on single nodes, which the simulator draws at random along with the
 //! faults.
 //!
-//! - Actions are drawn from seed [`FIRST_SEED`] on, so that lower seeds keep their faults.
-//! - [`Kind`] is a released enum that cannot grow. An action is therefore allowed in the runs that
-//!   allow the kind of fault that it resembles most.
+//! A world has actions if it has the trait `actions`. Each action is allowed in the runs that allow
+//! the kind of fault that it resembles most.
 
 pub(crate) mod cores;
 mod repairs;
@@ -12,7 +11,6 @@ mod twin;
 
 use std::collections::BTreeMap;
 
-use shard::entry::LEVEL;
 use shard::setup::Accepted;
 use wal::Shortage;
 
@@ -22,12 +20,9 @@ use crate::chance::Chance;
 use crate::faults::{Kind, Undo};
 use crate::health_judge::HealthJudge;
 use crate::node::Ending;
+use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::World;
-
-/// The lowest seed whose runs have operator actions, and check the reported health and the format
-/// levels.
-pub const FIRST_SEED: u64 = 9_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
@@ -42,7 +37,6 @@ const IDLE_NS: u64 = 6 * SECOND;
 
 /// Something that an operator does, or a failure that needs more than one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Action {
     /// Some nodes of a cluster are stopped, and their folders are moved to other disks.
     MoveFolders,
@@ -55,8 +49,7 @@ pub enum Action {
     /// All nodes of a cluster die, and each finds a different chapter (an immutable state file) of one
     /// group damaged.
     BadChapters,
-    /// The disks of all nodes of a cluster are replaced in turn, and formatted by the newest
-    /// version.
+    /// The disks of all nodes of a cluster are replaced in turn.
     ReplaceDisks,
     /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
     HangDisks,
@@ -105,28 +98,14 @@ impl Action {
 }
 
 /// The command-line flags and resource limits of a node's next start.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Flags {
     pub(crate) is_disk_lost: bool,
     accepts_loss: bool,
-    /// The format level of the release that formatted the node's folder.
-    pub(crate) level: u8,
     /// The resource that runs out, and the number of files that can be opened before it does.
     shortage: Option<(Shortage, u64)>,
     /// The number of cores, if the operator has set one.
     cores: Option<u16>,
-}
-
-impl Default for Flags {
-    fn default() -> Self {
-        Self {
-            is_disk_lost: false,
-            accepts_loss: false,
-            level: LEVEL,
-            shortage: None,
-            cores: None,
-        }
-    }
 }
 
 impl Flags {
@@ -158,27 +137,11 @@ pub(crate) struct Actions {
 
 impl World {
     pub(crate) fn has_actions(&self) -> bool {
-        self.plan.seed >= FIRST_SEED && !self.plan.has_store_losses()
+        self.plan.has(Trait::Actions)
     }
 
     fn allows(&self, action: Action) -> bool {
         self.has_actions() && self.plan.asked.faults.contains(&action.comes_with())
-    }
-
-    /// Returns the format level with which the clusters of this run were formatted. Half of the runs
-    /// that replace disks use the previous level, unless they have membership changes, which set a
-    /// level. Runs whose cross-group transactions use the older protocol with reservations have
-    /// level 4.
-    pub(crate) fn founding_level(&self) -> u8 {
-        let plan = &self.plan;
-        if plan.has_reservations() {
-            return raft::levels::SPARSE_LEVEL;
-        }
-        let is_older = self.allows(Action::ReplaceDisks)
-            && !plan.has_stack()
-            && !plan.swarm.kinds.iter().any(|kind| kind.is_of_nodes())
-            && Chance::named(plan.seed, "founding level").permille(500);
-        LEVEL - u8::from(is_older)
     }
 
     /// Starts the nodes of a new world. In some runs the last founding node starts after the first
@@ -190,7 +153,6 @@ impl World {
         let has_late = self.allows(Action::ReplaceDisks) && is_plain && chance.permille(400);
         let late = has_late.then(|| self.nodes[0].founders - 1);
         for node in 0..self.nodes.len() {
-            self.nodes[node].flags.level = self.founding_level();
             if late == Some(node) {
                 self.later(SECOND + chance.below(SECOND), Undo::Restart(node));
                 self.stir(Kind::Lull, node, IDLE_NS);

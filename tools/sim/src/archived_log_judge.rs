@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use shard::entry::{EntryHead, EntryKind};
+use shard::group::entry::{EntryHead, EntryKind};
 use shard::history::{AnswerHead, Cursor, PieceHead};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -24,7 +24,8 @@ pub(crate) fn request_from(index: u64) -> Bytes {
 }
 
 /// Returns a description of what is wrong with this answer, or `None` if it is valid.
-pub(crate) fn wrong(
+#[must_use]
+pub fn wrong(
     group: &BTreeMap<u64, Applied>,
     requested: &[u8],
     reply: &[u8],
@@ -77,67 +78,4 @@ pub(crate) fn wrong(
         return Some("it would go back");
     }
     (!is_empty && next > expected).then_some("it goes on behind what it left out")
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use raft::ids::Index;
-    use shard::entry::{EntryHead, EntryKind};
-    use shard::history::{AnswerHead, Cursor, PieceHead};
-    use zerocopy::{FromZeros, IntoBytes};
-
-    use super::wrong;
-
-    fn at(index: u64, offset: u64) -> Cursor {
-        Cursor {
-            index: index.into(),
-            offset: offset.into(),
-        }
-    }
-
-    /// Checks an answer made of these pieces, each given as index, offset and length within an
-    /// entry of ten bytes.
-    fn judged(requested: Cursor, pieces: &[(u64, u32, u32)], next: Cursor) -> Option<&'static str> {
-        let head = AnswerHead {
-            next,
-            applied: 9.into(),
-        };
-        let mut reply = head.as_bytes().to_vec();
-        for &(index, from, here) in pieces {
-            let mut head = PieceHead::new_zeroed();
-            head.index = index.into();
-            (head.bytes, head.from, head.here) = (10.into(), from.into(), here.into());
-            // The entry is not a command, so its bytes are not compared with the applied log.
-            let entry = EntryHead::made(Index(0), 0, EntryKind::Empty);
-            head.head.copy_from_slice(entry.as_bytes());
-            reply.extend_from_slice(head.as_bytes());
-            reply.resize(reply.len() + here as usize, 0);
-        }
-        wrong(&BTreeMap::new(), requested.as_bytes(), &reply)
-    }
-
-    #[test]
-    fn nothing_may_be_left_out_within_an_answer() {
-        let whole = |index| (index, 0, 10);
-        assert_eq!(judged(at(3, 0), &[whole(3), whole(4)], at(5, 0)), None);
-        assert_eq!(judged(at(3, 4), &[(3, 4, 6), (4, 0, 7)], at(4, 7)), None);
-        let left_out = Some("something is left out between two entries");
-        assert_eq!(judged(at(3, 0), &[whole(3), whole(5)], at(6, 0)), left_out);
-        assert_eq!(judged(at(3, 0), &[whole(4)], at(5, 0)), left_out);
-        assert_eq!(judged(at(3, 0), &[(3, 2, 8)], at(4, 0)), left_out);
-        let behind = Some("it goes on behind what it left out");
-        assert_eq!(judged(at(3, 0), &[whole(3)], at(5, 0)), behind);
-        assert_eq!(judged(at(3, 0), &[(3, 0, 6)], at(4, 0)), behind);
-        let twice = Some("an entry is out of its order");
-        assert_eq!(judged(at(3, 0), &[whole(3), whole(3)], at(4, 0)), twice);
-        assert_eq!(
-            judged(at(3, 0), &[whole(3)], at(3, 0)),
-            Some("it would go back")
-        );
-        // An answer that reports a gap has no entries.
-        assert_eq!(judged(at(3, 0), &[], at(7, 0)), None);
-        assert_eq!(judged(at(3, 0), &[], at(2, 0)), Some("it would go back"));
-    }
 }

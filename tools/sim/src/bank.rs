@@ -6,7 +6,6 @@
 //!   small and large batches.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use bytes::Bytes;
 use ledger::account::{Account, AccountFlags};
@@ -25,15 +24,15 @@ use crate::archived_log_judge;
 use crate::chance::Chance;
 use crate::history::{Done, Request};
 use crate::machine::is_write;
+use crate::traits::{Trait, Traits};
 use crate::verdict::Scope;
 
 /// The number of accounts in each group.
 const ACCOUNTS: u64 = 12;
 /// The maximum length of each list of past requests or transfers that a client keeps for a group.
 const REMEMBERED: usize = 64;
-/// The seeds whose account lookups are so long that a replica executes them in several slices.
-/// Other seeds are left unchanged, so that their recorded runs stay reproducible.
-const LONG_LOOKUPS: Range<u64> = 8_000_100..9_000_000;
+/// The most ids in a lookup that a replica executes in several slices.
+const LONG_LOOKUP_IDS: u64 = 200;
 
 /// The generator of `bank` requests. There is one per client.
 #[derive(Debug)]
@@ -44,13 +43,8 @@ pub struct BankWorkload {
     groups: u64,
     requests: u64,
     transfers: u64,
-    /// True if the client occasionally changes credit limits. Only one seed in four does, so that
-    /// the recorded runs of the other seeds stay reproducible.
-    changes_limits: bool,
     /// The maximum number of ids in a lookup of accounts.
     lookup_ids_max: u64,
-    /// True if the client occasionally registers a session.
-    pub registers: bool,
     groups_known: BTreeMap<u64, GroupKnowledge>,
 }
 
@@ -70,7 +64,7 @@ struct GroupKnowledge {
 impl BankWorkload {
     /// Creates the workload for one client of a cluster.
     #[must_use]
-    pub fn new(client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
+    pub fn new(client: usize, cluster: usize, groups: u64, seed: u64, traits: Traits) -> Self {
         let chance = Chance::named(seed.wrapping_add(client as u64), "teller");
         Self {
             chance,
@@ -79,12 +73,10 @@ impl BankWorkload {
             groups,
             requests: 0,
             transfers: 0,
-            changes_limits: seed % 4 == 3,
-            lookup_ids_max: match LONG_LOOKUPS.contains(&seed) {
-                true => 200,
+            lookup_ids_max: match traits.has(Trait::LongLookups) {
+                true => LONG_LOOKUP_IDS,
                 false => ACCOUNTS,
             },
-            registers: false,
             groups_known: BTreeMap::new(),
         }
     }
@@ -100,7 +92,10 @@ impl BankWorkload {
         let has_accounts = self.groups_known.entry(group).or_default().has_accounts;
         let draw = self.chance.below(100);
         let (operation, payload) = match draw {
-            _ if !has_accounts => (operation::CREATE_ACCOUNTS, accounts(group)),
+            _ if !has_accounts => (
+                operation::CREATE_ACCOUNTS,
+                accounts(group, self.ledger(group)),
+            ),
             0..=54 => (operation::CREATE_TRANSFERS, self.batch(group, 4)),
             55..=57 => (operation::CREATE_TRANSFERS, self.batch(group, 120)),
             58..=71 => (operation::LOOKUP_ACCOUNTS, self.account_ids(group)),
@@ -110,12 +105,12 @@ impl BankWorkload {
                 ENTRIES,
                 archived_log_judge::request_from(self.old_index(group)),
             ),
-            88 if self.registers && group == 0 => {
+            88 if group == 0 => {
                 let origin = self.client as u32 % 3;
                 (REGISTER, Bytes::copy_from_slice(&origin.to_le_bytes()))
             }
-            89 if self.changes_limits => (operation::SET_CREDIT_LIMITS, self.limit(group)),
-            88..=89 => (operation::PULSE, Bytes::new()),
+            88 => (operation::PULSE, Bytes::new()),
+            89 => (operation::SET_CREDIT_LIMITS, self.limit(group)),
             _ => self.again(group),
         };
         let mut request = self.request(group, operation, payload);
@@ -171,7 +166,10 @@ impl BankWorkload {
     fn again(&mut self, group: u64) -> (u8, Bytes) {
         let written = &self.groups_known.entry(group).or_default().written;
         if written.is_empty() {
-            return (operation::CREATE_ACCOUNTS, accounts(group));
+            return (
+                operation::CREATE_ACCOUNTS,
+                accounts(group, self.ledger(group)),
+            );
         }
         written[self.chance.place(written.len())].clone()
     }
@@ -190,10 +188,16 @@ impl BankWorkload {
             id: U128::new(self.event_id(group)),
             account_id: U128::new(account_id(group, u64::from(self.chance.permille(100)))),
             amount: U128::new(u128::from(self.chance.below(5_000))),
-            ledger: U32::new(1),
+            ledger: self.ledger(group),
             ..CreditLimit::default()
         };
         Bytes::copy_from_slice(change.as_bytes())
+    }
+
+    /// Returns a group's ledger. A ledger belongs to the group with its number modulo the number of
+    /// groups.
+    fn ledger(&self, group: u64) -> U32 {
+        U32::new((self.groups + group) as u32)
     }
 
     /// Returns the id of the newest transfer or credit limit change.
@@ -235,7 +239,7 @@ impl BankWorkload {
 
     fn transfer(&mut self, group: u64) -> Transfer {
         self.transfers += 1;
-        let id = self.event_id(group);
+        let (id, ledger) = (self.event_id(group), self.ledger(group));
         let chance = &mut self.chance;
         let debit = chance.below(ACCOUNTS);
         // Occasionally both accounts are the same, so that the ledger refuses the transfer.
@@ -246,7 +250,7 @@ impl BankWorkload {
             credit_account_id: U128::new(account_id(group, credit)),
             amount: U128::new(u128::from(chance.between(1, 1000))),
             user_data_64: U64::new(chance.roll()),
-            ledger: U32::new(1),
+            ledger,
             code: U16::new(7),
             ..Transfer::default()
         };
@@ -307,10 +311,10 @@ fn account_id(group: u64, number: u64) -> u128 {
 }
 
 /// Returns the request body that creates a group's accounts. One of them may not be overdrawn.
-fn accounts(group: u64) -> Bytes {
+fn accounts(group: u64, ledger: U32) -> Bytes {
     let account = |number| Account {
         id: U128::new(account_id(group, number)),
-        ledger: U32::new(1),
+        ledger,
         code: U16::new(3),
         flags: U16::new(match number {
             0 => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.0,

@@ -27,8 +27,8 @@ const STATE_BYTES_PER_BYTE: u64 = 3;
 
 /// Returns the budget of a state machine whose group has committed `agreed_bytes` of commands.
 const fn of_state(plan: &Plan, agreed_bytes: u64) -> u64 {
-    // At format level 4, an event of a cross-group transaction is stored twice: as a reservation, and
-    // as the transfer that ends the reservation.
+    // An event of a cross-group transaction is held twice: as an intent, and as the transfer that
+    // posts it.
     let rows = match plan.asked.workload {
         Workload::Chains => 2,
         _ => 1,

@@ -19,7 +19,6 @@ use raft::state_machine::Command;
 
 pub(crate) use self::books::Books;
 pub use self::watched::{Flaw, Watched};
-use crate::build::Met;
 use crate::verdict::{Broken, Scope};
 
 /// The hashes of a command's reply, and of the state after it.
@@ -62,9 +61,6 @@ struct Inner {
     broken: Option<Broken>,
     applications: u64,
     now: u64,
-    /// The number of old snapshots that the newer version read, and of new snapshots that the older
-    /// version refused.
-    met: [u64; 2],
 }
 
 /// The applied log of all groups of all clusters. Clones share the same log.
@@ -89,13 +85,6 @@ impl Chronicle {
         self.0.borrow().applications
     }
 
-    /// Returns how often the newer version read an old snapshot, and how often the older version
-    /// refused a new one.
-    #[must_use]
-    pub fn met(&self) -> [u64; 2] {
-        self.0.borrow().met
-    }
-
     /// Returns the total size of the group's commands that any replica has applied.
     #[must_use]
     pub fn agreed_bytes(&self, scope: Scope) -> u64 {
@@ -112,14 +101,6 @@ impl Chronicle {
             .filter(|(scope, _)| scope.cluster == cluster)
         {
             group.retain(|_, applied| applied.seen_at < since);
-        }
-    }
-
-    fn meet(&self, met: Option<Met>) {
-        match met {
-            Some(Met::ReadOlder) => self.0.borrow_mut().met[0] += 1,
-            Some(Met::RefusedNewer) => self.0.borrow_mut().met[1] += 1,
-            None => {}
         }
     }
 

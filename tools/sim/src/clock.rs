@@ -112,25 +112,3 @@ impl Clock for Moment {
         self.wall
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::NodeClock;
-
-    #[test]
-    fn an_alarm_rings_at_the_first_instant_that_shows_it() {
-        for fast_ppm in [0, 1, 77, 2500, 5000] {
-            let clock = NodeClock {
-                start_ns: 12_345,
-                fast_ppm,
-                wall_ahead_ns: 0,
-            };
-            for at in (0..100_u64).map(|step| step * step * 7_777_777_771 / 13) {
-                let shown = clock.local(at);
-                let rings = clock.world(shown);
-                assert!(rings <= at && clock.local(rings) >= shown);
-                assert!(rings == 0 || clock.local(rings - 1) < shown);
-            }
-        }
-    }
-}

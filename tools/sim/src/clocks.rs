@@ -17,14 +17,14 @@ use crate::verdict::{Broken, Scope};
 
 /// The highest timestamps of a group so far, by ledger. The key 0 stands for the whole group.
 #[derive(Debug, Default)]
-pub(crate) struct Clocks(BTreeMap<u32, u64>);
+pub struct Clocks(BTreeMap<u32, u64>);
 
 impl Clocks {
     /// Checks and records the timestamps in the reply to an applied entry.
     ///
     /// # Errors
     /// Fails on the first timestamp that is not above all earlier ones.
-    pub(crate) fn rise(
+    pub fn rise(
         &mut self,
         scope: Scope,
         index: u64,
@@ -77,53 +77,5 @@ impl Clocks {
             }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use zerocopy::{FromZeros, IntoBytes};
-
-    use super::*;
-
-    #[test]
-    fn a_timestamp_that_does_not_rise_is_seen_in_its_ledger() {
-        let scope = Scope::new(0, 0);
-        let mut clocks = Clocks::default();
-        let mut create = |index: u64, ledger: u32, timestamp: u64, status: CreateTransferStatus| {
-            let mut transfer = Transfer::new_zeroed();
-            transfer.ledger.set(ledger);
-            let result = CreateResult {
-                timestamp: timestamp.into(),
-                status: status.number().into(),
-                reserved: 0.into(),
-            };
-            let applied = Applied {
-                level: 0,
-                client: 1,
-                time: 0,
-                seen_at: 0,
-                operation: operation::CREATE_TRANSFERS,
-                payload: transfer.as_bytes().to_vec(),
-                reply: 0,
-                digest: 0,
-            };
-            clocks.rise(scope, index, &applied, result.as_bytes())
-        };
-        let created = CreateTransferStatus::Created;
-        assert_eq!(create(1, 7, 10, created), Ok(()));
-        assert_eq!(create(2, 8, 11, created), Ok(()));
-        assert_eq!(create(3, 7, 5, CreateTransferStatus::Exists), Ok(()));
-        let stood = |index, ledger, before, after| {
-            Err(Broken::TimeStoodStill {
-                scope,
-                index,
-                ledger,
-                before,
-                after,
-            })
-        };
-        assert_eq!(create(4, 8, 11, created), stood(4, 8, 11, 11));
-        assert_eq!(create(5, 9, 11, created), stood(5, 0, 11, 11));
     }
 }

@@ -12,6 +12,7 @@ use raft::requests::MembershipChange;
 
 use crate::damage::survives;
 use crate::faults::Kind;
+use crate::traits::Trait;
 use crate::verdict::Scope;
 use crate::world::World;
 
@@ -23,7 +24,7 @@ impl World {
     /// Issues a command of this kind to a random group of the node's cluster. Returns whether the
     /// leader accepted it.
     pub(crate) fn command(&mut self, kind: Kind, node: usize) -> bool {
-        if self.plan.has_pools() && kind != Kind::Transfer {
+        if self.plan.asked.has_pools() && kind != Kind::Transfer {
             return self.change_pool(kind, node);
         }
         let group = self.random.below(self.nodes[node].groups);
@@ -52,7 +53,7 @@ impl World {
             return false;
         }
         let mut damaged = self.damaged_of(scope.cluster);
-        if self.plan.has_stack_seed() && self.scattered.contains(&scope.cluster) {
+        if self.plan.has(Trait::Regions) && self.scattered.contains(&scope.cluster) {
             // A restored node that is down or has just started may still find that it has lost its votes.
             let unconfirmed = members.iter().filter(|member| !self.is_whole(**member));
             damaged.extend(unconfirmed.map(|member| self.nodes[*member].id));

@@ -75,10 +75,6 @@ named_enum! {
     ToldFromStore "told-from-store",
     /// A group has the voters that an operator requested, including nodes with new ids.
     Redrawn "voters-redrawn",
-    /// A node read a snapshot that an older version wrote.
-    OlderSnapshot "older-snapshot-read",
-    /// A node refused a snapshot that a newer version wrote.
-    NewerSnapshot "newer-snapshot-refused",
     /// A group is moving to a set of voters that is disjoint from its previous one.
     Moved "group-moved",
     /// A quorum answered a read while its group had no leader.

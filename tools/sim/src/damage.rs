@@ -44,11 +44,6 @@ fn byte_of(disk: &MemoryDisk, slot: u32, byte: u64) -> Option<u8> {
     value
 }
 
-/// The lowest seed whose runs also truncate, remove and exchange single files, and scatter damage
-/// in clusters that keep an archived log. Lower seeds do not, so their recorded runs stay
-/// reproducible.
-pub(crate) const PARTIAL_LOSSES: u64 = 6_000_000;
-
 /// The number of attempts to find a write on the disk that may be damaged.
 const TRIES: usize = 8;
 
@@ -213,7 +208,7 @@ impl World {
             self.remembering.insert(node);
         }
         self.strike(node, Ending::Killed);
-        match self.variant(3) {
+        match self.random.place(3) {
             0 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(0)),
             // This is how the file device presents a file that is too short.
             1 => disk.edit(slot, |bytes| bytes[offset as usize..].fill(UNREADABLE)),
@@ -269,21 +264,12 @@ impl World {
         self.remembering.contains(&node)
     }
 
-    /// Chooses one of `forms` variants of a data loss. Variant 0 is the basic one, which low seeds
-    /// always get.
-    fn variant(&mut self, forms: usize) -> usize {
-        match self.plan.seed {
-            ..PARTIAL_LOSSES => 0,
-            _ => self.random.place(forms),
-        }
-    }
-
     /// Replaces a node's data without notifying the node: all its disks, the disk of one core, or
     /// only the archive files of one core.
     fn give(&mut self, node: usize, disks: Vec<Disk>) {
         self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
-        let (form, core) = (self.variant(3), self.variant(disks.len()));
+        let (form, core) = (self.random.place(3), self.random.place(disks.len()));
         // A copy from before the node's number of cores changed can only replace all disks at once.
         let form = if disks.len() == self.nodes[node].disks.len() {
             form

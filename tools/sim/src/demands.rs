@@ -13,17 +13,15 @@ use crate::faults::Kind;
 use crate::history::Done;
 use crate::machine::Workload;
 use crate::node::Node;
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
-
-/// The lowest seed in which clients of the ledger also use consistency options. Lower seeds do not,
-/// so their recorded runs stay reproducible.
-pub const DEMANDING: u64 = 4_000_000;
 
 impl World {
     pub(crate) fn let_clients_demand(&mut self) {
         let plan = &self.plan;
-        if matches!(plan.asked.workload, Workload::Bank | Workload::Chains) && plan.seed < DEMANDING
+        if matches!(plan.asked.workload, Workload::Bank | Workload::Chains)
+            && !plan.has(Trait::Demands)
         {
             return;
         }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use crate::chance::Chance;
 use crate::network::Machine;
-use crate::old_names::former;
 
 const MILLISECOND: u64 = 1_000_000;
 
@@ -141,7 +140,8 @@ named_enum! {
     /// A group moves to other nodes of its cluster, as far as there are nodes that were never
     /// removed from it.
     MoveGroup "move-group",
-    /// A node is upgraded to a version that writes snapshots in a newer format.
+    /// All nodes of a cluster that writes an old format level are stopped, and start with the current
+    /// one. Only the world `rise` has such a cluster.
     Upgrade "upgrade",
     /// The end of a log is zeroed, truncated or deleted while its node is down.
     ErasedEnd "erased-end",
@@ -254,8 +254,7 @@ impl Swarm {
     pub fn draw(allowed: &[Kind], seed: u64) -> Self {
         let mut chance = Chance::named(seed, "swarm");
         let odds = chance.pick(&[150, 400, 700]);
-        // Some kinds use a separate random stream, so that they do not change the other choices of
-        // recorded seeds.
+        // Some kinds have odds of their own.
         let mut apart = Chance::named(seed, "quiet rot");
         let mut kinds: Vec<Kind> = allowed
             .iter()
@@ -295,7 +294,7 @@ pub fn parse(list: &str) -> Result<Vec<Kind>, String> {
                 let found = Kind::ALL
                     .iter()
                     .copied()
-                    .find(|kind| former(kind.name()) == former(name.trim()));
+                    .find(|kind| kind.name() == name.trim());
                 let names: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
                 found.ok_or_else(|| {
                     format!(

@@ -15,7 +15,6 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::Transfer;
 use net::request::Consistency;
 use raft::ids::Index;
-use raft::levels::Features;
 use raft::state_machine::{Asker, Command, StateMachine};
 use shard::history::ENTRIES;
 use xxhash_rust::xxh3::xxh3_64;
@@ -25,15 +24,15 @@ use zerocopy::IntoBytes;
 use crate::chronicle::{Applied, Chronicle};
 use crate::clocks::Clocks;
 use crate::history::{Done, History};
-use crate::machine::{Machine, Model, Workload, is_write};
-use crate::reckoning;
+use crate::machine::{Machine, is_write};
+use crate::plan::Plan;
 use crate::verdict::{Broken, Scope};
 
 /// Runs all checks that need only the applied log and the clients' history.
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(), Broken> {
+pub fn judge(plan: &Plan, chronicle: &Chronicle, history: &History) -> Result<(), Broken> {
     let mut done: BTreeMap<Scope, Vec<&Done>> = BTreeMap::new();
     for one in &history.done {
         done.entry(one.request.scope).or_default().push(one);
@@ -41,20 +40,20 @@ pub fn judge(model: Model, chronicle: &Chronicle, history: &History) -> Result<(
     chronicle.read(|groups| {
         let none = BTreeMap::new();
         for (scope, group) in groups {
-            redo(model, *scope, group)?;
+            redo(plan, *scope, group)?;
         }
         for (scope, done) in &mut done {
             let group = groups.get(scope).unwrap_or(&none);
             real_time(*scope, done)?;
-            answers(model, *scope, group, done)?;
+            answers(plan, *scope, group, done)?;
         }
         refusals(groups, history)
     })
 }
 
 /// Replays a group's log from the beginning, and checks that it gives the same states and replies.
-fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<(), Broken> {
-    let mut machine = Machine::new(model, scope.group);
+fn redo(plan: &Plan, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<(), Broken> {
+    let mut machine = empty_machine(plan, scope);
     let (mut reply, mut clocks) = (Vec::new(), Clocks::default());
     for (index, applied) in group {
         apply(&mut machine, *index, applied, &mut reply);
@@ -75,10 +74,12 @@ fn redo(model: Model, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<()
             node: usize::MAX,
         });
     }
-    if model.workload == Workload::Bank {
-        reckoning::judge(scope, group, ledger)?;
-    }
     Ok(())
+}
+
+fn empty_machine(plan: &Plan, scope: Scope) -> Machine {
+    let groups = plan.founding_groups(scope.cluster);
+    Machine::reference(plan.asked.workload, scope.group, groups)
 }
 
 fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u8>) {
@@ -95,7 +96,7 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
     };
     if let Some(kept) = machine
         .kept_mut()
-        .filter(|_| Features::of(applied.level).lanes)
+        .filter(|kept| kept.level() < applied.level)
     {
         kept.raise(applied.level);
     }
@@ -104,13 +105,13 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
 
 /// Checks that every answer equals what the replayed log gives at the answer's index.
 fn answers(
-    model: Model,
+    plan: &Plan,
     scope: Scope,
     group: &BTreeMap<u64, Applied>,
     done: &mut [&Done],
 ) -> Result<(), Broken> {
     done.sort_by_key(|done| (done.index, !is_write(done.request.operation)));
-    let mut machine = Machine::new(model, scope.group);
+    let mut machine = empty_machine(plan, scope);
     let mut entries = group.iter().peekable();
     let (mut reply, mut last) = (Vec::new(), 0);
     for done in done.iter() {

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use admin::cluster::{self, Cluster, Page, Silence};
 use admin::readiness::Readiness;
-use raft::state_machine::StateMachine;
 use shard::clock::Clock;
 use shard::metrics::report::CoreReport;
 
@@ -21,9 +20,6 @@ use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
 const SECOND: u64 = 1_000_000_000;
-/// The time for which a cluster must have been healthy before its groups must have reached the
-/// feature level with which they were formatted.
-const LEVEL_NS: u64 = 2 * SECOND;
 
 /// The health reports so far and the writes that are waiting. There is one per world.
 #[derive(Default)]
@@ -88,7 +84,7 @@ impl World {
                 "health is truthful: {scope}: {verdict}, and a write has waited for {waited_ms} ms"
             )));
         }
-        self.judge_levels()
+        Ok(())
     }
 
     /// Returns whether `status` said healthy at the last check.
@@ -186,37 +182,6 @@ impl World {
         cluster::judge(&Vec::from_iter(
             self.nodes_of(cluster).into_iter().map(query),
         ))
-    }
-
-    /// Checks that no group exceeds the level with which it was founded, and that the state
-    /// machines of a healthy cluster have reached that level.
-    fn judge_levels(&self) -> Result<(), Broken> {
-        let founded = self.founding_level();
-        for node in &self.nodes {
-            let healthy_since = self.actions.health.healthy_since.get(&node.cluster);
-            // A restored cluster is exempt. It has the feature level of its backup, which may have
-            // been made before the original cluster reached its initial level.
-            let is_due = healthy_since.is_some_and(|since| self.now - since >= LEVEL_NS)
-                && node.cluster_number == crate::node::cluster_id(node.cluster);
-            for replica in node.replicas() {
-                // A replica that lags, or has not joined its group, may lack the entry with the level.
-                let (cluster, group) = (node.cluster, replica.group.0);
-                let peers = self.replicas_of(Scope { cluster, group });
-                let newest = peers.map(|peer| peer.applied.0).max().unwrap_or(0);
-                let has_state = replica.applied.0 >= newest.max(1) && !replica.is_void;
-                let has_levels = replica.machine.machine().kept().is_some() && has_state;
-                let level = match replica.machine.level() {
-                    _ if replica.writes > founded => replica.writes,
-                    level if level < founded && is_due && has_levels => level,
-                    _ => continue,
-                };
-                return Err(Broken::Panicked(format!(
-                    "levels follow orders: group {} of node {} has level {level}, and was founded with {founded}",
-                    replica.group, node.number
-                )));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -17,6 +17,7 @@ use crate::chance::Chance;
 use crate::machine::SMALL_CHAPTER_ROWS;
 use crate::node::Node;
 use crate::plan::Plan;
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -47,12 +48,12 @@ fn broken(promise: &str, scope: Scope, how: &str) -> Broken {
 /// Returns the limit, in bytes, on the old history that a node of this run keeps on its disk, or `None`
 /// if there is no limit.
 pub(crate) fn disk_limit(plan: &Plan, node: usize) -> Option<u64> {
-    if plan.has_store_losses() {
+    if plan.has(Trait::StoreLosses) {
         return Some(crate::stack::stores::disk_limit(plan, node));
     }
     let limits = [None, Some(0), Some(0), Some(200 << 10)];
     let limit = Chance::named(plan.seed, "old history").pick(&limits);
-    limit.filter(|_| plan.has_horizon() && plan.has_backup())
+    limit.filter(|_| plan.has(Trait::Horizon) && plan.has_backup())
 }
 
 const fn is_chapter(name: &Name) -> bool {
@@ -94,7 +95,7 @@ impl World {
     /// Checks the chapters that have left the disks since the last call, and sometimes damages a file.
     pub(crate) fn watch_old_history(&mut self) -> Result<(), Broken> {
         for number in (0..self.nodes.len())
-            .filter(|_| self.plan.has_horizon())
+            .filter(|_| self.plan.has(Trait::Horizon))
             .collect::<Vec<_>>()
         {
             let node = &self.nodes[number];
@@ -102,7 +103,7 @@ impl World {
             let before = self.sealed_judges.old_chapters.insert(number, old);
             let gone = &before.unwrap_or_default() - &node.chapters();
             let has_moved = |name: &Name| {
-                self.plan.has_pools()
+                self.plan.asked.has_pools()
                     && self
                         .nodes_of(node.cluster)
                         .iter()
@@ -147,7 +148,7 @@ impl World {
 
     /// Waits until the old history of every group is where it should be.
     pub(crate) fn judge_old_history(&mut self) -> Result<(), Broken> {
-        if !self.plan.has_horizon() {
+        if !self.plan.has(Trait::Horizon) {
             return Ok(());
         }
         let (scopes, until) = (Vec::from_iter(self.scopes()), self.now + SETTLED_NS);
@@ -175,8 +176,7 @@ impl World {
         nodes.retain(|node| members.as_ref().is_none_or(|all| all.contains(&node.id)));
         let (mut copies, mut rows) = (BTreeMap::<u64, usize>::new(), 0);
         for node in &nodes {
-            // A group whose feature level is too low keeps all history in memory, and has no
-            // report.
+            // A replica that has applied no entry has no report.
             let Some(report) = node.old_history(scope) else {
                 continue;
             };
@@ -187,7 +187,7 @@ impl World {
             }
         }
         let is_kept = |number: &u64| {
-            let name = shard::manifest::chapter_name(scope.group, *number);
+            let name = shard::group::manifest::chapter_name(scope.group, *number);
             copies.get(number).is_some_and(|it| 2 * it > nodes.len()) || nodes[0].is_stored(name)
         };
         let end = copies.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -218,7 +218,7 @@ impl World {
             .iter()
             .filter(|one| !one.is_vacant())
             .count();
-        let groups = match self.plan.has_pools() {
+        let groups = match self.plan.asked.has_pools() {
             true => node.groups.min((on_core * node.cores.len()) as u64),
             false => node.groups,
         };

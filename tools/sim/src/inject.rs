@@ -262,16 +262,6 @@ impl World {
         Ok(())
     }
 
-    /// Ends the node's process so that it restarts with the newer version. Returns false if it
-    /// already runs that version.
-    fn upgrade(&mut self, node: usize) -> bool {
-        let is_older = std::mem::take(&mut self.nodes[node].is_older);
-        if is_older {
-            self.end(node, Ending::Killed, "is given a newer program");
-        }
-        is_older
-    }
-
     pub(crate) fn pause(&mut self, node: usize, lasts: u64) {
         let until = &mut self.nodes[node].paused_until;
         *until = (*until).max(self.now + lasts);

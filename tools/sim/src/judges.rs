@@ -14,7 +14,7 @@ use raft::effects::Role;
 use raft::ids::{GroupId, Index, NodeId};
 use raft::invariants::{RaftInvariants, Violation};
 use raft::raft::Raft;
-use shard::replica::Replica;
+use shard::group::replica::Replica;
 
 use crate::coverage::{Coverage, sometimes};
 use crate::kept::Kept;

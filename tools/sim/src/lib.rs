@@ -2,6 +2,7 @@
 //! networks and clocks.
 //!
 //! ```text
+//! setup, worlds, traits     the flags of a run, and the worlds that they can name
 //! run                       runs one seed from the first event to the result
 //!   world, inject           events in simulated time; injects and ends faults
 //!     node      client      the process under test; its clients
@@ -11,7 +12,8 @@
 //!     key_provider          the encryption keys of its objects
 //!   stack                   gateways, sessions, peering, backups and operators, with checkers
 //!   actions                 operator actions on single nodes
-//!   health_judge            checks `status`, `/ready` and the levels of groups
+//!   health_judge            checks `status` and `/ready`
+//!   rise                    upgrades a cluster from an old format level
 //!   judges, chronicle       check Raft and the state machines after every turn
 //!     kept                  the durable state that a replica must have after a restart
 //!   budgets                 checks the memory use of processes and state machines
@@ -27,8 +29,8 @@
 //! exam                      tests the checkers with planted bugs
 //! ```
 //!
-//! A *world* is one simulated system: a topology, a workload and a set of faults. A *judge* is a
-//! checker.
+//! A *world* is one simulated system: a topology, a workload, a set of faults and some traits. A
+//! *judge* is a checker.
 //!
 //! - The code under test is the production code. Only its I/O interfaces are simulated.
 //! - The same seed and the same binary give the same run, event for event.
@@ -36,18 +38,15 @@
 //! `docs/internals/simulation.md` explains how to use the simulator.
 
 pub mod actions;
-mod archived_log_judge;
-pub mod arguments;
+pub mod archived_log_judge;
 pub mod atlas;
 pub mod bank;
 mod budgets;
-pub mod build;
-pub mod campaign;
 pub mod chance;
 pub mod chronicle;
 pub mod client;
 pub mod clock;
-mod clocks;
+pub mod clocks;
 mod commands;
 pub mod counted;
 pub mod coverage;
@@ -76,18 +75,16 @@ mod node_cores;
 pub mod object_store;
 pub mod object_workload;
 pub mod objects;
-#[doc(hidden)]
-pub mod old_names;
 pub mod plan;
 mod planted;
-pub mod reckoning;
-pub mod replay;
 pub mod report;
+mod rise;
 mod rosters;
 pub mod run;
 mod scattering;
 pub mod sealed_judges;
 mod seen;
+pub mod setup;
 pub mod shrink;
 pub mod sites;
 pub mod stack;
@@ -95,8 +92,10 @@ pub mod studies;
 pub mod survey;
 pub mod topology;
 pub mod trace;
+pub mod traits;
 pub mod transport;
 pub mod verdict;
 mod wall_judge;
 pub mod workloads;
 pub mod world;
+pub mod worlds;

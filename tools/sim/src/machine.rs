@@ -2,8 +2,7 @@
 //! other workloads.
 //!
 //! - Each workload has one kind of state machine, which all replicas of a run use.
-//! - In runs with upgrades, the ledger is wrapped in the production sessions, because their part of
-//!   a snapshot has several format versions.
+//! - The ledger is wrapped in the production sessions, as in a server.
 //! - The two kinds of state machine use different operation numbers.
 
 use engine::gateway::with_sessions;
@@ -15,6 +14,7 @@ use raft::state_machine::{Admission, Asker, Command, Refusal, StateMachine};
 use shard::sessions::{REGISTER, Sessions};
 
 use crate::objects::{self, Objects};
+use crate::traits::{Trait, Traits};
 
 /// The kind of requests that clients send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -32,12 +32,8 @@ pub enum Workload {
     Set,
 }
 
-/// The lowest seed whose ledgers have chapters (immutable files of history) of only a few rows, and
-/// execute only one step of a read in each time slice. Runs with lower seeds end before their first
-/// chapter is full.
-pub const SMALL_CHAPTERS: u64 = 8_000_000;
-
-/// The number of rows in a chapter from the seed `SMALL_CHAPTERS` on.
+/// The number of rows in a chapter (an immutable file of history) in worlds with small chapters. The
+/// runs of other worlds end before their first chapter is full.
 pub(crate) const SMALL_CHAPTER_ROWS: usize = 16;
 
 /// The kind of state machine that the replicas of a run use.
@@ -45,78 +41,58 @@ pub(crate) const SMALL_CHAPTER_ROWS: usize = 16;
 pub struct Model {
     /// The workload that the state machine serves.
     pub workload: Workload,
-    /// True if the ledger is wrapped in sessions.
-    pub has_sessions: bool,
+    /// The traits of the world.
+    pub traits: Traits,
+    /// The size of a ledger's cache of old history, if it has old history.
+    pub cache_bytes: Option<usize>,
 }
 
 /// A replica's state machine.
 pub enum Machine {
-    /// The production ledger.
-    Ledger(Box<Ledger>),
     /// The production ledger, wrapped in the production sessions.
-    Held(Box<Sessions<Ledger>>),
+    Ledger(Box<Sessions<Ledger>>),
     /// Registers, lists or sets.
     Objects(Objects),
 }
 
 impl Machine {
-    /// Creates an empty state machine for a group.
+    /// Creates the empty state machine of a group's replica.
     #[must_use]
     pub fn new(model: Model, group: u64) -> Self {
-        Self::for_seed(model, group, 0, None)
-    }
-
-    /// Creates an empty state machine with the chapter size that this seed uses, and with this cache of
-    /// old history.
-    pub(crate) fn for_seed(
-        model: Model,
-        group: u64,
-        seed: u64,
-        cache_bytes: Option<usize>,
-    ) -> Self {
+        if !matches!(model.workload, Workload::Bank | Workload::Chains) {
+            return Self::Objects(Objects::default());
+        }
         let mut limits = limits();
-        if seed >= SMALL_CHAPTERS {
+        if model.traits.has(Trait::SmallChapters) {
             limits.chapter_rows = SMALL_CHAPTER_ROWS;
         }
-        let new_ledger = || {
-            let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
-            if let Some(bytes) = cache_bytes {
-                ledger.read_through(PageCache::of_exactly(bytes));
-            }
-            ledger
-        };
-        match model.workload {
-            Workload::Chains if model.has_sessions => {
-                let ledger = new_ledger();
-                Self::Held(Box::new(with_sessions(GroupId(group), ledger)))
-            }
-            Workload::Chains => {
-                let mut ledger = new_ledger();
-                // All simulated versions support cross-group transactions, so the ledger starts at the
-                // format level that enables them.
-                ledger.raise(1);
-                ledger.assign_group(group, ledger::limits::LANES_MAX);
-                Self::Ledger(Box::new(ledger))
-            }
-            Workload::Bank => {
-                let ledger = new_ledger();
-                if model.has_sessions {
-                    return Self::Held(Box::new(Sessions::new(ledger, &[], group == 0)));
-                }
-                Self::Ledger(Box::new(ledger))
-            }
-            Workload::Register | Workload::Append | Workload::Set => {
-                Self::Objects(Objects::default())
-            }
+        let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
+        if let Some(bytes) = model.cache_bytes {
+            ledger.read_through(PageCache::of_exactly(bytes));
         }
+        Self::Ledger(Box::new(with_sessions(GroupId(group), ledger)))
+    }
+
+    /// Creates an empty state machine with which a checker replays the log of one of a cluster's
+    /// `groups`. It keeps its whole history in memory.
+    pub(crate) fn reference(workload: Workload, group: u64, groups: u64) -> Self {
+        let model = Model {
+            workload,
+            traits: Traits::default(),
+            cache_bytes: None,
+        };
+        let mut machine = Self::new(model, group);
+        if let Some(kept) = machine.kept_mut() {
+            kept.assign_group(group, groups);
+        }
+        machine
     }
 
     /// Returns the ledger, if the state machine has one.
     #[must_use]
     pub fn ledger(&self) -> Option<&Ledger> {
         match self {
-            Self::Ledger(ledger) => Some(ledger),
-            Self::Held(held) => Some(held.inner()),
+            Self::Ledger(held) => Some(held.inner()),
             Self::Objects(_) => None,
         }
     }
@@ -125,8 +101,7 @@ impl Machine {
     #[must_use]
     pub fn kept(&self) -> Option<&dyn StateMachine> {
         match self {
-            Self::Ledger(ledger) => Some(&**ledger),
-            Self::Held(held) => Some(&**held),
+            Self::Ledger(held) => Some(&**held),
             Self::Objects(_) => None,
         }
     }
@@ -134,8 +109,7 @@ impl Machine {
     /// Returns the state machine mutably if it supports snapshots and chapters.
     pub fn kept_mut(&mut self) -> Option<&mut dyn StateMachine> {
         match self {
-            Self::Ledger(ledger) => Some(&mut **ledger),
-            Self::Held(held) => Some(&mut **held),
+            Self::Ledger(held) => Some(&mut **held),
             Self::Objects(_) => None,
         }
     }
@@ -146,8 +120,7 @@ impl Machine {
     /// Returns the reason why the request is refused.
     pub fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match self {
-            Self::Ledger(ledger) => ledger.admit(operation, payload),
-            Self::Held(held) => held.admit(operation, payload),
+            Self::Ledger(held) => held.admit(operation, payload),
             Self::Objects(_) => objects::admit(operation, payload),
         }
     }
@@ -155,8 +128,7 @@ impl Machine {
     /// Applies one entry.
     pub fn apply(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         match self {
-            Self::Ledger(ledger) => ledger.apply(command, reply),
-            Self::Held(held) => held.apply_for(requester, command, reply),
+            Self::Ledger(held) => held.apply_for(requester, command, reply),
             Self::Objects(objects) => objects.apply(command, reply),
         }
     }
@@ -164,8 +136,7 @@ impl Machine {
     /// Answers a read.
     pub fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
         match self {
-            Self::Ledger(ledger) => ledger.query(operation, payload, reply),
-            Self::Held(held) => held.query(operation, payload, reply),
+            Self::Ledger(held) => held.query(operation, payload, reply),
             Self::Objects(objects) => objects.query(payload, reply),
         }
     }
@@ -174,8 +145,7 @@ impl Machine {
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Ledger(ledger) => ledger.bytes(),
-            Self::Held(held) => held.inner().bytes(),
+            Self::Ledger(held) => held.inner().bytes(),
             Self::Objects(objects) => objects.bytes(),
         }
     }
@@ -184,8 +154,7 @@ impl Machine {
     #[must_use]
     pub fn digest(&self) -> u128 {
         match self {
-            Self::Ledger(ledger) => ledger.digest(),
-            Self::Held(held) => held.digest(),
+            Self::Ledger(held) => held.digest(),
             Self::Objects(objects) => objects.digest(),
         }
     }

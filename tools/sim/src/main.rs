@@ -4,28 +4,29 @@
 //! - Every hundredth seed is run twice to check determinism. Both runs must be the same, event for
 //!   event.
 
+#[path = "main/arguments.rs"]
+mod arguments;
 #[path = "main/study.rs"]
 mod study;
 
+use std::error::Error;
 use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Mutex;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use sim::arguments::{Arguments, Output};
-use sim::atlas::AtlasError;
-use sim::campaign::Campaign;
-use sim::old_names::former;
-use sim::plan::{Asked, Planted};
-use sim::replay;
+use sim::faults::Kind;
+use sim::plan::Asked;
 use sim::report::{self, Report};
 use sim::run::{self, Outcome};
-use sim::shrink;
-use sim::studies::Study;
-use sim::trace;
+use sim::setup::Setup;
 use sim::verdict::Broken;
-use sim::{atlas, exam};
+use sim::worlds::WorldName;
+use sim::{exam, shrink, studies, trace};
+
+use crate::arguments::{Arguments, Output};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -33,83 +34,70 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// One seed in this many is run twice.
 const TWICE_ONE_IN: u64 = 100;
 
-#[derive(Parser)]
-#[command(name = "sim")]
-struct Command {
-    #[command(flatten)]
-    arguments: Arguments,
-    /// Measure how a cluster behaves in one fixed situation, instead of injecting random faults.
-    #[arg(long, value_enum, conflicts_with_all = ["seeds", "exam", "campaign", "verb", "topology", "minutes", "faults"])]
-    study: Option<Study>,
-    /// Run the study with nodes that do not adapt to stalling links, for comparison.
-    #[cfg(feature = "testing")]
-    #[arg(long, requires = "study", conflicts_with = "plant")]
-    without_adaptation: bool,
-}
-
-impl Command {
-    fn planted_in_study(&self, options: &Asked) -> Planted {
-        #[cfg(feature = "testing")]
-        if self.without_adaptation {
-            return sim::studies::without_adaptation();
-        }
-        options.planted
-    }
-}
+/// The command that repeats the run in progress, for the panic hook.
+static RUNNING: Mutex<Option<String>> = Mutex::new(None);
 
 fn main() -> ExitCode {
-    let given = Command::parse();
-    let arguments = given.arguments.clone();
-    let options = match run_options(&arguments) {
-        Ok(options) => options,
-        Err(error) => return usage(&error),
-    };
-    if let Some(study) = given.study {
-        return study::run(study, &arguments, given.planted_in_study(&options));
+    carry_out(&Arguments::parse()).unwrap_or_else(|error| usage(&full(&*error)))
+}
+
+fn carry_out(arguments: &Arguments) -> Result<ExitCode, Box<dyn Error>> {
+    if let Some(study) = arguments.study {
+        let planted = match arguments.without_adaptation {
+            true => studies::without_adaptation(),
+            false => arguments.setup.planted()?,
+        };
+        return Ok(study::run(study, arguments, planted));
     }
-    let command = replay::command(&options, &arguments);
-    watch_panics(&command);
     if let Some(seeds_max) = arguments.exam {
         let only = arguments.only.as_deref().unwrap_or("");
         return sit_exam(seeds_max, only, arguments.output);
     }
-    let campaign = match campaign(&arguments) {
-        Ok(campaign) => campaign,
-        Err(error) => return usage(&full(&error)),
-    };
-    let of_seed = |seed| campaign.as_ref().map_or(&options, |all| all.of(seed));
-    if let Some(seed) = arguments.target {
-        let options = of_seed(seed);
-        // The shrunk run is not one of the campaign's worlds, so its replay command must name all
-        // settings.
-        let arguments = Arguments {
-            campaign: false,
-            topology: options.topology.name.clone(),
-            ..arguments.clone()
-        };
-        return shrink(seed, options, &arguments);
+    match arguments.verb {
+        Some(_) => shrink(arguments.seed(), &arguments.setup),
+        None => run_seeds(arguments),
     }
-    let seeds = match (&arguments.seeds, arguments.seed) {
-        (Some(seeds), _) => seeds.clone(),
-        (None, seed) => {
-            let seed = seed.unwrap_or(42);
-            seed..seed + 1
-        }
+}
+
+/// Returns the runs of one seed: one in each world of a campaign, and otherwise a single one.
+fn setups(arguments: &Arguments, seed: u64) -> Vec<Setup> {
+    let given = &arguments.setup;
+    if !arguments.campaign {
+        return vec![given.clone()];
+    }
+    let worlds = WorldName::value_variants().iter().copied();
+    let chosen = worlds.filter(|world| given.world.is_none_or(|only| only == *world));
+    let setup = |world: WorldName| Setup {
+        world: Some(world),
+        with: world.draw_traits(seed),
+        ..given.clone()
+    };
+    chosen.map(setup).collect()
+}
+
+fn run_seeds(arguments: &Arguments) -> Result<ExitCode, Box<dyn Error>> {
+    watch_panics();
+    let seeds = match &arguments.seeds {
+        Some(seeds) => seeds.start..=seeds.end - 1,
+        None => arguments.seed()..=arguments.seed(),
     };
     let began = elapsed();
-    let progress = progress(seeds.end - seeds.start);
-    let mut report = Report::new(command, &options.faults);
+    let progress = progress(seeds.end() - seeds.start() + 1);
+    let mut report = Report::new(arguments.setup.faults.as_deref().unwrap_or(Kind::ALL));
     let mut speeds = Vec::new();
     for seed in seeds {
-        let (outcome, speed) = run_seed(seed, of_seed(seed), &mut report);
-        speeds.push(speed);
-        if let Some(broken) = &outcome.broken {
-            progress.println(format!("seed {seed}: {broken}"));
+        for setup in setups(arguments, seed) {
+            let (mut options, command) = (setup.asked(seed)?, setup.command(seed));
+            options.keeps_history = arguments.history.is_some();
+            *RUNNING.lock().expect("nobody panics with it") = Some(command.clone());
+            let (outcome, speed) = run_seed(seed, &options, &mut report);
+            speeds.push(speed);
+            if let Some(broken) = &outcome.broken {
+                progress.println(format!("{command}: {broken}"));
+            }
+            keep_history(&outcome, arguments.history.as_deref())?;
+            report.take(outcome, command);
         }
-        if let Err(error) = keep_history(&outcome, arguments.history.as_deref()) {
-            return usage(&error);
-        }
-        report.take(outcome);
         progress.inc(1);
     }
     progress.finish_and_clear();
@@ -119,7 +107,7 @@ fn main() -> ExitCode {
         Output::Json => report.json(elapsed_ns),
     };
     say(&text);
-    ExitCode::from(u8::from(!report.failed.is_empty()))
+    Ok(ExitCode::from(u8::from(!report.failed.is_empty())))
 }
 
 /// Returns a line with the speed of the median run, if there were several. The overall speed is
@@ -160,13 +148,11 @@ fn keep_history(outcome: &Outcome, folder: Option<&Path>) -> Result<(), String> 
 }
 
 /// Shrinks a failing run and prints the result. A seed that does not fail is a usage error.
-fn shrink(seed: u64, options: &Asked, arguments: &Arguments) -> ExitCode {
-    let Some(shrunk) = shrink::shrink(seed, options) else {
-        return usage(&format!(
-            "seed {seed} keeps all promises: nothing to shrink"
-        ));
-    };
-    let command = replay::command(&shrunk.asked, arguments);
+fn shrink(seed: u64, setup: &Setup) -> Result<ExitCode, Box<dyn Error>> {
+    let options = setup.asked(seed)?;
+    let shrunk = shrink::shrink(seed, setup)
+        .ok_or_else(|| format!("seed {seed} keeps all promises: nothing to shrink"))?;
+    let command = shrunk.setup.command(seed);
     say(&report::failure(&shrunk.outcome, &command));
     let left = shrunk
         .asked
@@ -182,25 +168,24 @@ fn shrink(seed: u64, options: &Asked, arguments: &Arguments) -> ExitCode {
         options.faulty_ns / 1_000_000,
         shrunk.asked.faulty_ns / 1_000_000,
     ));
-    ExitCode::from(1)
+    Ok(ExitCode::from(1))
 }
 
 /// Runs the exam. It fails if a planted bug is not caught, or if a harmless variation is reported.
-fn sit_exam(seeds_max: u64, only: &str, output: Output) -> ExitCode {
+fn sit_exam(seeds_max: u64, only: &str, output: Output) -> Result<ExitCode, Box<dyn Error>> {
     // A planted bug may be caught by a failed assertion, so panics are expected and not printed.
     std::panic::set_hook(Box::new(|_| {}));
     let mut failed = 0;
     let mut rows = Vec::new();
-    let candidates = exam::candidates().into_iter();
-    for candidate in
-        candidates.filter(|one| one.name.contains(only) || former(one.name).contains(only))
-    {
+    let mut candidates = exam::candidates();
+    candidates.retain(|one| one.name.contains(only));
+    if candidates.is_empty() {
+        return Err(format!("no candidate of the exam has `{only}` in its name").into());
+    }
+    for candidate in candidates {
         let result = exam::sit(candidate, seeds_max);
         failed += u32::from(!result.is_passed());
-        let verdict = result.verdict.as_ref().map_or_else(
-            || "nothing found".to_owned(),
-            |(seed, broken)| format!("seed {seed}: {broken}"),
-        );
+        let verdict = result.verdict();
         let word = if result.is_passed() { "ok" } else { "FAILED" };
         if output == Output::Text {
             let (name, seeds) = (result.candidate.name, result.seeds);
@@ -214,57 +199,12 @@ fn sit_exam(seeds_max: u64, only: &str, output: Output) -> ExitCode {
         let document = serde_json::json!({"schema_version": 1, "exam": rows});
         say(&format!("{document:#}\n"));
     }
-    ExitCode::from(u8::from(failed > 0))
-}
-
-fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
-    let campaign = arguments
-        .campaign
-        .then(|| Campaign::new(arguments.rtt.as_deref()));
-    let mut campaign = campaign.transpose()?;
-    if arguments.moving {
-        campaign = campaign.map(Campaign::always_moving);
-    }
-    Ok(match arguments.workload {
-        Some(workload) => campaign.map(|campaign| campaign.doing(workload)),
-        None => campaign,
-    })
-}
-
-fn run_options(arguments: &Arguments) -> Result<Asked, String> {
-    let is_map = !matches!(arguments.topology.as_str(), "three" | "five");
-    let groups = arguments.groups.unwrap_or(if is_map { 1 } else { 4 });
-    let topology = atlas::topology(&arguments.topology, arguments.rtt.as_deref(), groups)
-        .map_err(|error| full(&error))?;
-    let planted = match &arguments.plant {
-        None => Planted::default(),
-        Some(name) => exam::candidates()
-            .into_iter()
-            .find(|candidate| former(candidate.name) == former(name))
-            .map(|candidate| candidate.planted)
-            .ok_or_else(|| format!("no candidate of the exam is called `{name}` in this build"))?,
-    };
-    Ok(Asked {
-        topology,
-        faulty_ns: (arguments.minutes.clamp(0.0, 1e6) * 60e9) as u64,
-        faults: arguments.faults.clone(),
-        cores: arguments.cores,
-        rate: arguments.rate.or(is_map.then_some(10)),
-        all_on: arguments.all_on,
-        is_storm: arguments.storm,
-        is_restless: arguments.restless,
-        workload: arguments.workload.unwrap_or_default(),
-        keeps_history: arguments.history.is_some(),
-        only_faults: arguments.only_faults.clone(),
-        clients: arguments.clients.map(|clients| clients as usize),
-        requests_max: arguments.requests,
-        planted,
-    })
+    Ok(ExitCode::from(u8::from(failed > 0)))
 }
 
 /// Formats an error with all its causes.
-fn full(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |error| error.source());
+fn full(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |&error| error.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
@@ -281,15 +221,16 @@ fn usage(error: &str) -> ExitCode {
 
 /// Installs a panic hook that prints the last events and the replay command, in case the panic
 /// aborts the process.
-fn watch_panics(command: &str) {
-    let command = command.to_owned();
+fn watch_panics() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let mut stderr = std::io::stderr().lock();
         for event in trace::watched() {
             let _ = writeln!(stderr, "{event}");
         }
-        let _ = writeln!(stderr, "replay: {command} --seed {}", trace::watched_seed());
+        if let Ok(Some(command)) = RUNNING.lock().as_deref() {
+            let _ = writeln!(stderr, "replay: {command}");
+        }
         usual(panic);
     }));
 }

@@ -4,8 +4,8 @@ use backup::identity::Found;
 use net::config::TransportConfig;
 use net::frame::Codec;
 use raft::ids::{NodeId, Time};
-use shard::open::OpenError;
-use shard::sealed_segments::History;
+use shard::group::sealed_segments::History;
+use shard::recovery::open::OpenError;
 use shard::setup::Setup;
 use shard::shard::{NextTurn, NodeSplits, Shard};
 use wal::archive::FileKind;
@@ -13,7 +13,6 @@ use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Identity, Opening, Options, WalError, archive::memory::MemoryStore};
 
 use crate::actions::Flags;
-use crate::build::Build;
 use crate::chance::Chance;
 use crate::chronicle::{Chronicle, Flaw, Watched};
 use crate::clock::{Lookup, NodeClock};
@@ -23,6 +22,7 @@ use crate::judges::Judged;
 use crate::network::{Machine, Network, Place};
 use crate::object_store::{NodeUploader, SimObjectStore, SimStoreClient};
 use crate::plan::Plan;
+use crate::traits::Trait;
 use crate::transport::{self, SimTransport};
 use crate::verdict::{Broken, Scope};
 
@@ -86,8 +86,8 @@ pub struct Node {
     pub may_misread: bool,
     /// True while the node's disks are full.
     pub is_full: bool,
-    /// True if the node runs the older of the two simulated versions.
-    pub is_older: bool,
+    /// The old format level of the entries that the node writes, until it is upgraded.
+    pub(crate) old_level: Option<u8>,
     /// The bug that is planted in the node's state machines.
     pub flaw: Flaw,
     /// The election timeout in nanoseconds.
@@ -187,7 +187,7 @@ impl Node {
         let (count, splits) = (self.disks.len() as u16, NodeSplits::default());
         let has_backup = self.object_store.is_some() && plan.has_backup();
         let cluster = u128::from(self.cluster_number);
-        let archived_log = plan.history.map(|archived_log| History {
+        let archived_log = plan.history_of(incarnation).map(|archived_log| History {
             cluster,
             ..archived_log
         });
@@ -274,15 +274,16 @@ impl Node {
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, &machine, Time(local))?;
 
-        if plan.has_rules() {
+        if plan.has(Trait::Rules) {
             shard.set_placement(&crate::stack::officers::site(plan, self.id), None);
         }
-        shard.hold_level(self.flags.level);
+        if let Some(level) = self.old_level {
+            shard.imitate_level(level);
+        }
         shard.limit_old_history(self.disk_limit);
         let address = |(_, machine)| transport::address(machine, 0);
         shard.set_addresses(self.listed().map(address).collect());
-        #[cfg(feature = "testing")]
-        if let Some(crate::plan::Mutant::Consensus(mutant)) = plan.asked.planted.mutant {
+        if let Some(crate::plan::Mutant::Consensus(mutant)) = plan.asked.planted.active_mutant() {
             shard.plant(mutant);
         }
         Ok((shard, opening))
@@ -298,14 +299,17 @@ impl Node {
             cluster,
             number,
             flaw,
-            is_older,
             ..
         } = *self;
-        let (model, seed, chronicle) = (plan.model(), plan.seed, chronicle.clone());
-        let cache_bytes = plan.cache_bytes();
+        let (model, chronicle) = (plan.model(), chronicle.clone());
         move |group| {
-            let (program, scope) = ((model, Build::new(is_older)), Scope::new(cluster, group.0));
-            Watched::new(program, &chronicle, scope, number, flaw).for_seed(seed, cache_bytes)
+            Watched::new(
+                model,
+                &chronicle,
+                Scope::new(cluster, group.0),
+                number,
+                flaw,
+            )
         }
     }
 
@@ -319,7 +323,7 @@ impl Node {
         options.segments_max = SEGMENTS_MAX;
         if plan.swarm.kinds.contains(&Kind::QuietCorruption) {
             options.scrub_bytes_per_second = SCRUB_RATE;
-        } else if plan.has_store_losses() {
+        } else if plan.has(Trait::StoreLosses) {
             options.scrub_bytes_per_second = crate::stack::stores::disk_scrub_rate(plan);
         }
         options
@@ -348,7 +352,7 @@ impl Node {
         }
         let uploader = SimStoreClient::new(
             self.object_store.as_ref()?,
-            plan.history?,
+            plan.history_of(incarnation)?,
             plan.seed ^ incarnation << 8 ^ u64::from(core),
         );
         shard.set_store_client(Box::new(uploader.clone()));

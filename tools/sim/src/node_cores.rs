@@ -10,6 +10,7 @@ use net::handshake::Welcome;
 
 use crate::network::Machine;
 use crate::plan::Plan;
+use crate::traits::Trait;
 
 /// The numbers of cores that one client has learnt.
 #[derive(Clone, Debug)]
@@ -24,7 +25,7 @@ impl NodeCores {
     pub(crate) fn of(plan: &Plan) -> Self {
         Self {
             initial: plan.cores,
-            known: plan.has_core_changes().then(BTreeMap::new),
+            known: plan.has(Trait::Cores).then(BTreeMap::new),
         }
     }
 

@@ -29,10 +29,12 @@ use cold::scheduler::Scheduler;
 use cold::store::memory::{Faults, Memory};
 use cold::store::{Busy, Ended, ObjectStore, Outcome, StoreError, Task};
 use cold::tier::{Finished, Tier};
-use shard::merge::merge_segments;
-use shard::offload::{LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
-use shard::receipt::Receipt;
-use shard::sealed_segments::{History, IndexRanges};
+use shard::group::receipt::Receipt;
+use shard::group::sealed_segments::{History, IndexRanges};
+use shard::history::merge::merge_segments;
+use shard::history::offload::{
+    LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult,
+};
 
 pub(crate) use self::contents::{File, Version, file_of};
 pub(crate) use self::key_ring::KeyRing;
@@ -42,6 +44,7 @@ pub(crate) use self::uploader::NodeUploader;
 use crate::chance::Chance;
 use crate::faults::Kind;
 use crate::key_provider::SimKeyProvider;
+use crate::traits::Trait;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
@@ -101,7 +104,7 @@ pub struct SimObjectStore(Rc<RefCell<Inner>>);
 impl SimObjectStore {
     /// Creates the empty store of a cluster. `number` distinguishes it from the run's other stores.
     pub(crate) fn of_cluster(plan: &crate::plan::Plan, number: u64) -> Self {
-        if plan.has_store_losses() {
+        if plan.has(Trait::StoreLosses) {
             return crate::stack::stores::first_store(plan);
         }
         let (seed, repeats) = (plan.seed ^ number << 40, plan.asked.planted.keys_repeat);
@@ -461,6 +464,8 @@ impl StoreClient for SimStoreClient {
         }
         worker.next_token += 1;
         let token = worker.next_token;
+        let tier = worker.scheduler.offloads().tier();
+        tier.allow_pages(upload.group, PAGE_SIZES);
         let offered = worker.scheduler.offer(cold::offload::SegmentUpload {
             token,
             group: upload.group,
@@ -473,11 +478,6 @@ impl StoreClient for SimStoreClient {
         }
         worker.groups.insert(token, upload.group);
         Ok(())
-    }
-
-    fn allow_pages(&mut self, group: u64) {
-        let scheduler = &mut self.0.borrow_mut().scheduler;
-        scheduler.offloads().tier().allow_pages(group, PAGE_SIZES);
     }
 
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {

@@ -1,7 +1,7 @@
 //! The plan of a run: the command line's arguments, and the rest chosen by the seed.
 
 use sealed::Codec;
-use shard::sealed_segments::History;
+use shard::group::sealed_segments::History;
 use shard::setup::RetentionOptions;
 
 use wal::cipher::{DataKeys, log::LogKeys};
@@ -12,10 +12,12 @@ use crate::faults::{Kind, Swarm};
 use crate::machine::{Model, Workload};
 use crate::stack::{splits, stores};
 use crate::topology::Topology;
+use crate::traits::{Trait, Traits};
 
 const SECOND: u64 = 1_000_000_000;
+const CODECS: [Codec; 3] = [Codec::Plain, Codec::Lz4, Codec::Zstd(1)];
 
-/// The configuration of a run, which is the same for all seeds.
+/// The configuration of a run, before the seed has chosen the rest.
 #[derive(Clone, Debug)]
 pub struct Asked {
     /// The sites and clusters.
@@ -48,6 +50,50 @@ pub struct Asked {
     pub requests_max: Option<u64>,
     /// The bugs that are planted in the run.
     pub planted: Planted,
+    /// The parts of the simulator that are switched on.
+    pub traits: Traits,
+}
+
+impl Asked {
+    /// Returns a world without faults and traits, whose clients use the workload `bank`.
+    #[must_use]
+    pub fn new(topology: Topology, faulty_ns: u64) -> Self {
+        Self {
+            topology,
+            faulty_ns,
+            faults: Vec::new(),
+            cores: None,
+            rate: None,
+            all_on: false,
+            is_storm: false,
+            is_restless: false,
+            workload: Workload::Bank,
+            keeps_history: false,
+            only_faults: None,
+            clients: None,
+            requests_max: None,
+            planted: Planted::default(),
+            traits: Traits::default(),
+        }
+    }
+
+    /// Returns whether the operator keeps each group on only some of the nodes.
+    pub(crate) fn has_pools(&self) -> bool {
+        self.traits.has(Trait::Moves) && self.faults.contains(&Kind::MoveGroup)
+    }
+
+    /// Returns whether the first cluster begins with one group, and splits it.
+    pub(crate) fn has_splits(&self) -> bool {
+        let needed = match self.topology.clusters.len() {
+            1 => Trait::Splits,
+            _ => Trait::RegionSplits,
+        };
+        self.workload == Workload::Chains && self.traits.has(needed)
+    }
+
+    fn has_backup(&self) -> bool {
+        self.workload == Workload::Chains && self.traits.has(Trait::Backups)
+    }
 }
 
 /// The bugs and harmless variations that the exam (the simulator's mutation test) can plant.
@@ -64,12 +110,12 @@ pub struct Planted {
     /// True if the key provider returns the same key for all objects.
     pub keys_repeat: bool,
     /// A bug in the production code, on every node.
-    #[cfg(feature = "testing")]
     pub mutant: Option<Mutant>,
+    /// True if the world is arranged for `mutant`, but the code does not have that bug.
+    pub is_dormant: bool,
 }
 
 /// A bug that is planted in the production code.
-#[cfg(feature = "testing")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// A bug in the Raft core.
@@ -89,29 +135,9 @@ pub enum Mutant {
 }
 
 impl Planted {
-    /// Returns the workload that exposes the planted bug.
-    #[must_use]
-    pub fn workload(&self) -> Workload {
-        #[cfg(feature = "testing")]
-        {
-            use shard::mutants::Mutant::{CopiesNotAwaited, FreshForEver, QuorumReadTooEarly};
-            if let Some(Mutant::Turn(QuorumReadTooEarly | FreshForEver | CopiesNotAwaited)) =
-                self.mutant
-            {
-                return Workload::Register;
-            }
-            use ledger::mutants::Mutant::{
-                DecidedAgain, LanesShared, PostForgotten, PromiseExpires,
-            };
-            if let Some(
-                Mutant::Chains(_)
-                | Mutant::Books(PromiseExpires | LanesShared | PostForgotten | DecidedAgain),
-            ) = self.mutant
-            {
-                return Workload::Chains;
-            }
-        }
-        Workload::Bank
+    /// Returns the bug that the production code has in this run.
+    pub(crate) fn active_mutant(&self) -> Option<Mutant> {
+        self.mutant.filter(|_| !self.is_dormant)
     }
 }
 
@@ -156,10 +182,9 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns whether nodes are upgraded during the run.
-    #[must_use]
-    pub fn is_upgraded(&self) -> bool {
-        self.asked.workload == Workload::Bank && self.swarm.kinds.contains(&Kind::Upgrade)
+    /// Returns whether the world has a trait.
+    pub(crate) const fn has(&self, one: Trait) -> bool {
+        self.asked.traits.has(one)
     }
 
     /// Returns whether clients pay through the production gateways and sessions.
@@ -168,85 +193,31 @@ impl Plan {
         self.asked.workload == Workload::Chains
     }
 
-    /// Returns whether the seed runs one of the worlds that are made for the production stack, whose
-    /// network distances and loads are known.
-    pub(crate) const fn has_stack_seed(&self) -> bool {
-        self.seed >= crate::stack::FIRST_SEED
-    }
-
-    /// Returns whether the clusters stay at format level 4, which prepares a cross-group chain with
-    /// reservations that reads can see. Higher levels use intents, which are invisible.
-    pub(crate) fn has_reservations(&self) -> bool {
-        self.has_stack() && !self.has_stack_seed() && self.seed.is_multiple_of(2)
-    }
-
     /// Returns whether each node has an extra resolver, which treats open cross-group transactions as
     /// abandoned without waiting for a timeout.
     pub(crate) fn has_early_resolvers(&self) -> bool {
-        !self.has_stack_seed() && !self.asked.faults.is_empty() && self.seed % 4 < 2
-    }
-
-    /// Returns whether coordinators split even small requests at a failed event. The other seeds have
-    /// the production threshold.
-    pub(crate) const fn splits_small_requests(&self) -> bool {
-        self.seed % 10_000 < 5_000
+        !self.has(Trait::Regions) && !self.asked.faults.is_empty() && self.seed % 4 < 2
     }
 
     /// Returns whether the clusters make backups, from which the operator restores them.
     pub(crate) fn has_backup(&self) -> bool {
-        has_backup(self.seed, &self.asked)
+        self.asked.has_backup()
     }
 
-    /// Returns whether the ledgers move old history out of memory.
-    pub(crate) const fn has_horizon(&self) -> bool {
-        self.seed >= crate::stack::FIRST_HORIZON_SEED
-    }
-
-    /// Returns whether compliance officers install rules in the regions.
-    pub(crate) const fn has_rules(&self) -> bool {
-        self.seed >= crate::stack::FIRST_RULES_SEED && self.seed < crate::stack::FIRST_STORE_SEED
-    }
-
-    /// Returns whether the store loses objects, and the operator changes stores and keys.
-    pub(crate) fn has_store_losses(&self) -> bool {
-        has_store_losses(self.seed, &self.asked)
-    }
-
-    /// Returns whether a payee's region may send its vote straight to the decision cluster, and
-    /// whether running nodes are given new region maps.
-    pub(crate) const fn has_routes(&self) -> bool {
-        use crate::stack::{FIRST_ROUTING_SEED, FIRST_SEED, FIRST_STORE_SEED};
-        self.seed >= FIRST_ROUTING_SEED
-            && self.seed < FIRST_STORE_SEED
-            && self.seed % FIRST_SEED >= FIRST_ROUTING_SEED - FIRST_SEED
-    }
-
-    /// Returns whether the payers of a region share a ledger client.
-    pub(crate) const fn has_ledger_clients(&self) -> bool {
-        use crate::stack::{FIRST_CLIENT_SEED, FIRST_ROUTING_SEED, FIRST_SEED, FIRST_STORE_SEED};
-        self.seed >= FIRST_CLIENT_SEED
-            && self.seed < FIRST_STORE_SEED
-            && self.seed % (FIRST_ROUTING_SEED - FIRST_SEED) >= FIRST_CLIENT_SEED - FIRST_SEED
-    }
-
-    /// Returns whether payments have attachments, value dates and conditions.
-    pub(crate) const fn has_details(&self) -> bool {
-        self.seed >= crate::stack::FIRST_SEED && self.seed % 5_000 >= 4_000
-    }
-
-    /// Returns whether the operator changes the numbers of cores of single nodes.
-    pub(crate) fn has_core_changes(&self) -> bool {
-        crate::actions::cores::are_changed_with(self.seed) && !self.has_store_losses()
-    }
-
-    /// Returns whether the operator keeps each group on only some of the nodes.
-    pub(crate) fn has_pools(&self) -> bool {
-        has_pools(self.seed, &self.asked)
+    /// Returns the settings of one process's sealed segments. Half of the processes draw a codec of
+    /// their own, because another release may compress the same entries to other bytes.
+    pub(crate) fn history_of(&self, incarnation: u64) -> Option<History> {
+        let mut chance = Chance::named(self.seed ^ incarnation << 32, "codec");
+        let mut history = self.history?;
+        if chance.permille(500) {
+            history.codec = chance.pick(&CODECS);
+        }
+        Some(history)
     }
 
     /// Returns the greatest number of cores that a node can have.
     pub(crate) fn cores_max(&self) -> u16 {
-        match self.has_core_changes() {
+        match self.has(Trait::Cores) {
             true => self.cores.max(crate::actions::cores::CORES_MAX),
             false => self.cores,
         }
@@ -257,7 +228,8 @@ impl Plan {
     pub fn model(&self) -> Model {
         Model {
             workload: self.asked.workload,
-            has_sessions: self.is_upgraded() || self.has_stack(),
+            traits: self.asked.traits,
+            cache_bytes: self.cache_bytes(),
         }
     }
 
@@ -266,7 +238,7 @@ impl Plan {
     pub fn draw(seed: u64, mut options: Asked) -> Self {
         let mut chance = Chance::named(seed, "plan");
         let mut swarm = swarm(seed, &options);
-        fit_topology(seed, &swarm, &mut options);
+        fit_topology(&swarm, &mut options);
         let clusters = options.topology.clusters.len() as u64;
         swarm.gap_ns = (swarm.gap_ns / clusters.max(1)).max(1);
         // With several sites the jitter is at most half a percent, so that delays match the topology's
@@ -283,7 +255,7 @@ impl Plan {
         // Each client sends about 12 requests per second, which leaves it time to wait for the
         // answers.
         let clients = usize::try_from(rate / 12).expect("small").clamp(3, 64);
-        let clients = match has_store_losses(seed, &options) {
+        let clients = match options.traits.has(Trait::StoreLosses) {
             true => stores::CLIENTS,
             false => options.clients.unwrap_or(clients).max(1),
         };
@@ -300,8 +272,7 @@ impl Plan {
         }
         let needs_store = options.faults.iter().any(|kind| kind.is_of_store())
             && (options.all_on || options.faults.iter().all(|kind| kind.is_of_store()));
-        let (archived_log, has_store) =
-            archived_log(seed, needs_store || has_backup(seed, &options));
+        let (archived_log, has_store) = archived_log(seed, needs_store || options.has_backup());
         let (snapshot_bytes, segment_bytes) =
             sizes(seed, &options, archived_log.is_some(), segment_mib << 20);
         Self {
@@ -331,17 +302,13 @@ impl Plan {
     }
 }
 
-fn fit_topology(seed: u64, swarm: &Swarm, options: &mut Asked) {
+fn fit_topology(swarm: &Swarm, options: &mut Asked) {
     if swarm.kinds.iter().any(|kind| kind.is_of_nodes()) {
         options.topology = options.topology.clone().with_spares();
     }
-    if splits::are_made_with(seed, options) {
+    if options.has_splits() {
         options.topology.clusters[0].groups = splits::GROUPS;
     }
-}
-
-fn has_pools(seed: u64, options: &Asked) -> bool {
-    crate::rosters::pools::are_used_with(seed) && options.faults.contains(&Kind::MoveGroup)
 }
 
 fn swarm(seed: u64, options: &Asked) -> Swarm {
@@ -349,15 +316,13 @@ fn swarm(seed: u64, options: &Asked) -> Swarm {
     if options.all_on {
         swarm.kinds.clone_from(&options.faults);
     }
-    if has_pools(seed, options) {
-        // Older versions cannot keep a group on only some of the nodes, so there are no upgrades. At
-        // least a quarter of the faults move a group.
-        swarm.kinds.retain(|kind| *kind != Kind::Upgrade);
+    if options.has_pools() {
+        // At least a quarter of the faults move a group.
         let moves = 1 + swarm.kinds.len() / 3;
         swarm
             .kinds
             .extend(std::iter::repeat_n(Kind::MoveGroup, moves));
-    } else if splits::are_made_with(seed, options) {
+    } else if options.has_splits() {
         // Runs with splits move no groups. Without a pool of nodes, no operator command moves a single
         // group, and groups on disjoint nodes could not find each other.
         swarm.kinds.retain(|kind| *kind != Kind::MoveGroup);
@@ -365,19 +330,11 @@ fn swarm(seed: u64, options: &Asked) -> Swarm {
     swarm
 }
 
-fn has_backup(seed: u64, options: &Asked) -> bool {
-    options.workload == Workload::Chains && seed >= crate::stack::FIRST_BACKUP_SEED
-}
-
-fn has_store_losses(seed: u64, options: &Asked) -> bool {
-    seed >= crate::stack::FIRST_STORE_SEED && options.topology.name == stores::TOPOLOGY
-}
-
 /// Chooses the bytes of log between two snapshots, and the size of a log segment. Both are small if
 /// the log is archived, so that the log is truncated within seconds.
 fn sizes(seed: u64, options: &Asked, keeps: bool, segment_bytes: u64) -> (u64, u64) {
     let mut knobs = Chance::named(seed, "knobs");
-    if has_store_losses(seed, options) {
+    if options.traits.has(Trait::StoreLosses) {
         return (knobs.pick(&[4 << 10, 8 << 10]), 96 << 10);
     }
     if keeps {
@@ -399,7 +356,7 @@ fn archived_log(seed: u64, needs_store: bool) -> (Option<History>, bool) {
     let archived_log = History {
         // Each node fills in the id of its own cluster.
         cluster: 0,
-        codec: chance.pick(&[Codec::Plain, Codec::Lz4, Codec::Zstd(1)]),
+        codec: chance.pick(&CODECS),
         file_bytes: chance.magnitude(16 << 10, 512 << 10),
         // Without a store no segment is deleted for want of space, because no copy would be left.
         bytes_max: if has_store {

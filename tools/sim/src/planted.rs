@@ -3,22 +3,20 @@
 //! Most bugs are activated for the thread that runs the seed. Bugs in the Raft core are instead
 //! planted in each replica when its node starts.
 
-use crate::plan::Planted;
+use crate::plan::{Mutant, Planted};
 
 /// Activates the given bug for this thread, and deactivates all others.
-#[cfg(feature = "testing")]
 pub(crate) fn plant(planted: &Planted) {
-    use crate::plan::Mutant;
-
-    wal::mutants::plant(match planted.mutant {
+    let active = planted.active_mutant();
+    wal::mutants::plant(match active {
         Some(Mutant::Log(mutant)) => Some(mutant),
         _ => None,
     });
-    shard::mutants::plant(match planted.mutant {
+    shard::mutants::plant(match active {
         Some(Mutant::Turn(mutant)) => Some(mutant),
         _ => None,
     });
-    ledger::mutants::plant(match planted.mutant {
+    ledger::mutants::plant(match active {
         Some(Mutant::Books(mutant)) => Some(mutant),
         // A reused transaction number does harm only if the ledger fails to compare the events with
         // those of the recorded transaction, so that bug is planted too.
@@ -27,25 +25,16 @@ pub(crate) fn plant(planted: &Planted) {
         }
         _ => None,
     });
-    transaction::mutants::plant(match planted.mutant {
+    transaction::mutants::plant(match active {
         Some(Mutant::Chains(mutant)) => Some(mutant),
-        // The gateway tolerates this bug, because replicas of older versions have it. The gateway's
-        // workaround is therefore disabled too.
-        Some(Mutant::Turn(shard::mutants::Mutant::AnyReplicaRefuses)) => {
-            Some(transaction::mutants::Mutant::AnyRefusalIsFinal)
-        }
         _ => None,
     });
-    backup::mutants::plant(match planted.mutant {
+    backup::mutants::plant(match active {
         Some(Mutant::Backup(mutant)) => Some(mutant),
         _ => None,
     });
-    cold::mutants::plant(match planted.mutant {
+    cold::mutants::plant(match active {
         Some(Mutant::Stored(mutant)) => Some(mutant),
         _ => None,
     });
 }
-
-/// Does nothing, because this build has no planted bugs.
-#[cfg(not(feature = "testing"))]
-pub(crate) const fn plant(_planted: &Planted) {}

@@ -9,17 +9,18 @@ use crate::coverage::Coverage;
 use crate::faults::Kind;
 use crate::run::Outcome;
 
+/// The number of failed runs whose last events the text report shows.
+const STORIES_MAX: usize = 3;
+
 /// The results of all runs of one invocation.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The command that repeats a seed, without the seed.
-    pub command: String,
     /// The number of runs that passed all checks.
     pub passed: u64,
     /// The number of passed runs that were repeated and gave the same trace.
     pub twice: u64,
-    /// The runs that failed a check.
-    pub failed: Vec<Outcome>,
+    /// The runs that failed a check, each with the command that repeats it.
+    pub failed: Vec<(Outcome, String)>,
     /// Sums over all runs.
     pub sums: Sums,
     /// The latest run that passed. Its details are of interest if it was the only run.
@@ -61,18 +62,17 @@ pub struct Sums {
 }
 
 impl Report {
-    /// Creates an empty report. `command` repeats a run when a seed is appended to it.
+    /// Creates an empty report on runs that may have these kinds of fault.
     #[must_use]
-    pub fn new(command: String, kinds: &[Kind]) -> Self {
+    pub fn new(kinds: &[Kind]) -> Self {
         Self {
-            command,
             kinds: kinds.to_vec(),
             ..Self::default()
         }
     }
 
-    /// Adds the outcome of a run.
-    pub fn take(&mut self, outcome: Outcome) {
+    /// Adds the outcome of the run that `command` repeats.
+    pub fn take(&mut self, outcome: Outcome, command: String) {
         let numbers = &outcome.numbers;
         self.sums.simulated_ns += numbers.simulated_ns;
         self.sums.answered += numbers.answered;
@@ -95,7 +95,7 @@ impl Report {
             *self.sums.faults.entry(kind).or_default() += count;
         }
         if outcome.broken.is_some() {
-            self.failed.push(outcome);
+            self.failed.push((outcome, command));
         } else {
             self.passed += 1;
             self.only = Some(outcome);
@@ -106,13 +106,16 @@ impl Report {
     #[must_use]
     pub fn text(&self, elapsed_ns: u64, lists_pairs: bool) -> String {
         let mut out = String::new();
-        for outcome in self.failed.iter().take(3) {
-            out.push_str(&failure(outcome, &self.command));
+        for (outcome, command) in self.failed.iter().take(STORIES_MAX) {
+            out.push_str(&failure(outcome, command));
+        }
+        for (outcome, command) in self.failed.iter().skip(STORIES_MAX) {
+            let _ = writeln!(out, "{}replay: {command}\n", headline(outcome));
         }
         let runs = self.passed + self.failed.len() as u64;
         let _ = writeln!(
             out,
-            "{runs} seeds  {} passed  {} failed  {} run twice and equal",
+            "{runs} runs  {} passed  {} failed  {} run twice and equal",
             self.passed,
             self.failed.len(),
             self.twice
@@ -202,19 +205,19 @@ impl Report {
         let failed: Vec<Value> = self
             .failed
             .iter()
-            .map(|outcome| {
+            .map(|(outcome, command)| {
                 let broken = outcome.broken.as_ref().map(ToString::to_string);
                 let last: Vec<String> = outcome.last.iter().map(ToString::to_string).collect();
                 json!({
                     "seed": outcome.seed,
                     "broken": broken,
-                    "replay": format!("{} --seed {}", self.command, outcome.seed),
+                    "replay": command,
                     "last_events": last,
                     "numbers": outcome.numbers,
                 })
             })
             .collect();
-        let mut document = json!({
+        let document = json!({
             "schema_version": 1,
             "passed": self.passed,
             "failed": failed,
@@ -227,7 +230,6 @@ impl Report {
                 .map(|(point, kind)| format!("{} with {}", point.name(), kind.name())).collect::<Vec<_>>(),
             "only": self.only.as_ref().map(|only| &only.numbers),
         });
-        crate::old_names::repeat_fields(&mut document);
         format!("{document:#}\n")
     }
 }
@@ -252,13 +254,7 @@ pub fn commit() -> String {
 /// Formats a failed run with its last events and its replay command.
 #[must_use]
 pub fn failure(outcome: &Outcome, command: &str) -> String {
-    let mut out = String::new();
-    let broken = outcome
-        .broken
-        .as_ref()
-        .map_or_else(String::new, ToString::to_string);
-    let _ = writeln!(out, "seed {} at commit {}: BROKEN", outcome.seed, commit());
-    let _ = writeln!(out, "  {broken}");
+    let mut out = headline(outcome);
     let _ = writeln!(out, "last events (seconds, who, what):");
     for event in &outcome.last {
         let _ = writeln!(out, "{event}");
@@ -266,6 +262,12 @@ pub fn failure(outcome: &Outcome, command: &str) -> String {
     for line in &outcome.replicas {
         let _ = writeln!(out, "  {line}");
     }
-    let _ = writeln!(out, "replay: {command} --seed {}\n", outcome.seed);
+    let _ = writeln!(out, "replay: {command}\n");
     out
+}
+
+fn headline(outcome: &Outcome) -> String {
+    let broken = outcome.broken.as_ref().map_or_default(ToString::to_string);
+    let (seed, commit) = (outcome.seed, commit());
+    format!("seed {seed} at commit {commit}: BROKEN\n  {broken}\n")
 }

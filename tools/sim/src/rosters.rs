@@ -14,6 +14,7 @@ pub(crate) mod pools;
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::ids::{GroupId, NodeId, Time};
+use raft::levels::LEVEL_MAX;
 use raft::membership::{Kind::Voter, Membership, Place};
 use raft::pool::Assignment;
 use raft::target::{Sizes, Target};
@@ -68,7 +69,7 @@ impl World {
     /// Requests different voters for one group, or all groups, of this node's cluster. Returns
     /// whether any change was requested.
     pub(crate) fn redraw(&mut self, kind: Kind, node: usize) -> bool {
-        if self.plan.has_pools() {
+        if self.plan.asked.has_pools() {
             return self.change_pool(kind, node);
         }
         let cluster = self.nodes[node].cluster;
@@ -270,7 +271,7 @@ impl World {
             .map(|node| (node.id, transport::address(node.number, 0).to_string()))
             .collect();
         self.rosters.changes_requested += 1;
-        (target.number, target.level) = (self.rosters.changes_requested, self.founding_level());
+        (target.number, target.level) = (self.rosters.changes_requested, LEVEL_MAX);
     }
 
     fn open_change(&mut self, scope: Scope, target: Target) {
@@ -301,17 +302,6 @@ impl World {
             self.rosters.left.entry(scope).or_default().extend(leave);
         }
         is_requested
-    }
-
-    /// Requests the newest format level for a group whose leader writes an older one, as `quorate upgrade` does.
-    pub(crate) fn raise_level(&mut self, scope: Scope) {
-        let leader = self
-            .leader_of(scope)
-            .and_then(|(node, _)| self.nodes[node].replica(scope));
-        let is_behind = leader.is_some_and(|one| (1..self.founding_level()).contains(&one.writes));
-        if is_behind && !self.rosters.open.contains_key(&scope) {
-            self.request_voters(scope, self.roster(scope), Vec::new());
-        }
     }
 
     /// Changes the quorum sizes of a group that has a target, or drains leadership from some of its

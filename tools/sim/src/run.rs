@@ -22,6 +22,7 @@ use crate::plan::{Asked, Plan, Planted};
 use crate::planted;
 use crate::survey;
 use crate::trace::{Event, What, Who};
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::wall_judge;
 use crate::world::World;
@@ -153,7 +154,7 @@ pub fn run(seed: u64, options: &Asked) -> Outcome {
 
 /// Runs a world through its faults, its recovery and the final checks.
 pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
-    if world.plan.has_store_losses() {
+    if world.plan.has(Trait::StoreLosses) {
         return crate::stack::stores::live(world);
     }
     world.run_until(world.plan.asked.faulty_ns)?;
@@ -176,12 +177,13 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
     world.judge_old_history()?;
     world.logs()?;
     world.judge_pasts()?;
+    world.judge_levels()?;
     wall_judge::judge(
         world,
         healed_at + dials_ns + WELL_CLOCKS_NS + travel_ns(world),
     )?;
     if !world.plan.has_stack() {
-        finals::judge(world.plan.model(), &world.chronicle, &world.history)?;
+        finals::judge(&world.plan, &world.chronicle, &world.history)?;
     }
     for node in &world.nodes {
         for group in 0..node.groups {
@@ -203,7 +205,7 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
 fn bound_ns(world: &World) -> u64 {
     // A restore needs extra time to copy the old history. Its simulated files are tiny, and each
     // takes several requests to the store.
-    let copying_ns = u64::from(world.plan.has_horizon() && world.plan.has_backup()) * WELL_NS;
+    let copying_ns = u64::from(world.plan.has(Trait::Horizon) && world.plan.has_backup()) * WELL_NS;
     WELL_NS + travel_ns(world) + fetching_ns(world) + copying_ns
 }
 

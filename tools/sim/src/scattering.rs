@@ -3,7 +3,6 @@
 
 use raft::ids::{GroupId, Index};
 
-use crate::damage::PARTIAL_LOSSES;
 use crate::node::Ending;
 use crate::world::World;
 
@@ -11,9 +10,6 @@ impl World {
     /// Kills all nodes of a cluster, and damages different entries of its groups on each. Returns
     /// false if there are too few entries or the cluster is already damaged.
     pub(crate) fn scatter(&mut self, node: usize) -> bool {
-        if self.plan.history.is_some() && self.plan.seed < PARTIAL_LOSSES {
-            return false;
-        }
         let cluster = self.nodes[node].cluster;
         let members = self.nodes[node].members.clone();
         let is_well = |world: &Self, member: &usize| {

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::ids::GroupId;
 use sealed::SegmentReader;
-use shard::entry::{EntryHead, EntryKind};
-use shard::packing::Packed;
+use shard::group::entry::{EntryHead, EntryKind};
+use shard::group::packing::Packed;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::chronicle::Chronicle;
@@ -22,8 +22,9 @@ use crate::verdict::{Broken, Scope};
 pub struct SealedJudges {
     /// The hash of each sealed segment, by node, group, first index and last index.
     files: BTreeMap<(usize, u64, u64, u64), u128>,
-    /// For each range of a group: the first node that sealed it, and the hash of the file.
-    alike: BTreeMap<(Scope, u64, u64), (usize, u128)>,
+    /// For each range of a group: the first node that sealed it, and the hash of what its file
+    /// contains. The compressed bytes may differ between nodes.
+    alike: BTreeMap<(Scope, u64, u64), (usize, [u8; 32])>,
     /// The hash of every sealed entry.
     entries: BTreeMap<(Scope, u64), u64>,
     /// The chapter files of old history that each node had at the last check.
@@ -49,8 +50,8 @@ impl SealedJudges {
         nodes.iter().for_each(|node| self.excuse(*node));
     }
 
-    /// Checks that a node's sealed segments are unchanged, equal those of other nodes, and contain
-    /// the committed entries.
+    /// Checks that a node's sealed segments are unchanged, and contain the same entries as those of
+    /// other nodes, which are the committed ones.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -78,7 +79,7 @@ impl SealedJudges {
                         first: file.first,
                     });
                 }
-                self.entries(scope, node.number, bytes, chronicle)?;
+                let hash = self.entries(scope, node.number, bytes, chronicle)?;
                 let range = (scope, file.first, file.last);
                 let (other, known) = *self.alike.entry(range).or_insert((node.number, hash));
                 if known != hash {
@@ -96,14 +97,14 @@ impl SealedJudges {
     }
 
     /// Checks that the entries of a sealed segment equal those that other replicas sealed and
-    /// applied.
+    /// applied. Returns their hash.
     fn entries(
         &mut self,
         scope: Scope,
         node: usize,
         bytes: &[u8],
         chronicle: &Chronicle,
-    ) -> Result<(), Broken> {
+    ) -> Result<[u8; 32], Broken> {
         let otherwise = |index| Broken::SealedOtherwise { scope, node, index };
         let segment = SegmentReader::open(bytes).map_err(|_| otherwise(0))?;
         let mut next = segment.first();
@@ -137,7 +138,9 @@ impl SealedJudges {
         if next != segment.last() + 1 {
             return Err(otherwise(next));
         }
-        Ok(())
+        segment
+            .entries_hash()
+            .map_err(|_| otherwise(segment.first()))
     }
 
     /// Checks that all segments in the manifests of a cluster's object store can be read, contain

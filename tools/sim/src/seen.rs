@@ -4,7 +4,7 @@
 
 use raft::effects::Role;
 use raft::ids::NodeId;
-use shard::replica::Replica;
+use shard::group::replica::Replica;
 
 /// The observed state of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,14 +10,16 @@ use std::mem::discriminant;
 
 use crate::plan::Asked;
 use crate::run::{self, Outcome};
-use crate::topology::Topology;
+use crate::setup::Setup;
 
 const RUNS_MAX: u32 = 400;
 
 /// The smallest failing run that was found.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The configuration of the reduced run.
+    /// The flags of the reduced run.
+    pub setup: Setup,
+    /// The configuration that those flags give.
     pub asked: Asked,
     /// The outcome of the reduced run.
     pub outcome: Outcome,
@@ -30,20 +32,23 @@ pub struct Shrunk {
 struct Shrinker {
     seed: u64,
     runs: u32,
-    best: Asked,
+    best: Setup,
+    asked: Asked,
     outcome: Outcome,
 }
 
-/// Shrinks the run of a seed. Returns `None` if the run does not fail.
+/// Shrinks the run of a seed. Returns `None` if the flags are invalid or the run does not fail.
 #[must_use]
-pub fn shrink(seed: u64, options: &Asked) -> Option<Shrunk> {
-    let outcome = run::run(seed, options);
+pub fn shrink(seed: u64, setup: &Setup) -> Option<Shrunk> {
+    let asked = setup.asked(seed).ok()?;
+    let outcome = run::run(seed, &asked);
     outcome.broken.as_ref()?;
     let struck = outcome.numbers.drawn;
     let mut shrinker = Shrinker {
         seed,
         runs: 1,
-        best: options.clone(),
+        best: setup.clone(),
+        asked,
         outcome,
     };
     shrinker.less_time();
@@ -53,7 +58,8 @@ pub fn shrink(seed: u64, options: &Asked) -> Option<Shrunk> {
     let left = shrinker.best.only_faults.clone().unwrap_or_default();
     shrinker.fewer_faults_among(left);
     Some(Shrunk {
-        asked: shrinker.best,
+        setup: shrinker.best,
+        asked: shrinker.asked,
         outcome: shrinker.outcome,
         faults_before: struck,
         runs: shrinker.runs,
@@ -63,21 +69,23 @@ pub fn shrink(seed: u64, options: &Asked) -> Option<Shrunk> {
 impl Shrinker {
     /// Runs the best configuration with one change, and adopts the change if the run fails with the
     /// same kind of violation. Returns whether it did.
-    fn takes(&mut self, change: impl FnOnce(&mut Asked)) -> bool {
+    fn takes(&mut self, change: impl FnOnce(&mut Setup)) -> bool {
         if self.runs >= RUNS_MAX {
             return false;
         }
         self.runs += 1;
         let mut candidate = self.best.clone();
         change(&mut candidate);
-        let outcome = run::run(self.seed, &candidate);
+        let Ok(asked) = candidate.asked(self.seed) else {
+            return false;
+        };
+        let outcome = run::run(self.seed, &asked);
         let is_same = match (&outcome.broken, &self.outcome.broken) {
             (Some(now), Some(before)) => discriminant(now) == discriminant(before),
             _ => false,
         };
         if is_same {
-            self.best = candidate;
-            self.outcome = outcome;
+            (self.best, self.asked, self.outcome) = (candidate, asked, outcome);
         }
         is_same
     }
@@ -114,22 +122,13 @@ impl Shrinker {
     }
 
     fn fewer_of_everything(&mut self) {
-        let is_one_site = |options: &Asked| options.topology.sites.len() == 1;
-        let clusters = self.best.topology.clusters.clone();
-        if is_one_site(&self.best) && clusters[0].sites.len() > 3 {
-            let topology = Topology::one_site("three", 3, clusters[0].groups);
-            self.takes(|it| it.topology = topology);
+        let topology = &self.asked.topology;
+        let mut groups = topology.clusters[0].groups;
+        if topology.sites.len() == 1 && topology.nodes() > 3 {
+            self.takes(|it| it.topology = Some("three".to_owned()));
         }
-        loop {
-            let mut candidate = self.best.clone();
-            for cluster in &mut candidate.topology.clusters {
-                cluster.groups = cluster.groups.div_ceil(2);
-            }
-            if candidate.topology.clusters[0].groups == self.best.topology.clusters[0].groups
-                || !self.takes(|it| *it = candidate)
-            {
-                break;
-            }
+        while groups > 1 && self.takes(|it| it.groups = Some(groups.div_ceil(2))) {
+            groups = groups.div_ceil(2);
         }
         self.takes(|it| it.cores = Some(1));
         let mut clients = 4;
@@ -137,19 +136,20 @@ impl Shrinker {
             clients /= 2;
         }
         let mut requests = self.outcome.numbers.answered.max(1);
-        while requests > 0 && self.takes(|it| it.requests_max = Some(requests)) {
+        while requests > 0 && self.takes(|it| it.requests = Some(requests)) {
             requests /= 2;
         }
     }
 
     /// Cuts the fault phase off after the failure, and then halves it while the run still fails.
     fn less_time(&mut self) {
+        let minutes = |nanos: u64| Some(nanos as f64 / 60e9);
         let failed_at = self.outcome.numbers.simulated_ns;
-        if failed_at < self.best.faulty_ns {
-            self.takes(|it| it.faulty_ns = failed_at + 1_000_000);
+        if failed_at < self.asked.faulty_ns {
+            self.takes(|it| it.minutes = minutes(failed_at + 1_000_000));
         }
-        let mut shorter = self.best.faulty_ns / 2;
-        while shorter > 1_000_000_000 && self.takes(|it| it.faulty_ns = shorter) {
+        let mut shorter = self.asked.faulty_ns / 2;
+        while shorter > 1_000_000_000 && self.takes(|it| it.minutes = minutes(shorter)) {
             shorter /= 2;
         }
     }

@@ -13,23 +13,19 @@
 //! `services`, and the TigerBeetle and peering connections by the message passing in `mail`. Every
 //! world with the workload `chains` runs the stack.
 //!
-//! Below [`FIRST_SEED`], the stack runs on any topology, and the clusters of even seeds stay at format
-//! level 4. From that seed on, a campaign has special worlds for the stack (`worlds`), in which the
-//! operator also restores clusters and changes their region maps.
+//! The stack runs on any topology. The worlds with the trait `Regions` have layouts that are made for
+//! it (`worlds`), in which the operator also restores clusters and changes their region maps. Further
+//! [traits](crate::traits::Trait) add the following:
 //!
-//! From seed [`FIRST_BACKUP_SEED`] on, every cluster also makes a backup with the production
-//! uploader and restore point maker. The operator then erases, restores and reconciles clusters
-//! (`disasters`), and `backup_judge` checks the stores. From seed [`FIRST_RULES_SEED`] on,
-//! `officers` install versions of the rules and freeze accounts.
-//!
-//! In the upper half of each of these ranges of seeds, a payee's region may send its vote straight
-//! to the decision cluster, and running nodes are given new region maps (`maps`).
-//!
-//! In the last three fifths of each such half, the payers of a region share the production ledger
-//! client (`ledger_client`), and entire sites stop answering.
-//!
-//! From seed [`FIRST_STORE_SEED`] on, only the uploaders and the restore point makers run, and
-//! `stores` replaces the payers and the operator.
+//! - `Backups`: every cluster runs the production uploader and restore point maker. The operator
+//!   erases, restores and reconciles clusters (`disasters`), and `backup_judge` checks the stores.
+//! - `Rules`: `officers` install versions of the rules and freeze accounts.
+//! - `Routes`: a payee's region may send its vote straight to the decision cluster, and running nodes
+//!   are given new region maps (`maps`).
+//! - `LedgerClient`: the payers of a region share the production ledger client (`ledger_client`), and
+//!   entire sites stop answering.
+//! - `StoreLosses`: only the uploaders and the restore point makers run, and `stores` replaces the
+//!   payers and the operator.
 
 mod backup_judge;
 mod bank;
@@ -69,33 +65,9 @@ use crate::stack::mail::{Letter, Mail};
 use crate::stack::operator::Operator;
 use crate::stack::payer::Payer;
 use crate::stack::process::Process;
+use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::World;
-
-/// From this seed on a campaign runs the worlds that are made for the production stack.
-pub const FIRST_SEED: u64 = 10_000_000;
-/// From this seed on the clusters of the production stack make backups.
-pub const FIRST_BACKUP_SEED: u64 = 20_000_000;
-/// The first seed whose ledgers have a horizon, below which their history leaves memory and disk.
-pub const FIRST_HORIZON_SEED: u64 = 30_000_000;
-/// The first seed whose regions have compliance rules, which change while payments go on.
-pub const FIRST_RULES_SEED: u64 = 40_000_000;
-/// The first seed whose rules limit a rolling sum of payments, and whose compliance officers freeze the
-/// owners of accounts.
-pub(crate) const FIRST_OWNERS_SEED: u64 = 41_000_000;
-/// The first seed whose store loses objects, and whose operator changes stores and keys.
-#[doc(hidden)]
-pub const FIRST_STORE_SEED: u64 = 50_000_000;
-
-/// The first seed in which a payee's region may send its vote straight to the decision cluster, and
-/// running nodes are given new region maps. The same holds in the upper half of each later range of
-/// seeds.
-pub const FIRST_ROUTING_SEED: u64 = 15_000_000;
-
-/// The first seed whose payers share a ledger client. From here up to `FIRST_STORE_SEED`, they do so in
-/// the last three million of every five million seeds.
-#[doc(hidden)]
-pub const FIRST_CLIENT_SEED: u64 = 12_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
@@ -144,13 +116,13 @@ impl World {
             &self.plan.asked.topology,
             self.plan.has_splits(),
             self.plan.has_backup(),
-            officers::has_owners(self.plan.seed),
+            self.plan.has(Trait::Owners),
         );
         let mut chance = Chance::named(self.plan.seed, "stack");
         let payers = (0..self.clients.len()).map(|number| Payer::new(self, number));
         let payers: Vec<Payer> = payers.collect();
         let mut mail = Mail::new(&self.network, self.nodes.len());
-        if !self.plan.has_store_losses() {
+        if !self.plan.has(Trait::StoreLosses) {
             mail.wake(Actor::Operator, 0);
             for payer in payers.iter().filter(|it| bank.keeps_ledgers(it.cluster)) {
                 mail.wake(payer.actor(), 0);
@@ -186,11 +158,11 @@ impl World {
         }
     }
 
-    /// Stops the gateways and services if the seed is below [`FIRST_SEED`]. Regions check each
-    /// other through log entries, so a large bank would never be idle for the final comparison.
+    /// Stops the gateways and services unless the layout is made for the stack. Regions check
+    /// each other through log entries, so a large bank would never be idle for the final comparison.
     pub(crate) fn stop_services(&mut self) {
         if let Some(stack) = &mut self.stack {
-            stack.is_stopped = !self.plan.has_stack_seed();
+            stack.is_stopped = !self.plan.has(Trait::Regions);
         }
     }
 
@@ -244,7 +216,7 @@ impl Stack {
     fn act(&mut self, world: &mut World, actor: Actor) -> Result<(), Broken> {
         match actor {
             Actor::Operator => self.operate(world),
-            Actor::Payer(payer) if world.plan.has_ledger_clients() => {
+            Actor::Payer(payer) if world.plan.has(Trait::LedgerClient) => {
                 self.pay_through_client(world, self.payers[payer as usize].cluster)
             }
             Actor::Payer(payer) => self.pay(world, payer as usize),

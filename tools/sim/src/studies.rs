@@ -5,14 +5,12 @@
 
 pub mod flapping;
 pub mod jitter;
-#[doc(hidden)]
 pub mod pool;
 pub mod scale;
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-use crate::machine::Workload;
 use crate::node::Ending;
 use crate::plan::{Asked, Plan, Planted};
 use crate::planted;
@@ -27,7 +25,6 @@ const GROUP: Scope = Scope::new(0, 0);
 
 /// The studies that the command line offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
 pub enum Study {
     /// Count the elections on links with heavy-tailed delay, and time the failovers there.
     Jitter,
@@ -36,13 +33,11 @@ pub enum Study {
     /// Run more than 2,000 nodes at 100 sites, and cut the power of all leaders at once.
     Scale,
     /// The traffic of one cluster with 100 nodes, and 1,000 groups on three of them each.
-    #[doc(hidden)]
     Pool,
 }
 
 /// The median and the extremes of some times, in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Times {
     /// The shortest time.
     pub least_ms: u64,
@@ -71,9 +66,7 @@ impl std::fmt::Display for Times {
     }
 }
 
-/// Returns the settings with which nodes do not adapt to the jitter of their links, like the released
-/// versions.
-#[cfg(feature = "testing")]
+/// Returns the settings with which nodes do not adapt to the jitter of their links.
 #[must_use]
 pub fn without_adaptation() -> Planted {
     Planted {
@@ -102,20 +95,11 @@ fn in_quiet_world<T>(
     study: impl FnOnce(&mut World) -> Result<T, Broken>,
 ) -> Result<T, Broken> {
     let options = Asked {
-        topology,
-        faulty_ns: 0,
-        faults: Vec::new(),
         cores: Some(1),
         rate: Some(rate),
-        all_on: false,
-        is_storm: false,
-        is_restless: false,
-        workload: Workload::Bank,
-        keeps_history: false,
-        only_faults: None,
         clients: Some(clients),
-        requests_max: None,
         planted,
+        ..Asked::new(topology, 0)
     };
     let mut plan = Plan::draw(seed, options);
     (plan.election_ns, plan.roaming_permille) = (SECOND, 0);

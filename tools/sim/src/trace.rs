@@ -64,19 +64,13 @@ pub struct Event {
 }
 
 thread_local! {
-    /// The seed and trace of this thread's current run, for the panic hook.
-    static WATCHED: RefCell<Option<(u64, Trace)>> = const { RefCell::new(None) };
+    /// The trace of this thread's current run, for the panic hook.
+    static WATCHED: RefCell<Option<Trace>> = const { RefCell::new(None) };
 }
 
 /// Registers the run that this thread executes, so that the panic hook can print it.
-pub fn watch(seed: u64, trace: &Trace) {
-    WATCHED.set(Some((seed, trace.clone())));
-}
-
-/// Returns the seed of this thread's run.
-#[must_use]
-pub fn watched_seed() -> u64 {
-    WATCHED.with_borrow(|watched| watched.as_ref().map_or(0, |(seed, _)| *seed))
+pub fn watch(trace: &Trace) {
+    WATCHED.set(Some(trace.clone()));
 }
 
 /// Returns the last events of this thread's run.
@@ -85,7 +79,7 @@ pub fn watched() -> Vec<Event> {
     WATCHED.with_borrow(|watched| {
         watched
             .as_ref()
-            .map_or_else(Vec::new, |(_, trace)| trace.story(|_| true))
+            .map_or_else(Vec::new, |trace| trace.story(|_| true))
     })
 }
 
@@ -203,7 +197,7 @@ impl What {
     fn numbers(self) -> [u64; 4] {
         let text = |words: &str| u64::from(crc32fast::hash(words.as_bytes()));
         match self {
-            Self::Fault(name, number) => [1, text(crate::old_names::former(name)), number, 0],
+            Self::Fault(name, number) => [1, text(name), number, 0],
             Self::Started(incarnation) => [2, incarnation, 0, 0],
             Self::Ended(why) => [3, text(why), 0, 0],
             Self::Moved(group, role, term, commit, applied) => {

@@ -80,7 +80,7 @@ pub enum Broken {
         /// The index of the entry.
         index: u64,
     },
-    /// The ledger differs from the reference model.
+    /// A ledger is in a state that its rules forbid.
     #[error("the books are right: {scope}: at index {index}: {what}")]
     WrongBooks {
         /// The group in which the violation occurred.
@@ -460,9 +460,9 @@ pub enum Broken {
         /// The limit in bytes.
         most: u64,
     },
-    /// Two nodes sealed the same range of entries into different bytes.
+    /// Two nodes have segments of the same range whose contents differ.
     #[error(
-        "sealed files are the same everywhere: {scope}: nodes {node} and {other} sealed the entries {first}..={last} into different bytes"
+        "sealed files are the same everywhere: {scope}: nodes {node} and {other} have different contents in their segments of the entries {first}..={last}"
     )]
     SealedApart {
         /// The group in which the violation occurred.

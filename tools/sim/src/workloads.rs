@@ -23,12 +23,11 @@ impl RequestSource {
     pub fn new(model: Model, client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
         match model.workload {
             Workload::Bank => {
-                let mut workload = BankWorkload::new(client, cluster, groups, seed);
-                workload.registers = model.has_sessions;
+                let workload = BankWorkload::new(client, cluster, groups, seed, model.traits);
                 Self::BankWorkload(Box::new(workload))
             }
             Workload::Chains => {
-                let workload = ChainsWorkload::new(client, cluster, groups, seed);
+                let workload = ChainsWorkload::new(client, cluster, groups);
                 Self::ChainsWorkload(Box::new(workload))
             }
             workload => Self::ObjectWorkload(Box::new(ObjectWorkload::new(
@@ -71,7 +70,8 @@ impl RequestSource {
     pub fn learn(&mut self, done: &Done) {
         match self {
             Self::BankWorkload(workload) => workload.learn(done),
-            Self::ChainsWorkload(workload) => workload.learn(done),
+            // No probe depends on an earlier one.
+            Self::ChainsWorkload(_) => {}
             Self::ObjectWorkload(workload) => workload.learn(done),
         }
     }

@@ -10,8 +10,8 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use raft::membership::Membership;
+use shard::group::replica::Replica;
 use shard::limits;
-use shard::replica::Replica;
 use shard::shard::NextTurn;
 use wal::archive::memory::MemoryStore;
 use wal::device::memory::{Fault, MemoryDisk};
@@ -37,6 +37,7 @@ use crate::rosters::Rosters;
 use crate::sealed_judges::{self, SealedJudges};
 use crate::stack::{Actor, Stack};
 use crate::trace::{Event, Trace, What, Who};
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::workloads::RequestSource;
 
@@ -107,9 +108,8 @@ pub struct World {
     clients_counted: [u64; 3],
     /// The number of merged segments at the last coverage check.
     joined: u64,
-    /// The numbers of snapshots of the other version that were read and refused, at the last
-    /// coverage check.
-    met: [u64; 2],
+    /// The time at which the nodes were upgraded from an old format level, or 0.
+    pub(crate) upgraded_at: u64,
     pub(crate) now: u64,
     pub(crate) cuts: BTreeMap<(Machine, Machine), u32>,
     pub(crate) undos: BTreeMap<u32, Undo>,
@@ -153,7 +153,7 @@ impl World {
     /// # Errors
     /// Fails if a process cannot be started.
     pub fn new(plan: Plan) -> Result<Self, Broken> {
-        transaction::sequence::split_small_requests(plan.splits_small_requests());
+        transaction::sequence::split_small_requests(!plan.has(Trait::WholeRequests));
         let topology = &plan.asked.topology;
         let clients = topology.clusters.len() * plan.clients;
         let network = Network::new(topology.nodes() + clients, plan.seed);
@@ -175,7 +175,7 @@ impl World {
             struck: 0,
             clients_counted: [0; 3],
             joined: 0,
-            met: [0; 2],
+            upgraded_at: 0,
             now: 0,
             cuts: BTreeMap::new(),
             undos: BTreeMap::new(),
@@ -200,7 +200,7 @@ impl World {
             touched: Vec::new(),
             plan,
         };
-        crate::trace::watch(world.plan.seed, &world.trace);
+        crate::trace::watch(&world.trace);
         world.build();
         world.let_clients_demand();
         world.build_stack();
@@ -209,7 +209,7 @@ impl World {
             world.due(0, Due::Client(client as u32));
         }
         // A world whose store loses objects injects its faults in rounds of its own.
-        if !world.plan.has_store_losses() {
+        if !world.plan.has(Trait::StoreLosses) {
             world.due(1_500 * MILLISECOND, Due::Fault);
         }
         world.due(LOGS_NS, Due::Logs);
@@ -300,7 +300,7 @@ impl World {
                     may_stop: false,
                     may_misread: false,
                     is_full: false,
-                    is_older: plan.is_upgraded(),
+                    old_level: plan.old_level(),
                     flaw: if at == 1 {
                         plan.asked.planted.flaw
                     } else {
@@ -654,7 +654,7 @@ impl World {
         self.rest()?;
         self.queues()?;
         self.budgets()?;
-        if !self.plan.has_store_losses() {
+        if !self.plan.has(Trait::StoreLosses) {
             self.within_reach()?;
             self.watch_old_history()?;
         }
@@ -762,10 +762,6 @@ impl World {
         let joined = object_stores.map(SimObjectStore::joined).sum();
         sometimes!(coverage, joined > self.joined => StoreJoined, now);
         self.joined = joined;
-        let met = self.chronicle.met();
-        sometimes!(coverage, met[0] > self.met[0] => OlderSnapshot, now);
-        sometimes!(coverage, met[1] > self.met[1] => NewerSnapshot, now);
-        self.met = met;
         let history = &self.history;
         let is = [
             history.asked_again,

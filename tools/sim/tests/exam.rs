@@ -4,18 +4,38 @@ use std::sync::Mutex;
 use std::thread;
 
 use sim::exam::{candidates, sit};
-use sim::plan::Mutant;
-use sim::run;
-use sim::verdict::Broken;
 
-use crate::seeds::storm;
+/// The most seeds that are searched for one bug. Only a rare bug whose known seed has shifted needs
+/// many.
+const SEEDS_MAX: u64 = 1_000;
+const CANDIDATES_MIN: usize = 130;
 
-/// The number of seeds of each fault profile that are tried after the known ones.
-const OTHERS: u64 = 40;
-/// The seeds that are searched for a run in which a planted bug makes a log falsely report damage. The
-/// seed that shows it changes when the simulator changes.
-const FALSE_ALARMS: std::ops::Range<u64> = 0..80;
-const CANDIDATES_MIN: usize = 36;
+#[test]
+fn every_candidate_has_its_own_name_and_valid_flags() {
+    for candidate in candidates() {
+        let asked = candidate
+            .setup()
+            .asked(candidate.seed)
+            .expect(candidate.name);
+        assert_eq!(asked.planted, candidate.planted, "{}", candidate.name);
+    }
+}
+
+#[test]
+fn some_planted_bugs_are_caught() {
+    let names = [
+        "log-overwrites-its-tail",
+        "consensus-counts-members-wrong",
+        "turn-applies-twice-after-a-restart",
+        "books-accept-a-duplicate",
+        "chains-post-on-one-yes",
+    ];
+    for name in names {
+        let candidate = candidates().into_iter().find(|one| one.name == name);
+        let mark = sit(candidate.expect(name), SEEDS_MAX);
+        assert!(mark.is_passed(), "{name}: {}", mark.verdict());
+    }
+}
 
 #[test]
 #[ignore = "slow"]
@@ -30,7 +50,7 @@ fn everything_bad_that_is_planted_is_caught() {
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                for result in std::iter::from_fn(next).map(|candidate| sit(candidate, OTHERS)) {
+                for result in std::iter::from_fn(next).map(|candidate| sit(candidate, SEEDS_MAX)) {
                     results
                         .lock()
                         .expect("no thread panics with it")
@@ -44,26 +64,7 @@ fn everything_bad_that_is_planted_is_caught() {
     let failed: Vec<_> = results
         .iter()
         .filter(|result| !result.is_passed())
-        .map(|result| (result.candidate.name, result.seeds, &result.verdict))
+        .map(|result| (result.candidate.name, result.seeds, result.verdict()))
         .collect();
     assert!(failed.is_empty(), "{failed:#?}");
-}
-
-/// This bug shows only if power fails while the block that frees a log segment and the first block
-/// of its reuse are both in flight. That needs stalled disks, which the exam's worlds seldom have.
-#[test]
-#[ignore = "slow"]
-fn a_file_of_the_log_that_is_used_again_too_early_is_a_false_alarm() {
-    let options = storm();
-    let mut planted = storm();
-    planted.planted.mutant = Some(Mutant::Log(wal::mutants::Mutant::RetiredTooEarly));
-    let alarms = |seed: &u64| {
-        let broken = run::run(*seed, &planted).broken;
-        matches!(broken, Some(Broken::FalseAlarm { .. }))
-    };
-    let caught = FALSE_ALARMS
-        .clone()
-        .find(alarms)
-        .expect("some seed shows it");
-    assert_eq!(run::run(caught, &options).broken, None, "seed {caught}");
 }

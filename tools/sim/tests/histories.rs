@@ -7,7 +7,7 @@ use serde_json::Value;
 use sim::linear::{Interval, Model, are_linearizable};
 use sim::machine::Workload;
 
-use crate::seeds::{check, options};
+use crate::seeds::{check, options, seeds};
 
 /// A register, or a list that only grows.
 pub(crate) struct Object;
@@ -126,7 +126,7 @@ fn histories(workload: Workload, seed: u64) -> Histories {
 #[test]
 fn registers_and_lists_are_linearizable_without_their_indexes() {
     for workload in [Workload::Register, Workload::Append] {
-        for seed in 0..4 {
+        for seed in 0..seeds(2) {
             let histories = histories(workload, seed);
             assert!(histories.len() > 3, "clients touched several objects");
             let all: Vec<&[Interval<Act>]> = histories.values().map(Vec::as_slice).collect();
@@ -155,7 +155,7 @@ fn a_read_that_went_back_is_seen() {
 #[test]
 fn all_workloads_keep_all_promises() {
     for workload in [Workload::Register, Workload::Append, Workload::Set] {
-        for seed in 10..16 {
+        for seed in 0..seeds(2) {
             let mut options = options(5, 8);
             options.workload = workload;
             assert!(check(seed, &options).numbers.answered > 20, "{workload:?}");

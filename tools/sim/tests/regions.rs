@@ -4,17 +4,17 @@
 use ledger::instruction::operation::RESOLVE;
 use ledger::transaction::Resolve;
 use sim::atlas::topology;
-use sim::demands::DEMANDING;
 use sim::faults::Kind;
 use sim::machine::Workload;
 use sim::plan::{Asked, Mutant, Plan};
 use sim::run;
+use sim::traits::Trait;
 use sim::verdict::{Broken, Scope};
 use sim::world::World;
 use transaction::mutants::Mutant as Fault;
 use zerocopy::FromBytes;
 
-use crate::seeds::{assert_unbroken, options};
+use crate::seeds::{assert_unbroken, options, seeds};
 
 fn bank(seconds: u64) -> Asked {
     Asked {
@@ -94,7 +94,8 @@ fn demands_are_met_while_quorum_sizes_change() {
         Kind::Power,
     ];
     (options.all_on, options.is_storm) = (true, true);
-    for seed in DEMANDING..DEMANDING + 4 {
+    options.traits = options.traits.with(&[Trait::Demands]);
+    for seed in 0..seeds(2) {
         let outcome = run::run(seed, &options);
         assert_unbroken(&outcome);
     }

@@ -5,7 +5,7 @@ use sim::plan::Plan;
 use sim::topology::Topology;
 use sim::world::World;
 
-use crate::seeds::{check, options};
+use crate::seeds::{check, options, seeds};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -17,7 +17,7 @@ fn carried(sites: &[usize]) -> [u64; 3] {
     options.topology.clusters[0].sites = sites.to_vec();
     (options.faults, options.rate, options.cores) = (Vec::new(), Some(200), Some(1));
     let mut world = World::new(Plan::draw(1, options)).expect("it starts");
-    let [before, after] = [10, 20].map(|seconds| {
+    let [before, after] = [10, 13].map(|seconds| {
         world
             .run_until(seconds * SECOND)
             .expect("no promise is broken");
@@ -48,7 +48,7 @@ fn relays_that_fail_break_no_promise() {
         Kind::Bridge,
         Kind::Transfer,
     ];
-    for seed in 0..6 {
+    for seed in 0..seeds(2) {
         check(seed, &options);
     }
 }

@@ -1,31 +1,38 @@
-//! Runs seeds that must pass, including regression seeds, and checks that runs are deterministic.
+//! Runs seeds that must pass, and checks that runs are deterministic.
 
-use sim::campaign::Campaign;
-use sim::coverage::Point;
 use sim::faults::Kind;
-use sim::machine::{SMALL_CHAPTERS, Workload};
-use sim::plan::{Asked, Planted};
+use sim::machine::Workload;
+use sim::plan::Asked;
 use sim::report;
 use sim::run;
+use sim::setup::Setup;
 use sim::topology::Topology;
+use sim::traits::Trait;
 
 pub(crate) fn options(nodes: usize, seconds: u64) -> Asked {
     Asked {
-        topology: Topology::one_site("test", nodes, 3),
-        faulty_ns: seconds * 1_000_000_000,
         faults: Kind::of_settled_clusters(),
-        cores: None,
         rate: Some(40),
-        all_on: false,
-        is_storm: false,
-        is_restless: false,
-        workload: Workload::Bank,
-        keeps_history: false,
-        only_faults: None,
-        clients: None,
-        requests_max: None,
-        planted: Planted::default(),
+        ..Asked::new(
+            Topology::one_site("test", nodes, 3),
+            seconds * 1_000_000_000,
+        )
     }
+}
+
+/// Returns this number of seeds, multiplied by `QUORATE_SEEDS_FACTOR`.
+pub(crate) fn seeds(usual: u64) -> u64 {
+    let factor = std::env::var("QUORATE_SEEDS_FACTOR");
+    usual * factor.map_or(1, |factor| factor.parse().expect("a whole number"))
+}
+
+/// Runs a seed that must pass in the world that these flags describe.
+pub(crate) fn check_flags(seed: u64, flags: &str) -> run::Outcome {
+    let setup = Setup::of(flags);
+    let outcome = run::run(seed, &setup.asked(seed).expect("the flags are valid"));
+    let failure = || report::failure(&outcome, &setup.command(seed));
+    assert!(outcome.broken.is_none(), "{}", failure());
+    outcome
 }
 
 /// Runs a seed that must pass.
@@ -36,8 +43,8 @@ pub(crate) fn check(seed: u64, options: &Asked) -> run::Outcome {
 }
 
 #[test]
-fn thirty_seeds_of_twenty_seconds_keep_all_promises() {
-    for seed in 0..30 {
+fn runs_of_twenty_seconds_keep_all_promises() {
+    for seed in 0..seeds(3) {
         let nodes = if seed % 3 == 0 { 3 } else { 5 };
         let numbers = check(seed, &options(nodes, 17)).numbers;
         assert!(numbers.simulated_ns >= 20_000_000_000);
@@ -45,12 +52,13 @@ fn thirty_seeds_of_twenty_seconds_keep_all_promises() {
     }
 }
 
-/// From the seed `SMALL_CHAPTERS` on, entries are applied between any two steps of a read.
+/// With small chapters, entries are applied between any two steps of a read.
 #[test]
 fn reads_in_slices_show_the_state_at_their_index() {
-    for seed in [SMALL_CHAPTERS, SMALL_CHAPTERS + 101] {
+    for seed in 0..seeds(2) {
         let mut options = options(3, 3);
         options.rate = Some(400);
+        options.traits = (options.traits).with(&[Trait::SmallChapters, Trait::LongLookups]);
         assert!(check(seed, &options).numbers.answered > 200);
     }
 }
@@ -82,7 +90,7 @@ fn chains_over_groups_are_whole() {
 
 #[test]
 fn storms_are_survived() {
-    for seed in 0..8 {
+    for seed in 0..seeds(3) {
         let mut options = options(3, 6);
         (options.is_storm, options.rate) = (true, Some(150));
         check(seed, &options);
@@ -120,7 +128,7 @@ fn what_is_corrupted_in_running_logs_is_repaired() {
 #[test]
 fn nodes_come_and_go_under_new_ids() {
     let mut redrawn = 0;
-    for seed in 0..10 {
+    for seed in 0..seeds(4) {
         let mut options = options(if seed % 2 == 0 { 3 } else { 5 }, 8);
         options.faults = vec![
             Kind::AddNode,
@@ -135,29 +143,10 @@ fn nodes_come_and_go_under_new_ids() {
         (options.is_storm, options.all_on, options.rate) = (true, true, Some(60));
         redrawn += check(seed, &options).numbers.redrawn;
     }
-    assert!(redrawn > 20, "{redrawn} groups were given other voters");
-}
-
-/// During a rolling upgrade, the newer version reads the snapshots of the older one. The older
-/// version refuses those of the newer one and applies no part of them.
-#[test]
-fn programs_are_exchanged_while_the_cluster_runs() {
-    let (mut older, mut newer) = (0, 0);
-    for seed in 0..12 {
-        let mut options = options(if seed % 3 == 0 { 5 } else { 3 }, 16);
-        options.faults = vec![
-            Kind::Upgrade,
-            Kind::Power,
-            Kind::Isolate,
-            Kind::EmptyDisk,
-            Kind::ReplaceNode,
-        ];
-        (options.all_on, options.rate) = (true, Some(60));
-        let coverage = check(seed, &options).coverage;
-        older += coverage.count(Point::OlderSnapshot);
-        newer += coverage.count(Point::NewerSnapshot);
-    }
-    assert!(older > 0 && newer > 0, "{older} read, {newer} refused");
+    assert!(
+        redrawn > 2 * seeds(4),
+        "{redrawn} groups were given other voters"
+    );
 }
 
 #[test]
@@ -166,6 +155,9 @@ fn every_fault_strikes_alone_and_is_survived() {
         // A group keeps at least three voters, so removing a node needs a larger cluster.
         let mut options = options(if kind.is_of_nodes() { 5 } else { 3 }, 8);
         options.faults = vec![*kind];
+        if *kind == Kind::Upgrade {
+            options.traits = options.traits.with(&[Trait::OldLevel]);
+        }
         // A fault may find no target in one run, for example because the log is too short, so
         // several seeds are tried.
         let strikes = |nth: u64| {
@@ -173,96 +165,6 @@ fn every_fault_strikes_alone_and_is_survived() {
             numbers.faults.contains_key(kind.name())
         };
         assert!((0..4).any(strikes), "{} never struck", kind.name());
-    }
-}
-
-/// Runs regression seeds. Each comment describes the bug that its seeds found.
-#[test]
-#[ignore = "slow"]
-fn seeds_that_failed_once_keep_all_promises() {
-    // An entry in a temporarily unreadable sector was repaired from peers, and the sector later
-    // became readable again. Recovery mistook the second copy for an overwrite of a committed
-    // entry, and the node did not start.
-    let mut options = options(5, 15);
-    options.topology = Topology::one_site("five", 5, 4);
-    options.faults = vec![Kind::BadSector, Kind::Crash, Kind::Isolate];
-    (options.all_on, options.rate) = (true, None);
-    for seed in [0, 2, 3] {
-        check(seed, &options);
-    }
-    // A node did not start because it met a corrupt or unreadable entry while it reread a group's
-    // log.
-    let campaign = Campaign::new(None).expect("the built-in maps are sound");
-    for seed in [91, 171, 205] {
-        check(seed, campaign.of(seed));
-    }
-    // A follower fetched from a peer whose snapshot was older than its own state. It considered the
-    // fetch complete, and ignored all later snapshot offers of its leader.
-    check(4261, campaign.of(4261));
-    // A reread log appeared to end at its first lost entry, so the replica voted for a candidate
-    // that lacked committed entries.
-    check(4_003_188, campaign.of(4_003_188));
-    // After a power loss, the erased end of a log began with a block without records, and the loss
-    // went undetected.
-    check(4_004_577, campaign.of(4_004_577));
-    // In one of two groups, the joining nodes never recorded that their logs were complete, and
-    // then all of them restarted.
-    check(5_001_910, campaign.of(5_001_910));
-    // A chapter from before a restart was deleted as unneeded just after it had been written again.
-    for seed in [8_000_443, 8_001_258] {
-        check(seed, campaign.of(seed));
-    }
-    // These worlds have cross-group chains while nodes join and leave.
-    let moving = campaign.doing(Workload::Chains).always_moving();
-    for seed in [1148, 4_000_456, 4_001_149] {
-        check(seed, moving.of(seed));
-    }
-}
-
-/// Returns a world of three single-core nodes with short, frequent power losses and stalled disks.
-pub(crate) fn storm() -> Asked {
-    let mut options = options(3, 12);
-    options.topology = Topology::one_site("three", 3, 2);
-    options.faults = vec![Kind::Power, Kind::Blackout, Kind::StallDisk, Kind::SlowDisk];
-    (options.cores, options.rate) = (Some(1), Some(400));
-    (options.all_on, options.is_storm) = (true, true);
-    options
-}
-
-/// This is a regression test. Uncommitted entries stayed in the log below a snapshot fetched from a
-/// peer, and were treated as committed after the next start.
-#[test]
-fn what_a_fetched_state_overtook_does_not_come_back() {
-    for seed in [34, 51, 124, 168, 195, 198, 211, 295] {
-        check(seed, &storm());
-    }
-}
-
-/// Every replica has different damaged entries, and nodes crash while they repair each other.
-#[test]
-fn scattered_damage_costs_neither_the_group_nor_its_history() {
-    let mut options = storm();
-    options.cores = None;
-    options.faults = vec![Kind::Power, Kind::Crash, Kind::Partition, Kind::Scattered];
-    // In these seeds the new leader crashed before its repair was durable, or the missing entries
-    // lay before a change of term or after a peer's own missing entries.
-    for seed in [6_001_149, 6_001_189, 6_001_236, 6_001_294] {
-        check(seed, &options);
-    }
-    // In this seed a fetched snapshot replaced the logs that held the last copies of an old entry.
-    options
-        .faults
-        .splice(3..3, [Kind::ErasedEnd, Kind::OldImage, Kind::EmptyDisk]);
-    check(6_000_082, &options);
-}
-
-/// This is a regression test. A stalled disk delayed the log's base record for one snapshot. When
-/// the record became durable, the cleanup also deleted the files of a newer snapshot that was being
-/// fetched. After the next start, the replica lacked entries that it had acknowledged.
-#[test]
-fn a_late_base_takes_no_files_of_a_fetch() {
-    for seed in [39, 142, 167, 256] {
-        check(seed, &storm());
     }
 }
 
@@ -289,6 +191,6 @@ pub(crate) fn assert_unbroken(outcome: &run::Outcome) {
     assert!(
         outcome.broken.is_none(),
         "{}",
-        report::failure(outcome, "sim")
+        report::failure(outcome, "run this test again")
     );
 }

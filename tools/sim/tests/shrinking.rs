@@ -1,28 +1,32 @@
 //! Tests that shrinking makes a failing run smaller with the same failure, and leaves a passing run
 //! alone.
 
-use sim::chronicle::Flaw;
 use sim::run;
+use sim::setup::Setup;
 use sim::shrink::shrink;
 
 use crate::seeds::options;
+use crate::worlds::parsed;
 
 #[test]
 fn a_failing_run_loses_what_it_does_not_need() {
-    let mut options = options(5, 8);
-    options.planted.flaw = Flaw::Twice(7);
-    let shrunk = shrink(3, &options).expect("the planted fault shows");
+    let setup = Setup::of("--minutes 0.125 --faults settled --plant machine-applies-twice");
+    let shrunk = shrink(3, &setup).expect("the planted fault shows");
     assert_eq!(shrunk.asked.only_faults, Some(vec![]), "it needs no fault");
     assert_eq!(shrunk.asked.topology.nodes(), 3);
     assert_eq!(shrunk.asked.topology.clusters[0].groups, 1);
-    assert!(shrunk.asked.faulty_ns < options.faulty_ns);
-    let again = run::run(3, &shrunk.asked);
+    assert!(shrunk.asked.faulty_ns < 7_500_000_000);
+    let printed = parsed(&shrunk.setup.command(3))
+        .asked(3)
+        .expect("valid flags");
+    let again = run::run(3, &printed);
+    assert_eq!(again.numbers.trace_hash, shrunk.outcome.numbers.trace_hash);
     assert_eq!(again.broken, shrunk.outcome.broken, "it replays");
 }
 
 #[test]
 fn a_run_that_keeps_all_promises_is_not_shrunk() {
-    assert!(shrink(3, &options(3, 2)).is_none());
+    assert!(shrink(3, &Setup::of("--topology three --minutes 0.03")).is_none());
 }
 
 #[test]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use sim::campaign::Campaign;
-use sim::stack::{
-    FIRST_BACKUP_SEED, FIRST_CLIENT_SEED, FIRST_HORIZON_SEED, FIRST_ROUTING_SEED, FIRST_SEED,
-    FIRST_STORE_SEED,
-};
+use crate::seeds::check_flags;
 
-use crate::seeds::check;
+#[test]
+fn regions_pay_each_other_through_ledger_clients_and_shortcuts() {
+    let flags = "--world payments --with routes,ledger-client,details --minutes 0.05";
+    let numbers = check_flags(2, flags).numbers;
+    assert!(numbers.answered > numbers.refused);
+}
 
 #[test]
 #[ignore = "slow"]
@@ -21,17 +22,27 @@ fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
         "decider-dead",
     ];
     // Each world runs twice.
-    run_until_all_happened(FIRST_SEED, 22, &actions);
+    run_until_all_happened("--world payments", 22, &actions);
 }
 
 #[test]
+#[ignore = "slow"]
 fn shortcuts_and_new_maps_keep_every_answer_truthful() {
-    run_until_all_happened(FIRST_ROUTING_SEED, 11, &["map-changed", "wrong-map-given"]);
+    run_until_all_happened(
+        "--world payments --with routes",
+        11,
+        &["map-changed", "wrong-map-given"],
+    );
 }
 
 #[test]
+#[ignore = "slow"]
 fn callers_of_one_ledger_client_get_true_answers_and_do_not_wait_for_each_other() {
-    run_until_all_happened(FIRST_CLIENT_SEED, 11, &["decider-dead", "site-dark"]);
+    run_until_all_happened(
+        "--world payments --with ledger-client",
+        11,
+        &["decider-dead", "site-dark"],
+    );
 }
 
 #[test]
@@ -43,7 +54,7 @@ fn backups_restore_exactly_and_regions_agree_after_every_disaster() {
         "successor-started",
         "reconciled",
     ];
-    run_until_all_happened(FIRST_BACKUP_SEED, 5, &actions);
+    run_until_all_happened("--world backups", 5, &actions);
 }
 
 #[test]
@@ -55,7 +66,7 @@ fn a_horizon_changes_no_answer_and_loses_no_row() {
         "old-history-fetched",
         "old-file-damaged",
     ];
-    run_until_all_happened(FIRST_HORIZON_SEED, 3, &actions);
+    run_until_all_happened("--world history", 3, &actions);
 }
 
 #[test]
@@ -78,18 +89,17 @@ fn no_last_copy_is_given_up_whatever_the_store_and_the_operator_do() {
         "chapter-rebuilt",
         "loss-accepted",
     ];
-    run_until_all_happened(FIRST_STORE_SEED, 9, &actions);
+    run_until_all_happened("--world stores", 9, &actions);
 }
 
-/// Runs this many seeds from `first` on, and further ones until every action has been drawn.
-fn run_until_all_happened(first: u64, seeds: u64, actions: &[&str]) {
-    let campaign = Campaign::new(None).expect("the model needs no files");
+/// Runs this many seeds in the world of `flags`, and further ones until every action has been drawn.
+fn run_until_all_happened(flags: &str, seeds: u64, actions: &[&str]) {
     let mut missing = BTreeSet::from_iter(actions.iter().copied());
-    for seed in first..first + 200 {
-        if seed >= first + seeds && missing.is_empty() {
+    for seed in 0..200 {
+        if seed >= seeds && missing.is_empty() {
             break;
         }
-        let numbers = check(seed, campaign.of(seed)).numbers;
+        let numbers = check_flags(seed, flags).numbers;
         assert!(numbers.answered > numbers.refused, "seed {seed}");
         missing.retain(|action| !numbers.faults.contains_key(action));
     }

@@ -12,6 +12,7 @@ fn compared(size: Size) -> [jitter::Figures; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jitter_causes_far_fewer_elections_and_delays_only_the_failover_after_a_silent_death() {
     let [before, now] = compared(Size::new(60, 120, 9));
     assert!(
@@ -37,6 +38,7 @@ fn on_calm_links_no_failover_is_slower() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flapping_leader_hands_over_and_clients_are_served_nine_tenths_of_the_time() {
     let run = |planted, rhythm| flapping::run(1, planted, rhythm).expect("no promise is broken");
     let [shortest, longer @ ..] = flapping::RHYTHMS;

@@ -10,26 +10,19 @@ use wal::device::memory::MemoryDisk;
 
 use crate::node::Ending;
 use crate::plan::log_keys;
+use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::{self, World};
 
-/// The lowest seed whose runs change a node's number of cores.
-pub(crate) const FIRST_SEED: u64 = super::FIRST_SEED + 700_000;
 pub(crate) const CORES_MAX: u16 = 4;
 /// The share of the drawn faults that are replaced by a change of a node's number of cores, in
 /// permille.
 const ODDS: u64 = 250;
 
-/// Returns whether a seed has changes of cores, which the seeds from 700,000 to 799,999 of each million do.
-pub(crate) const fn are_changed_with(seed: u64) -> bool {
-    seed >= FIRST_SEED && seed / 100_000 % 10 == 7
-        || crate::rosters::pools::are_used_with(seed) && seed / 100 % 2 == 1
-}
-
 impl World {
     /// Sometimes restarts a node with a random number of cores. Returns whether it did.
     pub(super) fn set_cores_sometimes(&mut self) -> bool {
-        if !self.plan.has_core_changes() || !self.random.permille(ODDS) {
+        if !self.plan.has(Trait::Cores) || !self.random.permille(ODDS) {
             return false;
         }
         let node = self.random.place(self.nodes.len());
@@ -42,7 +35,7 @@ impl World {
 
     /// Sets a random number of cores for a node's next start, if the run has changes of cores.
     pub(crate) fn draw_cores(&mut self, node: usize) {
-        if self.plan.has_core_changes() {
+        if self.plan.has(Trait::Cores) {
             self.nodes[node].flags.cores = Some(1 + self.random.below(CORES_MAX.into()) as u16);
         }
     }
@@ -70,7 +63,6 @@ impl World {
         let change = CoreChange {
             node: node.id,
             groups: plan.founding_groups(node.cluster),
-            founding: plan.cores,
             from,
             to,
         };
@@ -80,7 +72,7 @@ impl World {
         let may_be_damaged = self.scarred.contains(&number) || self.suspects.contains(&number);
         match change.copy_logs(old, new, node.clock.local(self.now)) {
             Ok(()) => self.replace_cores(number, disks),
-            Err(CoreChangeError::Level(_) | CoreChangeError::Copied(_)) => {}
+            Err(CoreChangeError::Copied(_)) => {}
             Err(CoreChangeError::Damaged(core))
                 if may_be_damaged || node.disks[usize::from(core)].image().is_empty() => {}
             Err(error) => {

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use raft::membership::Member;
-use shard::entry::LEVEL;
 use wal::archive::FileKind;
 use wal::archive::memory::MemoryStore;
 
@@ -182,7 +181,6 @@ impl World {
         if self.may_damage(node) {
             left.pop();
             self.replace_disks(node);
-            self.nodes[node].flags.level = LEVEL;
         }
         self.scattered.insert(cluster);
     }
@@ -238,7 +236,8 @@ impl World {
 
     fn has_recovered(&self, node: usize) -> bool {
         let mut cores = self.nodes[node].cores.iter();
-        let is_chapter = |fault: &shard::restoring::Fault| fault.name.kind == FileKind::Chapter;
+        let is_chapter =
+            |fault: &shard::snapshot::restoring::Fault| fault.name.kind == FileKind::Chapter;
         self.is_whole(node)
             && !self.nodes[node].flags.is_disk_lost
             && cores.all(|core| !core.shard.faults().iter().any(is_chapter))
@@ -252,9 +251,7 @@ impl World {
             let Some(own) = node.replica(scope).map(|replica| &replica.raft) else {
                 return false;
             };
-            own.membership()
-                .member(node.id)
-                .is_some_and(Member::may_lead)
+            own.membership().member(node.id).is_some_and(Member::votes)
                 && self.replicas_of(scope).all(|other| {
                     let other = &other.raft;
                     let commit = other.commit();

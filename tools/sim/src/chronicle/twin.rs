@@ -19,7 +19,7 @@ use shard::sessions::Sessions;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Chronicle, Hashes};
-use crate::machine::{Machine, Model};
+use crate::machine::{Machine, Workload};
 use crate::verdict::{Broken, Scope};
 
 /// One applied entry of a group's log.
@@ -37,10 +37,9 @@ struct TwinEntry {
 /// Everything from which a group's empty state machine is made.
 #[derive(Clone, Copy)]
 pub(super) struct TwinSetup {
-    pub(super) model: Model,
     pub(super) group: u64,
-    /// The number of groups, if the state machine is configured with it.
-    pub(super) groups: Option<u64>,
+    /// The number of groups with which the cluster was founded.
+    pub(super) groups: u64,
 }
 
 pub(super) struct Twin {
@@ -64,15 +63,12 @@ impl fmt::Debug for Twin {
 
 impl Twin {
     fn new(origin: TwinSetup, base: Option<Vec<u8>>) -> Self {
-        let mut machine = Machine::new(origin.model, origin.group);
-        if let Some((kept, groups)) = machine.kept_mut().zip(origin.groups) {
-            kept.assign_group(origin.group, groups);
-            if let Some(base) = &base {
-                kept.begin_restore();
-                kept.restore_piece(base)
-                    .and_then(|()| kept.end_restore())
-                    .expect("the parent has written it");
-            }
+        let mut machine = Machine::reference(Workload::Bank, origin.group, origin.groups);
+        if let Some((kept, base)) = machine.kept_mut().zip(base.as_ref()) {
+            kept.begin_restore();
+            kept.restore_piece(base)
+                .and_then(|()| kept.end_restore())
+                .expect("the parent has written it");
         }
         Self {
             origin,
@@ -122,7 +118,7 @@ impl Twin {
             payload: &step.payload,
         };
         machine.apply(step.requester.unwrap_or_default(), command, &mut reply);
-        if let (None, Machine::Held(sessions)) = (step.requester, machine) {
+        if let (None, Machine::Ledger(sessions)) = (step.requester, machine) {
             sessions.forget_all();
         }
         self.steps.push(step);
@@ -275,8 +271,8 @@ impl Chronicle {
             .restored(cut, time)
             .machine
         {
-            Machine::Held(sessions) => Some(*sessions),
-            _ => None,
+            Machine::Ledger(sessions) => Some(*sessions),
+            Machine::Objects(_) => None,
         }
     }
 

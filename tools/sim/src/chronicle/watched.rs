@@ -18,8 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::twin::TwinSetup;
 use super::{Chronicle, Hashes};
-use crate::build::{Build, Met, NEWER};
-use crate::machine::{Machine, Model, SMALL_CHAPTERS, Workload};
+use crate::machine::{Machine, Model};
+use crate::traits::Trait;
 use crate::verdict::Scope;
 
 /// The cost in rows that a slow step of a read reports. It uses up the read's time slice and pauses
@@ -48,7 +48,6 @@ pub enum Flaw {
 pub struct Watched {
     machine: Machine,
     model: Model,
-    build: Build,
     chronicle: Chronicle,
     scope: Scope,
     node: usize,
@@ -67,52 +66,19 @@ pub struct Watched {
 impl Watched {
     /// Creates an empty state machine for a group on a node.
     #[must_use]
-    pub fn new(
-        (model, build): (Model, Build),
-        chronicle: &Chronicle,
-        scope: Scope,
-        node: usize,
-        flaw: Flaw,
-    ) -> Self {
+    pub fn new(model: Model, chronicle: &Chronicle, scope: Scope, node: usize, flaw: Flaw) -> Self {
         Self {
             machine: Machine::new(model, scope.group),
             model,
-            build,
             chronicle: chronicle.clone(),
             scope,
             node,
             last: 0,
             flaw,
             kept: Vec::new(),
-            reads_slowly: false,
-            notes_books: false,
-            has_horizon: false,
-        }
-    }
-
-    /// Replaces the empty state machine by one with the chapter size and the speed of reads that
-    /// this seed uses, and with this cache of old history.
-    #[must_use]
-    pub(crate) fn for_seed(mut self, seed: u64, cache_bytes: Option<usize>) -> Self {
-        self.machine = Machine::for_seed(self.model, self.scope.group, seed, cache_bytes);
-        self.reads_slowly = seed >= SMALL_CHAPTERS;
-        self.has_horizon = seed >= crate::stack::FIRST_HORIZON_SEED;
-        self.notes_books = seed >= crate::stack::FIRST_BACKUP_SEED;
-        self.add_twin(None);
-        self
-    }
-
-    fn add_twin(&self, groups: Option<u64>) {
-        if self.has_horizon {
-            let (model, group) = (self.model, self.scope.group);
-            (self.chronicle).add_twin(
-                self.scope,
-                TwinSetup {
-                    model,
-                    group,
-                    groups,
-                },
-            );
+            reads_slowly: model.traits.has(Trait::SmallChapters),
+            notes_books: model.traits.has(Trait::Backups),
+            has_horizon: model.traits.has(Trait::Horizon),
         }
     }
 
@@ -132,8 +98,6 @@ impl Watched {
 // Every method is forwarded, because a default method would hide the production implementation.
 #[deny(clippy::missing_trait_methods)]
 impl StateMachine for Watched {
-    raft::former_methods!();
-
     fn admit_for(
         &self,
         requester: Asker,
@@ -173,13 +137,12 @@ impl StateMachine for Watched {
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
-        // Only worlds with the production stack assign lanes (each group's share of the timestamps)
-        // here. The checkers of other worlds replay the log with the lanes from `Machine::new`, which
-        // the replicas must therefore keep.
-        let has_stack = self.model.has_sessions && self.model.workload == Workload::Chains;
-        if let Some(kept) = self.machine.kept_mut().filter(|_| has_stack) {
+        if let Some(kept) = self.machine.kept_mut() {
             kept.assign_group(group, groups);
-            self.add_twin(Some(groups));
+        }
+        if self.has_horizon {
+            let setup = TwinSetup { group, groups };
+            self.chronicle.add_twin(self.scope, setup);
         }
     }
 
@@ -374,20 +337,14 @@ impl StateMachine for Watched {
     }
 
     fn begin_snapshot(&mut self) -> bool {
-        self.build.begin();
         self.machine
             .kept_mut()
             .is_some_and(|kept| kept.begin_snapshot())
     }
 
     fn next_snapshot_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
-        let from = piece.len();
         let kept = self.machine.kept_mut();
-        let is_last = kept.is_none_or(|kept| kept.next_snapshot_piece(budget, piece));
-        if self.model.has_sessions {
-            self.build.wrote(&mut piece[from..]);
-        }
-        is_last
+        kept.is_none_or(|kept| kept.next_snapshot_piece(budget, piece))
     }
 
     fn abandon_snapshot(&mut self) {
@@ -398,20 +355,12 @@ impl StateMachine for Watched {
 
     fn begin_restore(&mut self) {
         self.last = 0;
-        self.build.begin();
         if let Some(kept) = self.machine.kept_mut() {
             kept.begin_restore();
         }
     }
 
     fn restore_piece(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
-        if self.model.has_sessions {
-            let met = self.build.reads(piece);
-            self.chronicle.meet(met);
-            if met == Some(Met::RefusedNewer) {
-                return Err(RestoreError::Version(NEWER));
-            }
-        }
         self.machine
             .kept_mut()
             .ok_or(RestoreError::Unsupported)?

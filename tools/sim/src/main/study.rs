@@ -4,13 +4,13 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use sim::arguments::{Arguments, Output};
 use sim::atlas;
 use sim::plan::Planted;
 use sim::studies::jitter::Size;
 use sim::studies::{Study, flapping, jitter, pool, scale};
 use sim::verdict::Broken;
 
+use crate::arguments::{Arguments, Output};
 use crate::{full, say, usage};
 
 /// The settings of the jitter study: one run with undisturbed links, and two with increasing delays.
@@ -22,7 +22,7 @@ const JITTERS: [Size; 3] = [
 const NODES: usize = 2_000;
 
 pub(crate) fn run(study: Study, arguments: &Arguments, planted: Planted) -> ExitCode {
-    let (seed, output) = (arguments.seed.unwrap_or(42), arguments.output);
+    let (seed, output) = (arguments.seed(), arguments.output);
     match study {
         Study::Jitter => report(JITTERS.map(|size| jitter::run(seed, planted, size)), output),
         Study::Flapping => {
@@ -30,7 +30,7 @@ pub(crate) fn run(study: Study, arguments: &Arguments, planted: Planted) -> Exit
             report(runs, output)
         }
         Study::Pool => report([pool::run(seed, planted, 100, 1_000)], output),
-        _ => match atlas::topology("bank20x5", arguments.rtt.as_deref(), 1) {
+        Study::Scale => match atlas::topology("bank20x5", arguments.setup.rtt.as_deref(), 1) {
             Ok(map) => report([scale::run(seed, planted, map, NODES)], output),
             Err(error) => usage(&full(&error)),
         },

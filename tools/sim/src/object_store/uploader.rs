@@ -11,10 +11,10 @@ use std::sync::Arc;
 use backup::identity::{Expectation, Found};
 use backup::uploader::{Answer, Settings, Uploader};
 use net::placement;
+use shard::group::receipt::Receipt;
+use shard::group::sealed_segments::History;
+use shard::history::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 use shard::history::orders::{Event, Order};
-use shard::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
-use shard::receipt::Receipt;
-use shard::sealed_segments::History;
 
 use super::{BUDGET_BYTES, BYTES_MAX, CACHE_BYTES, PAGE_SIZES, SECOND, WAITING_MAX};
 use super::{SimObjectStore, Way, maintenance_plan};
@@ -176,10 +176,6 @@ impl StoreClient for CoreClient {
         self.inbox(|inbox| inbox.waiting += 1);
         self.send(|thread| thread.uploader.offer(upload));
         Ok(())
-    }
-
-    fn allow_pages(&mut self, group: u64) {
-        self.send(|thread| thread.uploader.allow_pages(group));
     }
 
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {

@@ -18,13 +18,6 @@ use crate::node::Node;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The first seed with pools. Each later range of a million seeds has them at the same offset.
-pub(crate) const FIRST_SEED: u64 = crate::actions::FIRST_SEED + 800_000;
-
-pub(crate) const fn are_used_with(seed: u64) -> bool {
-    seed >= FIRST_SEED && seed / 100_000 % 10 == 8
-}
-
 impl World {
     /// Requests a change of this kind for the pool of the node's cluster. Returns whether it did.
     pub(crate) fn change_pool(&mut self, kind: Kind, node: usize) -> bool {

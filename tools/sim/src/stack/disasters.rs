@@ -27,6 +27,7 @@ use crate::stack::backup_judge::broken;
 use crate::stack::reconciliation::Reconciliation;
 use crate::stack::restore::{Restored, Restorer, empty_stores};
 use crate::stack::{Actor, MILLISECOND, Stack};
+use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::World;
 
@@ -265,7 +266,7 @@ impl Stack {
         let is_due = |_: &usize, _: &mut _| world.is_calm || self.chance.permille(300);
         for (node, _) in Vec::from_iter(self.disasters.outdated.extract_if(.., is_due)) {
             world.note_action(node, "map-changed");
-            if world.plan.has_routes() {
+            if world.plan.has(Trait::Routes) {
                 self.give_map(world, node)?;
             } else if world.is_calm {
                 self.start_process(world, node);
@@ -296,7 +297,7 @@ impl Stack {
                     let waits = (report.cases.iter())
                         .any(|case| matches!(case.obstacle, Some(Obstacle::Waits(_))));
                     disasters.needs_reconciliation =
-                        waits || world.plan.has_rules() && !report.is_settled();
+                        waits || world.plan.has(Trait::Rules) && !report.is_settled();
                     disasters.report = Some(report);
                 }
                 Some(Err(_)) => world.note_action(node, "reconcile-interrupted"),

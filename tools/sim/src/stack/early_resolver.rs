@@ -63,7 +63,7 @@ impl EarlyResolver {
             self.next_round_at = now + self.chance.below(pause_ns_max);
             let group = self.chance.below(self.groups);
             let (resolver, first) = Resolver::begin_at(group, u64::MAX, region, 0);
-            self.round = Some((resolver.asking_gates(), vec![first], Vec::new()));
+            self.round = Some((resolver, vec![first], Vec::new()));
             self.send_next(now);
         }
     }

@@ -13,10 +13,6 @@
 //! that was a payee, and everywhere if the commit decision was lost. In worlds with backups, `restored`
 //! checks those payments too. `isolation` checks the reasons for refusals, and the order within a
 //! request.
-//!
-//! Format level 4 promises only that a payment is complete or absent, and that it ends. At that level
-//! reservations are visible, and a repeated payment may be refused while the first attempt is still
-//! open.
 
 mod balances;
 mod compliance;
@@ -37,8 +33,6 @@ use ledger::partners::PartnerPayment;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::OpenTransaction;
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::levels::Features;
-use raft::state_machine::StateMachine;
 use transaction::address;
 use zerocopy::FromBytes;
 
@@ -49,6 +43,7 @@ use crate::ledger_reads::{changes, open_transactions, read};
 use crate::node::cluster_id;
 use crate::stack::bank::{CLOSED_ACCOUNT, Events, account_id, payment_of};
 use crate::stack::{MILLISECOND, SECOND, Stack, worlds};
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -62,8 +57,6 @@ const CHECKED_NS: u64 = 4 * SECOND;
 const FAILOVER_NS: u64 = 8 * SECOND;
 /// The time after a site stops answering from which its outage must not disturb any request.
 const DARK_NS: u64 = 5 * SECOND;
-/// An upper bound on how far a timestamp is ahead of the latest wall-clock time in any entry.
-const AHEAD_NS: u64 = 100 * MILLISECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PaymentAnswer {
@@ -141,7 +134,7 @@ impl Payments {
         local_cluster: usize,
         chance: &mut Chance,
     ) -> Option<usize> {
-        let back = match world.plan.has_horizon() && chance.permille(700) {
+        let back = match world.plan.has(Trait::Horizon) && chance.permille(700) {
             true => 1 + chance.place(self.all.len() + 1),
             false => chance.magnitude(1, 64) as usize,
         };
@@ -163,7 +156,7 @@ impl Payments {
             events.iter().filter(is_left).map(stored).collect()
         };
         // To exercise old history, every second payment searches only the first half of the run.
-        let is_old = world.plan.has_horizon() && self.all.len().is_multiple_of(2);
+        let is_old = world.plan.has(Trait::Horizon) && self.all.len().is_multiple_of(2);
         let end = self.all.len() >> u8::from(is_old);
         let own = self.all[..end]
             .iter()
@@ -192,7 +185,7 @@ impl Payments {
     /// fault or of the world's distances and load.
     pub(super) fn is_excused(&self, world: &World, sent_at: u64) -> bool {
         !world.plan.asked.faults.is_empty()
-            || !world.plan.has_stack_seed()
+            || !world.plan.has(Trait::Regions)
             || self.dark_at.is_some_and(|at| sent_at < at + DARK_NS)
     }
 
@@ -303,8 +296,7 @@ impl Payments {
             let had_happened = attempt.had_happened;
             let is_late = self.has_waited_too_long(payments, sent_at, world.now);
             let payment = &self.all[number];
-            let is_untrue =
-                answer == PaymentAnswer::Refused && had_happened && !world.plan.has_reservations();
+            let is_untrue = answer == PaymentAnswer::Refused && had_happened;
             if is_untrue && !payment.is_decision_lost && payment.lost_in.is_empty() {
                 return Err(
                     payment.broken(number, "it was refused, although it had happened before")
@@ -312,7 +304,7 @@ impl Payments {
             }
             if answer == PaymentAnswer::Exists
                 && payment.attempts.len() == 1
-                && world.plan.has_ledger_clients()
+                && world.plan.has(Trait::LedgerClient)
             {
                 return Err(payment.broken(
                     number,
@@ -569,8 +561,13 @@ impl World {
         let began_at = self.now;
         // A reconciliation reads the whole old history, one page after the other. Rules may make it
         // do that twice.
-        let runs = 1 + u64::from(self.plan.has_rules());
-        let settled_ns = SETTLED_NS * if self.plan.has_horizon() { 4 * runs } else { 1 };
+        let runs = 1 + u64::from(self.plan.has(Trait::Rules));
+        let settled_ns = SETTLED_NS
+            * if self.plan.has(Trait::Horizon) {
+                4 * runs
+            } else {
+                1
+            };
         while let Some(broken) = self
             .the_stack()
             .unrest(self, (self.now - began_at) / MILLISECOND)
@@ -588,19 +585,13 @@ impl World {
             payment.judge(self, number)?;
             payment.judge_details(self, number)?;
         }
-        // A reformatted cluster begins at feature level 0, which does not keep account ids unique
-        // across groups.
-        if stack.payments.restored.is_empty() {
-            self.judge_contested_accounts()?;
-        }
+        self.judge_contested_accounts()?;
         if stack.payments.restored.is_empty() && !self.plan.has_backup() {
             self.judge_timestamps()?;
         }
         self.judge_splits()?;
         stack.payments.judge_readers(self)?;
-        if !self.plan.has_reservations() {
-            stack.payments.judge_isolation(self, &stack.bank)?;
-        }
+        stack.payments.judge_isolation(self, &stack.bank)?;
         stack.payments.judge_compliance(self, &stack.bank)?;
         if !self.plan.has_backup() {
             return stack.judge_reports(self);
@@ -609,21 +600,16 @@ impl World {
         self.judge_last_restore_points()
     }
 
-    /// Checks that no two changes in a cluster have the same timestamp once each group has its own lane
-    /// (share of the timestamps).
+    /// Checks that no two changes in a cluster have the same timestamp.
     fn judge_timestamps(&self) -> Result<(), Broken> {
-        let since = self.chronicle.read(|groups| {
-            let all = groups.values().flat_map(BTreeMap::values);
-            let earlier = all.filter(|applied| !Features::of(applied.level).lanes);
-            earlier.map(|applied| applied.time + AHEAD_NS).max()
-        });
         let mut seen = BTreeSet::new();
         for scope in self.scopes() {
             let times = self
                 .changes(scope)
                 .into_iter()
                 .map(|one| one.event.timestamp.get());
-            let mut times = times.filter(|time| *time > since.unwrap_or(0));
+            // The record of a failed transfer's id has no timestamp.
+            let mut times = times.filter(|time| *time > 0);
             if let Some(timestamp) = times.find(|time| !seen.insert((scope.cluster, *time))) {
                 return Err(Broken::TimestampTwice { scope, timestamp });
             }
@@ -670,10 +656,8 @@ impl World {
     /// Repetitions of the transfer lack the `IMPORTED` flag, as if an application sent them.
     fn as_import(&self, scope: Scope, event: Transfer) -> Option<Transfer> {
         let has_imports = self.plan.seed % 16 == 5 || worlds::has_imports(&self.plan.asked.planted);
-        let level = self.newest(scope, Ledger::level).filter(|_| has_imports)?;
         let is_plain = event.flags() == TransferFlags::NONE;
-        let changes =
-            (is_plain && Features::of(level).safe_retries).then(|| self.changes(scope))?;
+        let changes = (has_imports && is_plain).then(|| self.changes(scope))?;
         let newest = changes.iter().map(|one| one.event.timestamp.get()).max()?;
         Some(Transfer {
             // The offset is a multiple of the number of timestamp lanes, so the result is a

@@ -17,15 +17,12 @@ use bytes::Bytes;
 use engine::ledger_client::dispatcher::{Dispatcher, Way};
 use engine::{LedgerClientError, Pending};
 use ledger::account::Account;
-use ledger::ledger::Ledger;
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Message, Request};
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use raft::ids::Time;
-use raft::levels::Features;
-use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chance::Chance;
@@ -103,10 +100,8 @@ impl LedgerClient {
 
     /// Lets two callers create the next contested account, each in a random group.
     fn race(&mut self, world: &World, cluster: usize) {
-        let level = world.newest(Scope { cluster, group: 0 }, Ledger::level);
         let groups = world.plan.asked.topology.clusters[cluster].groups;
-        let is_checked = groups > 1 && Features::of(level.unwrap_or(0)).unique_account_ids;
-        let Some(id) = is_checked.then(|| self.contested.next()).flatten() else {
+        let Some(id) = (groups > 1).then(|| self.contested.next()).flatten() else {
             return;
         };
         for group in [(); 2].map(|()| self.chance.below(groups)) {

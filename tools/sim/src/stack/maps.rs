@@ -11,6 +11,7 @@ use transaction::routes::{Route, Routes};
 use crate::chance::Chance;
 use crate::stack::Stack;
 use crate::stack::backup_judge::broken;
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -21,7 +22,7 @@ const PROMISE: &str = "a running node takes correct maps, and no others";
 /// without faults the first decision cluster is down, so it is never chosen.
 pub(super) fn routes(world: &World, map: &Regions, chance: &mut Chance) -> Routes {
     let deciders = Vec::from_iter(map.all.iter().filter(|region| region.decides));
-    let Some(last) = deciders.last().filter(|_| world.plan.has_routes()) else {
+    let Some(last) = deciders.last().filter(|_| world.plan.has(Trait::Routes)) else {
         return Routes::new();
     };
     let route = |payee: &transaction::regions::Region| {

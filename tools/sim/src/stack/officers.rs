@@ -27,7 +27,8 @@ use crate::chance::Chance;
 use crate::clock::WALL_START_NS;
 use crate::plan::Plan;
 use crate::stack::bank::{CLOSED_ACCOUNT, PAYMENT_CODE, account_id, ledger};
-use crate::stack::{FIRST_OWNERS_SEED, SECOND, Stack, worlds};
+use crate::stack::{SECOND, Stack, worlds};
+use crate::traits::Trait;
 use crate::verdict::Scope;
 use crate::world::World;
 
@@ -60,12 +61,6 @@ pub(crate) fn site(plan: &Plan, node: NodeId) -> String {
     }
 }
 
-/// Returns whether the total covers a rolling window, and accounts are frozen by freezing their owners.
-/// Each account is then its own owner.
-pub(super) fn has_owners(seed: u64) -> bool {
-    (FIRST_OWNERS_SEED..FIRST_OWNERS_SEED + 1_000_000).contains(&seed)
-}
-
 fn approvers() -> [SigningKey; 3] {
     [1, 2, 3].map(|seed| SigningKey::from_seed(&[seed; 32]))
 }
@@ -80,7 +75,7 @@ fn write_rules(plan: &Plan, number: u64, text: &mut String) {
         limit(plan.seed, number),
         "answer = 'credit_account_not_found'",
     );
-    let period = match has_owners(plan.seed) {
+    let period = match plan.has(Trait::Owners) {
         true => "last = '30 days'".to_owned(),
         false => format!("every = 'year', begins = '{}-01T00:00Z'", &begins[5..7]),
     };
@@ -233,7 +228,7 @@ impl Stack {
             .chance
             .pick(&[Subject::Mark, Subject::Unmark, Subject::Unmark]);
         let (subject, account) = match subject {
-            _ if !has_owners(world.plan.seed) => (subject, account),
+            _ if !world.plan.has(Trait::Owners) => (subject, account),
             Subject::Mark => (Subject::MarkOwner, (account.0, 0)),
             _ => (Subject::UnmarkOwner, (account.0, 0)),
         };

@@ -13,8 +13,8 @@
 //! | `site-dark` | In a world without faults, a cluster's first node stops answering, and closes no connection. |
 //! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
 //!
-//! In worlds with backups, the actions of `disasters` take the place of the first four. With seeds
-//! below `stack::FIRST_SEED`, the only actions are `region-cut` and `region-lost`.
+//! In worlds with backups, the actions of `disasters` take the place of the first four. On a topology
+//! that is not made for the stack, the only actions are `region-cut` and `region-lost`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,7 @@ use crate::node::Ending;
 use crate::stack::bank::Bank;
 use crate::stack::{Actor, MILLISECOND, SECOND, Stack, worlds};
 use crate::trace::{What, Who};
+use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::World;
 
@@ -91,7 +92,7 @@ impl Operator {
         if world.plan.has_backup() {
             drawn.retain(|action| *action == Action::CutRegion);
             drawn.extend([Action::Erase, Action::TrialRestore]);
-        } else if !world.plan.has_stack_seed() {
+        } else if !world.plan.has(Trait::Regions) {
             let outages = [
                 (Kind::Partition, Action::CutRegion),
                 (Kind::Partition, Action::CutRegion),
@@ -104,8 +105,8 @@ impl Operator {
         }
         let actions =
             worlds::focus(&options.planted).map_or(drawn, |(_, actions)| actions.to_vec());
-        let is_faultless = options.faults.is_empty() && world.plan.has_stack_seed();
-        let may_darken = world.plan.has_ledger_clients() && is_faultless && ledger_clusters > 1;
+        let is_faultless = options.faults.is_empty() && world.plan.has(Trait::Regions);
+        let may_darken = world.plan.has(Trait::LedgerClient) && is_faultless && ledger_clusters > 1;
         let dark_cluster = (may_darken && chance.permille(500))
             .then(|| chance.pick(&[0, ledger_clusters - 1, clusters - 1]));
         let outdated = world
@@ -135,9 +136,7 @@ impl Operator {
 impl Stack {
     pub(super) fn operate(&mut self, world: &mut World) -> Result<(), Broken> {
         self.mail.wake(Actor::Operator, world.now + LOOK_NS);
-        if !world.plan.has_reservations() {
-            world.judge_closed_accounts(self.bank.ledger_clusters())?;
-        }
+        world.judge_closed_accounts(self.bank.ledger_clusters())?;
         let recovered = self
             .operator
             .restoring
@@ -152,13 +151,13 @@ impl Stack {
         if world.plan.has_splits() {
             self.split_sometimes(world);
         }
-        if world.plan.has_rules() {
+        if world.plan.has(Trait::Rules) {
             self.payments.watch_rules(world, &self.bank)?;
             self.officiate(world);
         }
         if world.is_calm {
             for node in std::mem::take(&mut self.operator.outdated) {
-                match world.plan.has_routes() {
+                match world.plan.has(Trait::Routes) {
                     true => self.give_map(world, node)?,
                     false => self.start_process(world, node),
                 }
@@ -166,7 +165,7 @@ impl Stack {
             return Ok(());
         }
         world.probe_health(&mut self.chance);
-        if world.plan.has_routes() && self.chance.permille(30) {
+        if world.plan.has(Trait::Routes) && self.chance.permille(30) {
             self.give_wrong_map(world)?;
         }
         if let Some(decider) = self.operator.dead_decider.take() {
@@ -224,7 +223,7 @@ impl Stack {
             let node = self.chance.pick(&outdated);
             self.operator.outdated.remove(&node);
             world.note_action(node, "map-changed");
-            if world.plan.has_routes() {
+            if world.plan.has(Trait::Routes) {
                 return self.give_map(world, node);
             }
             world.end(node, Ending::Killed, "gets a new map");

@@ -19,6 +19,7 @@ use crate::chance::Chance;
 use crate::stack::mail::{Letter, Mail};
 use crate::stack::{Actor, MILLISECOND, Stack};
 use crate::trace::{What, Who};
+use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::World;
 
@@ -223,7 +224,7 @@ impl Stack {
                     Some(earlier) => earlier,
                     // These pending transfers stay open so long that their accounts may be frozen
                     // meanwhile.
-                    None if world.plan.has_rules() && chance.permille(250) => {
+                    None if world.plan.has(Trait::Rules) && chance.permille(250) => {
                         let hold = self.payments.any_hold(cluster, chance);
                         let draw = |number| self.bank.hold_or_end(cluster, number, hold, chance);
                         self.payments.add(cluster, draw)
@@ -241,7 +242,7 @@ impl Stack {
                 && other.number != number
                 && other.sent.is_none()
                 && other.payments.is_empty()
-                && (other.has_accounts || !world.plan.has_ledger_clients())
+                && (other.has_accounts || !world.plan.has(Trait::LedgerClient))
         };
         if let Some(twin) = self
             .payers

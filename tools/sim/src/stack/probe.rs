@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ledger::instruction::operation::PULSE;
 use net::request::Consistency;
 
-use crate::history::{Done, Request};
+use crate::history::Request;
 use crate::verdict::Scope;
 
 /// The generator of probes for the `chains` workload. There is one per client.
@@ -21,7 +21,7 @@ pub struct ChainsWorkload {
 impl ChainsWorkload {
     /// Creates the workload for one client of a cluster.
     #[must_use]
-    pub fn new(client: usize, cluster: usize, groups: u64, _seed: u64) -> Self {
+    pub fn new(client: usize, cluster: usize, groups: u64) -> Self {
         Self {
             client,
             cluster,
@@ -51,7 +51,4 @@ impl ChainsWorkload {
             is_repeat: false,
         }
     }
-
-    /// Ignores an answer, because no probe depends on an earlier one.
-    pub fn learn(&mut self, _done: &Done) {}
 }

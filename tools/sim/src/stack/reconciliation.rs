@@ -6,6 +6,7 @@ use transaction::regions::Regions;
 
 use crate::clock::WALL_START_NS;
 use crate::stack::caller::Caller;
+use crate::traits::Trait;
 use crate::world::World;
 
 pub(super) struct Reconciliation {
@@ -30,7 +31,7 @@ impl Reconciliation {
             let mut caller = Caller::new(world, node, at);
             // The timeouts are longer, because the simulated cache is so small that a read of old
             // history must make its storage requests one at a time.
-            if world.is_calm && world.plan.has_horizon() {
+            if world.is_calm && world.plan.has(Trait::Horizon) {
                 caller.timeout_factor = 30;
             }
             (one.cluster as u32, caller)

@@ -24,8 +24,6 @@ use crate::world::World;
 #[derive(Clone)]
 pub(super) struct Restorer {
     model: Model,
-    seed: u64,
-    cache_bytes: Option<usize>,
     members: Membership,
 }
 
@@ -49,16 +47,14 @@ impl Restorer {
         let voters = Vec::from_iter((1..=founders).map(NodeId));
         Self {
             model: world.plan.model(),
-            seed: world.plan.seed,
-            cache_bytes: world.plan.cache_bytes(),
             members: Membership::of_voters(&voters).expect("a cluster has founders"),
         }
     }
 
     pub(super) fn machine(&self, group: u64) -> Sessions<Ledger> {
-        match Machine::for_seed(self.model, group, self.seed, self.cache_bytes) {
-            Machine::Held(sessions) => *sessions,
-            _ => unreachable!("the production stack has sessions"),
+        match Machine::new(self.model, group) {
+            Machine::Ledger(sessions) => *sessions,
+            Machine::Objects(_) => unreachable!("the production stack has ledgers"),
         }
     }
 

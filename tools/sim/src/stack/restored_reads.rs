@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::ids::Index;
 use raft::old_history::{Conditions, FileError, FileOrder};
 use raft::state_machine::{QuerySlice, StateMachine};
-use shard::manifest::chapter_name;
+use shard::group::manifest::chapter_name;
 use wal::archive::memory::MemoryStore;
 
 use crate::stack::MILLISECOND;

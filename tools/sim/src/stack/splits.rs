@@ -10,35 +10,20 @@ use raft::state_machine::StateMachine;
 use transaction::Ask;
 
 use super::bank::ledger;
-use super::{FIRST_SEED, FIRST_STORE_SEED, MILLISECOND, Stack};
+use super::{MILLISECOND, Stack};
 use crate::chance::Chance;
 use crate::ledger_reads::{changes, changes_with, read};
-use crate::machine::Workload;
 use crate::node::Node;
-use crate::plan::{Asked, Plan};
+use crate::plan::Plan;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
 /// The number of groups after the last split.
 pub(crate) const GROUPS: u64 = 4;
 
-/// Returns whether a run has splits, which the seeds from 90,000 to 99,999 of each hundred thousand do.
-pub(crate) fn are_made_with(seed: u64, options: &Asked) -> bool {
-    (FIRST_SEED..FIRST_STORE_SEED).contains(&seed)
-        && seed / 10_000 % 10 == 9
-        && options.workload == Workload::Chains
-        && (options.topology.clusters.len() > 1) == are_in_a_region(seed)
-}
-
-/// Returns whether the seed splits a cluster that is the first of several regions, which the seeds from 95,000 to 99,999
-/// of each hundred thousand do.
-const fn are_in_a_region(seed: u64) -> bool {
-    seed % 100_000 >= 95_000
-}
-
 impl Plan {
     pub(crate) fn has_splits(&self) -> bool {
-        are_made_with(self.seed, &self.asked)
+        self.asked.has_splits()
     }
 
     pub(crate) fn founding_groups(&self, cluster: usize) -> u64 {
@@ -68,8 +53,6 @@ impl Stack {
     /// Sometimes proposes the next split through a random node.
     pub(super) fn split_sometimes(&mut self, world: &mut World) {
         world.count_groups();
-        // A cluster that was restored to a time before its first upgrade has too low a level for splits.
-        world.raise_level(Scope::new(0, 0));
         let is_due = |directory: &Directory| {
             directory.groups() < GROUPS
                 && self.chance.permille(if world.is_calm { 500 } else { 50 })

@@ -42,8 +42,7 @@ use crate::stack::{MILLISECOND, SECOND};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The name of the topology of these worlds, and the number of their clients.
-pub(crate) const TOPOLOGY: &str = "stores";
+/// The number of clients in these worlds.
 pub(crate) const CLIENTS: usize = 3;
 
 /// The time between two steps. Each step sends requests, injects faults and checks the removals of

@@ -1,13 +1,13 @@
-//! The worlds in which the campaign and the exam (the simulator's mutation test) run the production
-//! stack.
+//! The layouts of the worlds that are made for the production stack.
 
 use crate::chance::Chance;
 use crate::faults::Kind;
 use crate::machine::Workload;
-use crate::plan::{Asked, Plan, Planted};
+use crate::plan::{Asked, Mutant, Plan, Planted};
 use crate::stack::operator::Action;
-use crate::stack::{FIRST_BACKUP_SEED, MILLISECOND, SECOND};
+use crate::stack::{MILLISECOND, SECOND};
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
+use crate::traits::Trait;
 
 /// The prefix of the site names of decision clusters.
 pub(super) const DECIDER_SITE: &str = "decider";
@@ -104,17 +104,17 @@ impl Plan {
     pub(crate) fn cache_bytes(&self) -> Option<usize> {
         // Worlds with rules have longer histories, and a larger cache lets a reader request more pages
         // at once.
-        let needs_more =
-            self.seed >= super::FIRST_RULES_SEED || self.asked.topology.clusters.len() > 1;
-        (self.seed >= super::FIRST_HORIZON_SEED).then(|| match needs_more {
+        let needs_more = self.has(Trait::Rules)
+            || self.has(Trait::StoreLosses)
+            || self.asked.topology.clusters.len() > 1;
+        self.has(Trait::Horizon).then(|| match needs_more {
             true => 8 << 20,
             false => Chance::named(self.seed, "cache").magnitude(128 << 10, 2 << 20) as usize,
         })
     }
 }
 
-/// Returns the worlds that move old history out of memory. A seed selects one in the same way as in
-/// [`all`].
+/// Returns the worlds that move old history out of memory.
 pub(crate) fn with_horizon() -> Vec<Asked> {
     let banks = HORIZON_BANKS.map(|faults| Asked {
         workload: Workload::Bank,
@@ -125,12 +125,12 @@ pub(crate) fn with_horizon() -> Vec<Asked> {
     all.map(|options| Asked { rate, ..options }).collect()
 }
 
-/// Returns the worlds with rules. A seed selects one in the same way as in [`all`].
+/// Returns the worlds with rules.
 pub(crate) fn with_rules() -> Vec<Asked> {
     RULES_WORLDS.into_iter().map(world).collect()
 }
 
-/// Returns the worlds whose stores lose objects. A seed selects one in the same way as in [`all`].
+/// Returns the worlds whose stores lose objects.
 pub(crate) fn with_store_losses() -> Vec<Asked> {
     let small = |(nodes, groups, nodes_fail)| {
         let mut faults = vec![Kind::Transfer];
@@ -145,7 +145,7 @@ pub(crate) fn with_store_losses() -> Vec<Asked> {
             faults.extend(Kind::ALL.iter().filter(|kind| kind.is_of_store()));
         }
         Asked {
-            topology: Topology::one_site(super::stores::TOPOLOGY, nodes, groups),
+            topology: Topology::one_site("stores", nodes, groups),
             faulty_ns: 10 * SECOND,
             faults,
             ..world((1, groups, 0, Faults::Drawn))
@@ -154,61 +154,31 @@ pub(crate) fn with_store_losses() -> Vec<Asked> {
     STORE_WORLDS.into_iter().map(small).collect()
 }
 
-/// Returns the worlds with backups. A seed selects one in the same way as in [`all`].
+/// Returns the worlds with backups.
 pub(crate) fn with_backups() -> Vec<Asked> {
     BACKUP_WORLDS.into_iter().map(world).collect()
 }
 
-/// Returns all worlds without backups. A seed uses the one at its remainder modulo their number.
+/// Returns all worlds without backups.
 pub(crate) fn all() -> Vec<Asked> {
     WORLDS.into_iter().map(world).collect()
 }
 
-/// Returns the world in which the exam runs a seed, chosen so that the planted bug is likely to
-/// show.
-pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
-    if seed >= super::FIRST_STORE_SEED {
-        let drawn = with_store_losses().swap_remove((seed % STORE_WORLDS.len() as u64) as usize);
-        return Asked { planted, ..drawn };
-    }
-    if let Some((own, _)) = focus(&planted).filter(|_| seed >= super::FIRST_RULES_SEED) {
-        return Asked {
-            planted,
-            ..world(own)
-        };
-    }
-    if needs_slow_store(&planted) {
-        return Asked {
-            planted,
+/// Returns the layout in which a planted bug is likely to show, if it needs a particular one.
+pub(crate) fn exposing(planted: &Planted) -> Option<Asked> {
+    // This bug shows only if more history leaves memory while a write waits for the object store.
+    if planted.mutant == Some(Mutant::Books(ledger::mutants::Mutant::OldHorizonAccepted)) {
+        return Some(Asked {
             workload: Workload::Bank,
             faults: vec![Kind::StoreSlow, Kind::Transfer],
             rate: Some(100),
             ..world((1, 1, 0, Faults::Storm))
-        };
+        });
     }
-    if seed >= super::FIRST_HORIZON_SEED {
-        let mut worlds = if seed >= super::FIRST_RULES_SEED {
-            with_rules()
-        } else {
-            with_horizon()
-        };
-        let drawn = worlds.swap_remove((seed % worlds.len() as u64) as usize);
-        return Asked { planted, ..drawn };
-    }
-    let worlds = if seed < FIRST_BACKUP_SEED {
-        WORLDS
-    } else {
-        BACKUP_WORLDS
-    };
-    let drawn = worlds[(seed % worlds.len() as u64) as usize];
-    Asked {
-        planted,
-        ..world(focus(&planted).map_or(drawn, |(world, _)| world))
-    }
+    focus(planted).map(|(layout, _)| world(layout))
 }
 
 /// Returns the world and the operator actions that expose a planted bug.
-#[cfg(feature = "testing")]
 pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     use backup::mutants::Mutant as K;
     use ledger::mutants::Mutant as B;
@@ -259,37 +229,16 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     })
 }
 
-/// Returns `None`, because this build has no planted bugs.
-#[cfg(not(feature = "testing"))]
-pub(super) const fn focus(_planted: &Planted) -> Option<(World, &'static [Action])> {
-    None
-}
-
-/// Returns whether the planted bug shows only if more history leaves memory while a write waits for the
-/// object store.
-const fn needs_slow_store(_planted: &Planted) -> bool {
-    #[cfg(feature = "testing")]
-    if let Some(crate::plan::Mutant::Books(mutant)) = _planted.mutant {
-        return matches!(mutant, ledger::mutants::Mutant::OldHorizonAccepted);
-    }
-    false
-}
-
 /// Returns whether the planted bug shows only if transfers are imported.
-pub(super) fn has_imports(_planted: &Planted) -> bool {
-    #[cfg(feature = "testing")]
-    if let Some(crate::plan::Mutant::Books(mutant)) = _planted.mutant {
-        return mutant == ledger::mutants::Mutant::ImportedFlagCompared;
-    }
-    false
+pub(super) fn has_imports(planted: &Planted) -> bool {
+    planted.mutant == Some(Mutant::Books(ledger::mutants::Mutant::ImportedFlagCompared))
 }
 
 fn world(world: World) -> Asked {
     let (regions, groups, deciders, faults) = world;
     let is_storm = matches!(faults, Faults::Storm);
+    let seconds = if is_storm { 6 } else { 12 };
     Asked {
-        topology: topology(regions, groups, deciders),
-        faulty_ns: if is_storm { 6 } else { 12 } * SECOND,
         faults: match faults {
             Faults::None => Vec::new(),
             Faults::Mild => vec![Kind::Transfer],
@@ -308,17 +257,11 @@ fn world(world: World) -> Asked {
                 of_store.chain([Kind::Crash, Kind::Mute]).collect()
             }
         },
-        cores: None,
         rate: Some(20),
         all_on: is_storm || matches!(faults, Faults::Clocks | Faults::Store),
         is_storm,
-        is_restless: false,
         workload: Workload::Chains,
-        keeps_history: false,
-        only_faults: None,
-        clients: None,
-        requests_max: None,
-        planted: Planted::default(),
+        ..Asked::new(topology(regions, groups, deciders), seconds * SECOND)
     }
 }
 

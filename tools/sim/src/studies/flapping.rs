@@ -25,7 +25,6 @@ pub const RHYTHMS: [Rhythm; 6] = [
 
 /// One way to flap.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Rhythm {
     /// The time for which the links are down.
     pub down_ms: u64,
@@ -47,7 +46,6 @@ impl Rhythm {
 
 /// The figures of one run.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Figures {
     /// The way in which the links flapped.
     pub rhythm: Rhythm,

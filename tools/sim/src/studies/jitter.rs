@@ -20,7 +20,6 @@ const STOPS_APART_NS: u64 = 40 * SECOND;
 
 /// The size of one run.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Size {
     /// The scale of the distribution. A quarter of the delays are longer than this, and one in 10,000
     /// is longer than 99 times this. With 0 the links are calm.
@@ -45,7 +44,6 @@ impl Size {
 
 /// The figures of one run.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Figures {
     /// The scale of the delays.
     pub scale_ms: u64,

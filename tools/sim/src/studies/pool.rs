@@ -26,7 +26,6 @@ const RATE: u64 = 200;
 
 /// The results of the study.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Figures {
     /// The number of nodes.
     pub nodes: usize,

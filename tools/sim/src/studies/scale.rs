@@ -23,7 +23,6 @@ const RATE: u64 = 5;
 
 /// The figures of one run.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Figures {
     /// The number of sites that have nodes.
     pub sites: usize,

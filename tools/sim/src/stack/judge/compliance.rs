@@ -38,6 +38,7 @@ use crate::stack::bank::{Bank, payment_of};
 use crate::stack::officers::{
     FORBIDDEN_NODE, LARGE, REMOTE_AMOUNT_MAX, limit, site, sites_demanded,
 };
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -114,7 +115,7 @@ impl World {
 
     /// Returns the ids of the events that a group has refused because their clients lacked a right.
     pub(super) fn denied(&self, scope: Scope) -> Result<BTreeSet<u128>, Broken> {
-        let trail = self.plan.has_rules().then(|| self.trail(scope));
+        let trail = self.plan.has(Trait::Rules).then(|| self.trail(scope));
         let id = |record: Recorded| match record.entry.event {
             Event::Refusal(refusal) if refusal.rule.is_none() => Some(refusal.facts.id),
             _ => None,
@@ -134,7 +135,7 @@ impl World {
         };
         let scope = self
             .scopes()
-            .filter(|_| self.plan.has_rules())
+            .filter(|_| self.plan.has(Trait::Rules))
             .find(differs)?;
         Some(broken(scope, 0, "it lacks the newest version"))
     }
@@ -345,7 +346,7 @@ impl Payments {
         let mut kept = BTreeSet::new();
         for scope in world
             .scopes()
-            .filter(|one| world.plan.has_rules() && bank.keeps_ledgers(one.cluster))
+            .filter(|one| world.plan.has(Trait::Rules) && bank.keeps_ledgers(one.cluster))
         {
             self.judge_causes(world, scope)?;
             let trail = world.trail(scope)?;

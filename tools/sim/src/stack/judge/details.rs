@@ -5,15 +5,13 @@ use ledger::account::AccountBalance;
 use ledger::detail_lookup::{DetailKey, DetailLookup};
 use ledger::details::{Details, HoldState, StoredDetails};
 use ledger::instruction::operation::LOOKUP_DETAILS;
-use ledger::ledger::Ledger;
 use ledger::pieces::{self, Events, Subject};
 use ledger::status::{CreateResult, CreateTransferStatus, DetailStatus};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::levels::Features;
-use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{Broken, Chance, Payment, Payments, Scope, World};
+use crate::traits::Trait;
 
 fn details_of(world: &World, scope: Scope, transfer: &Transfer) -> StoredDetails {
     let mut lookup = DetailLookup::new([DetailKey::new(Subject::Transfer, transfer.id.get(), 0)]);
@@ -58,13 +56,12 @@ fn had_version(
 
 impl Payment {
     pub(super) fn draw_details(&mut self, world: &World, number: usize) {
-        if !world.plan.has_details() {
+        if !world.plan.has(Trait::Details) {
             return;
         }
         let mut chance = Chance::named(world.plan.seed ^ (number as u64) << 32, "details");
         let draw = |(scope, event): &(Scope, Transfer)| {
-            let level = world.newest(*scope, Ledger::level).unwrap_or(0);
-            if scope.cluster != self.local_cluster || !Features::of(level).details {
+            if scope.cluster != self.local_cluster {
                 return Details::default();
             }
             let length = chance.pick(&[0, 0, 20, 100, 350]);

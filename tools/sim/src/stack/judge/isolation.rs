@@ -26,6 +26,7 @@ use super::balances::{Balances, Journal};
 use crate::faults::Kind;
 
 use crate::stack::bank::{Bank, is_counter_entry, payment_of};
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -111,7 +112,7 @@ impl Requests {
             is_undisturbed: false,
             restricted: world
                 .plan
-                .has_rules()
+                .has(Trait::Rules)
                 .then(|| (last, world.version_in_force(last))),
         });
     }
@@ -199,7 +200,7 @@ impl Payments {
     /// rules, other regions or restores are skipped, because that status can be correct there.
     fn judge_accounts_found(&self, world: &World, bank: &Bank) -> Result<(), Broken> {
         if !world.plan.has_splits()
-            || world.plan.has_rules()
+            || world.plan.has(Trait::Rules)
             || bank.map(false).is_some()
             || !self.restored.is_empty()
         {

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use shard::clock::Clock;
-use shard::manifest::chapter_name;
+use shard::group::manifest::chapter_name;
 use shard::metrics::report::CoreReport;
 
 use super::copies::{chapters_on, version_on};

@@ -171,7 +171,7 @@ impl StoreRun<'_> {
             let store = forerunner.backup_of(0).clone();
             let filled = StoreRun::new(&mut forerunner).fill();
             drop(forerunner);
-            crate::trace::watch(self.world.plan.seed, &self.world.trace);
+            crate::trace::watch(&self.world.trace);
             filled?;
             store.drop_late_tasks();
             store.take_changed();
