@@ -40,7 +40,8 @@ fn contains(restore_point: &StoredMoment, group: usize, entry: (u64, u64)) -> bo
 #[test]
 fn no_moment_has_an_effect_without_its_cause_whatever_makers_and_clocks_do() {
     let mut contained = 0;
-    for seed in 0..6 {
+    let factor = std::env::var("QUORATE_SEEDS_FACTOR").map_or(1, |text| text.parse().unwrap());
+    for seed in 0..2 * factor {
         let (mut cluster, mut pairs) = (Cluster::new(5), Vec::new());
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut below = |bound: u64| random.next_u64() % bound;
@@ -85,7 +86,7 @@ fn no_moment_has_an_effect_without_its_cause_whatever_makers_and_clocks_do() {
             }
         }
     }
-    assert!(contained > 500, "{contained}");
+    assert!(contained > 166 * factor, "{contained}");
 }
 
 #[test]

@@ -663,6 +663,24 @@ fn sizes() -> Model {
     }
 }
 
+/// Returns a model in which one disk loses its entries.
+fn losses(candidates: usize) -> Model {
+    Model {
+        candidates,
+        losses: 1,
+        ..Model::default()
+    }
+}
+
+/// Returns a model in which one disk is replaced by an empty one.
+fn new_disk(candidates: usize) -> Model {
+    Model {
+        candidates,
+        forgets: 1,
+        ..Model::default()
+    }
+}
+
 fn reads() -> Model {
     Model {
         terms: 2,
@@ -845,14 +863,8 @@ fn quorum_reads_are_never_stale() {
 /// A replica that lost entries does not vote until it has them again.
 #[test]
 fn damaged_replicas_do_not_vote() {
-    let losses = Model {
-        candidates: 3,
-        losses: 1,
-        entries: 1,
-        ..Model::default()
-    };
-    clean("losses", &losses);
-    caught(Mutant::DamagedVotes, &losses);
+    clean("losses", &losses(2));
+    caught(Mutant::DamagedVotes, &losses(3));
 }
 
 /// Two replicas lost entries and know where their logs ended: together they elect only a candidate
@@ -875,14 +887,15 @@ fn whoever_knows_where_its_log_ended_votes_as_that_log_would() {
 /// committed without it.
 #[test]
 fn forgotten_votes_matter_until_a_later_entry_is_committed() {
-    let forgets = Model {
-        candidates: 3,
-        forgets: 1,
-        entries: 1,
-        ..Model::default()
-    };
-    clean("a new disk", &forgets);
-    caught(Mutant::ForgivenUnproven, &forgets);
+    clean("a new disk", &new_disk(2));
+    caught(Mutant::ForgivenUnproven, &new_disk(3));
+}
+
+#[test]
+#[ignore = "slow"]
+fn lost_entries_and_lost_votes_are_safe_whichever_node_campaigns() {
+    clean("losses", &losses(3));
+    clean("a new disk", &new_disk(3));
 }
 
 #[test]

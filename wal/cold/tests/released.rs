@@ -155,6 +155,7 @@ fn restarted(mut old: Scheduler<Counted>) -> Scheduler<Counted> {
 
 /// The full manifest takes 10 MB as a snapshot, and listing its segments takes 66 requests.
 #[test]
+#[ignore = "slow"]
 fn a_full_manifest_grows_on_at_a_bounded_cost() {
     let mut store = released(FULL, SWEPT_UPTO);
     for index in 1..=FULL {

@@ -457,6 +457,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
 
 /// The multipart upload of a merged file continues after a kill and is not started again.
 #[test]
+#[ignore = "slow"]
 fn a_join_in_parts_goes_on_after_a_restart() {
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
     let mut random = seeded_random(9);

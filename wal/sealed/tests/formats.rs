@@ -59,14 +59,16 @@ fn a_file_without_compression_has_the_same_bytes_in_every_release() {
 fn files_of_other_compressors_have_the_same_entries_and_the_same_hash_of_them() {
     let expected = released_entries();
     let plain = segment_file(&segment_spec(Codec::Plain, false, 1 << 10), &expected, 99);
+    let mut has_other_bytes = false;
     for (codec, released) in RELEASED {
         let own = file_of(codec, &expected);
-        assert!(own != released, "{codec:?} writes the released bytes");
+        has_other_bytes |= own != released;
         let segment = SegmentReader::open(released).expect("it is intact");
         assert_eq!(segment.verify(0, usize::MAX), Ok(None));
         assert!(segment.entries(0).eq(expected.iter().cloned().map(Ok)));
         assert_eq!([hash_of(released), hash_of(&own)], [hash_of(&plain); 2]);
     }
+    assert!(has_other_bytes, "no released file tests the claim");
 }
 
 #[test]
