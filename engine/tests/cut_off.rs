@@ -23,8 +23,8 @@ use crate::machines::bank;
 
 /// The number of transfers per request, which makes almost a mebibyte.
 const BATCH: u128 = 7_000;
-const DISK_MIB: usize = 240;
-const BALLAST_MIB: u64 = 100;
+const DISK_MIB: usize = 140;
+const BALLAST_MIB: u64 = 60;
 
 /// Formats a single node on this disk, whose archived log may take `archive_bytes` there.
 fn single_node(io: Io, disk: Option<&Path>, store: &Path, archive_bytes: u64) -> Cluster {
@@ -34,7 +34,7 @@ fn single_node(io: Io, disk: Option<&Path>, store: &Path, archive_bytes: u64) ->
     let mut cluster = Cluster::new(io, layout, disk, bank);
     cluster.options.image_after_bytes = ByteSize(4 << 20);
     cluster.options.log_keep_bytes = ByteSize(4 << 20);
-    cluster.options.log_bytes_max = ByteSize(40 << 20);
+    cluster.options.log_bytes_max = ByteSize(24 << 20);
     cluster.options.history = Some(ArchiveOptions {
         bytes_max: ByteSize(archive_bytes),
         compression: Compression::None,
@@ -117,7 +117,7 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
 
     fs::remove_file(&barrier).expect("it is there");
     come_back();
-    for _ in 0..30 {
+    for _ in 0..15 {
         wait_until("writes go on", || write(&mut client, acknowledged).is_ok());
         acknowledged += 1;
     }

@@ -70,7 +70,7 @@ impl<S> Bank<S> {
         self
     }
 
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    fn below(&mut self, bound: u64) -> u64 {
         self.random.next_u64() % bound
     }
 

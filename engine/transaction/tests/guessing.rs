@@ -124,7 +124,7 @@ fn a_third_region_cannot_take_the_ids_of_a_payments_rows() {
 /// Advances the clock past the timeout, and runs the payee's resolver.
 fn run_payee_resolver(world: &mut World) {
     world.now += 2 * PATIENCE_NS_DEFAULT;
-    world.resolve(world.at(PAYEE), false);
+    world.resolve(world.at(PAYEE));
 }
 
 #[test]

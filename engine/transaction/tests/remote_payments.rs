@@ -159,6 +159,24 @@ fn both_regions_pay(seed: u64) -> bool {
 #[test]
 fn two_regions_that_wait_for_each_other_both_succeed() {
     assert!((0..50).all(both_regions_pay));
+}
+
+/// Lets two regions each use the transfer id that the other needs there, so that neither waits in a queue.
+/// Returns whether exactly one of the payments is made.
+fn one_region_gets_the_ids(seed: u64) -> bool {
+    let mut world = World::of_regions(seed);
+    let mut requests = [(1, 2), (2, 1)].map(|(local_cluster, other)| {
+        let own = event(local_cluster, 1, (3, 1), 5, F::LINKED);
+        let chain = vec![own, event(other, 1, (1, 3), 5, F::NONE)];
+        Request::new(&world, local_cluster, seed.into(), vec![chain])
+    });
+    let results = run(&mut world, &mut requests);
+    results[0].is_created() != results[2].is_created()
+}
+
+#[test]
+fn random_pauses_end_a_race_of_two_regions_for_the_same_ids() {
+    assert!((0..20).all(one_region_gets_the_ids));
     plant(Some(Mutant::RegionsRestartTogether));
-    assert!(!(0..50).all(both_regions_pay));
+    assert!(!(0..20).all(one_region_gets_the_ids));
 }

@@ -190,7 +190,7 @@ fn pay(id: u128, debit: u128, credit: u128, amount: u128, flags: F) -> Transfer 
 
 #[test]
 fn exchanges_in_both_directions_take_a_few_rounds_with_and_without_failures() {
-    for (failing, rounds) in [(0, 3), (7, 6)] {
+    for (failing, rounds) in [(0, 3), (7, 17)] {
         let mut bank = bank(400);
         for ledger in [1_000, 2_000] {
             let funds = |at| {

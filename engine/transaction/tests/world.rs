@@ -1,11 +1,10 @@
-//! A simulated world of a few ledger groups, in one cluster or in several regions, and a generator
-//! of chains across them.
+//! A simulated world of a few ledger groups, in one cluster or in several regions.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation;
 use ledger::limits::LANES_MAX;
 use ledger::transaction::OpenFilter;
-use ledger::transfer::{Transfer, TransferFlags};
+use ledger::transfer::Transfer;
 use raft::levels::LEVEL_MAX;
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
@@ -20,7 +19,7 @@ use crate::bank::Bank;
 const SECOND: u64 = 1_000_000_000;
 /// The number of accounts in each group. Account 1 has no balance limit, and the others may not be
 /// overdrawn.
-pub(crate) const ACCOUNTS: u128 = 4;
+const ACCOUNTS: u128 = 4;
 
 /// The address and the ledger of one group.
 #[derive(Clone, Copy, Debug)]
@@ -158,68 +157,13 @@ impl World {
         world
     }
 
-    /// Returns the groups that have customer accounts.
-    fn ledger_groups(&self) -> Vec<Site> {
-        let sites = self.sites.iter().copied();
-        sites.filter(|site| site.ledger != 0).collect()
-    }
-
-    /// Generates a random chain that spans at least two groups. The client is in the region of its
-    /// first event.
-    pub(crate) fn chain(&mut self, ids: &mut u128) -> Vec<(u64, Transfer)> {
-        let sites = self.ledger_groups();
-        let groups = sites.len() as u64;
-        let length = 2 + self.below(3) as usize;
-        let first = self.below(groups);
-        let mut events = Vec::new();
-        for position in 0..length {
-            let group = match position {
-                0 => first,
-                1 => (first + 1) % groups,
-                _ => self.below(groups),
-            };
-            let site = sites[group as usize];
-            let is_remote =
-                address::cluster(site.address) != address::cluster(sites[first as usize].address);
-            // A remote event occasionally debits an account that the map does not grant to the
-            // client's region.
-            let payers = if is_remote && self.below(30) > 0 {
-                2
-            } else {
-                ACCOUNTS as u64
-            };
-            let from = 1 + u128::from(self.below(payers));
-            let to = 1 + (from + u128::from(self.below(ACCOUNTS as u64 - 1))) % ACCOUNTS;
-            // Occasionally reuse a recent id, so that chains conflict.
-            let id = if self.below(12) == 0 && *ids > 10_010 {
-                *ids - 1 - u128::from(self.below(5))
-            } else {
-                *ids += 1;
-                *ids
-            };
-            let amount = 1 + u128::from(self.below(60));
-            let mut event = transfer(id, (from, to), amount, site.ledger);
-            // The user data distinguishes this event from an otherwise equal event of another
-            // chain.
-            event.user_data_128 = (*ids << 8 | position as u128).into();
-            // Occasionally make the event invalid, because only a pending transfer may have a
-            // timeout.
-            event.timeout = u32::from(self.below(60) == 0).into();
-            if position + 1 < length {
-                event.flags = TransferFlags::LINKED.0.into();
-            }
-            events.push((site.address, event));
-        }
-        events
-    }
-
     /// Advances the clock and runs all resolvers. Fails if any transaction is still open
     /// afterwards.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         for _ in 0..3 {
             self.now += 2 * PATIENCE_NS.max(PATIENCE_NS_DEFAULT);
             for group in 0..self.groups.len() {
-                self.resolve(group, false);
+                self.resolve(group);
             }
         }
         for (group, ledger) in self.groups.iter().enumerate() {
@@ -241,20 +185,36 @@ impl World {
         Ok(())
     }
 
-    /// Creates an unrelated transfer with an id that a transaction may need for its own rows. The
-    /// transfer succeeds or fails permanently, and uses up the id either way.
-    pub(crate) fn intrude(&mut self, number: u128) {
-        let sites = self.ledger_groups();
-        let site = sites[self.below(sites.len() as u64) as usize];
-        let (part, event) = (self.below(3), self.below(3));
-        let id = number | u128::from(event) << 6 | u128::from(part) << 4;
-        let to = if self.below(2) == 0 { 2 } else { 99 };
-        let event = transfer(id, (1, to), 1, site.ledger);
-        self.send(site.address, operation::CREATE_TRANSFERS, event.as_bytes());
+    /// Checks that no transaction is open, that no account is overdrawn, and that debits equal
+    /// credits.
+    pub(crate) fn check_books(&self) -> Result<(), String> {
+        let groups = self.sites.iter().zip(&self.groups);
+        for (site, ledger) in groups.filter(|(site, _)| !site.decides()) {
+            let group = site.address;
+            if ledger.is_unfinished() {
+                return Err(format!("group {group} has an open transaction"));
+            }
+            let (mut debits, mut credits) = (0, 0);
+            for id in 1..=ACCOUNTS {
+                let account = ledger.account(id).expect("it was created");
+                let pending = account.debits_pending.get() + account.credits_pending.get();
+                let overdrawn =
+                    id > 1 && account.debits_posted.get() > account.credits_posted.get();
+                if pending > 0 || overdrawn {
+                    return Err(format!("group {group}: {account:?}"));
+                }
+                debits += account.debits_posted.get();
+                credits += account.credits_posted.get();
+            }
+            if debits != credits {
+                return Err(format!("group {group}: {debits} and {credits}"));
+            }
+        }
+        Ok(())
     }
 
-    /// Runs one resolver round for a group. If `is_cut_off` is true, other regions do not respond.
-    pub(crate) fn resolve(&mut self, group: usize, is_cut_off: bool) {
+    /// Runs one resolver round for a group.
+    pub(crate) fn resolve(&mut self, group: usize) {
         let address = self.sites[group].address;
         let cluster = address::cluster(address);
         let local_region = self.map.as_ref().map(|map| Home {
@@ -263,10 +223,7 @@ impl World {
         });
         let (resolver, first) = Resolver::begin_at(address, self.now + SECOND, local_region, 0);
         self.run_resolver(resolver, first, |world, request| {
-            match is_cut_off && address::cluster(request.group) != cluster {
-                true => Vec::new(),
-                false => world.execute_from(cluster, request),
-            }
+            world.execute_from(cluster, request)
         });
     }
 }

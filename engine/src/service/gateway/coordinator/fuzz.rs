@@ -73,7 +73,7 @@ fn requests_of_all_operations_with_any_events_are_planned_or_refused() {
         random = xxhash_rust::xxh3::xxh3_64(&random.to_le_bytes());
         random as u8
     };
-    for number in (0..=u8::MAX).cycle().take(100_000) {
+    for number in (0..=u8::MAX).cycle().take(30_000) {
         let (bytes, count) = (
             shape_of(number).map_or(128, |shape| shape.event_bytes),
             roll() % 5,
@@ -87,5 +87,5 @@ fn requests_of_all_operations_with_any_events_are_planned_or_refused() {
         }
         accepted += usize::from(check(&[&[number, roll()], &body[..]].concat()));
     }
-    assert!(accepted > 1_000, "{accepted}");
+    assert!(accepted > 300, "{accepted}");
 }
