@@ -11,6 +11,7 @@ use zerocopy::FromZeros;
 
 use crate::cluster::Cluster;
 use crate::processes::{CLUSTER, output_of, quorate, results_of};
+use crate::shell::Shell;
 
 const SMALL: &str = "--accounts 50 --warmup 0s";
 
@@ -92,21 +93,16 @@ fn a_bank_is_verified_and_timed_at_the_gateway() {
 
 fn is_verified_and_timed(protocol: &str, front_end: &str) {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let flags = "--replicas 1 --workload bank --clients 4 --batch 50 --duration 2s";
-    let report = report(
-        base.path(),
-        &format!("{SMALL} {flags} --protocol {protocol}"),
-    );
-    assert_eq!(report["passed"], true, "{report}");
+    let load = "--replicas 1 --workload bank --accounts 50 --clients 4 --batch 50";
+    let line = format!("bench --data-dir . {load} --protocol {protocol}");
+    let [writes, reads] =
+        ["write", "read"].map(|kind| format!("/latency/stages/{front_end}.{kind}/count"));
+    let report = Shell::new(base.path()).measure(&line, &["/claim/accepted", &writes, &reads]);
     assert!(report["correctness"]["verified"].as_u64() > Some(0));
     assert_contains!(
         report["details"]["threads"].to_string(),
         &format!("{front_end}-0")
     );
-    for kind in ["write", "read"] {
-        let stage = &report["latency"]["stages"][format!("{front_end}.{kind}")];
-        assert!(stage["count"].as_u64() > Some(0), "{report}");
-    }
 }
 
 #[test]

@@ -288,11 +288,13 @@ impl Cluster {
         });
     }
 
-    /// Fills the log of group 0 until the first node has dropped all entries that it has now.
+    /// Fills the log of group 0 until the first node has dropped all entries that it has now, and the
+    /// file that has them. A node that starts finds every entry in the files that remain.
     #[track_caller]
     pub(crate) fn truncate_log(&self) {
         let mut client = self.client(u128::MAX);
-        lengthen_log(&mut client, 1 << 10);
+        // A file of the log has 4 MiB.
+        (0..5).for_each(|_| lengthen_log(&mut client, 1_000_000));
         let newest = eventually(|| {
             self.group(0)["commit"]
                 .as_u64()

@@ -87,7 +87,7 @@ fn damaged_blocks_are_all_named_with_place_group_entries_and_what_to_do() {
         assert_contains!(printed, &named);
     }
     assert_contains!(printed, "its checksum does not match; group 7, entries 1");
-    assert_contains!(printed, "fix: fetch the file from a replica");
+    assert_contains!(printed, "fix: get its entries from another replica");
     let document = json(&["segment", text(&path)]);
     let damage = document["damage"].as_array().expect("a list");
     assert_eq!(

@@ -15,6 +15,7 @@ use engine::GroupId;
 
 use self::bank::{Bank, CANARY, files};
 use crate::processes::until;
+use crate::shell::Shell;
 
 const KINDS: [&str; 5] = [
     "/segment-",
@@ -234,9 +235,10 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
 
 #[test]
 fn the_benchmark_proves_its_run_with_keys() {
-    let load = "--clients 2 --batch 500 --accounts 100 --duration 500ms --warmup 0s --data-dir . --replicas 1 --preallocate 0 --reserve-transfers 0";
+    let load = "--clients 2 --batch 500 --accounts 100 --data-dir . --replicas 1 --preallocate 0 --reserve-transfers 0";
     let bank = Bank::new();
     bank.program("kms", SERVICE);
-    bank.run(&format!("bench --keys command:./kms {load}"));
+    let line = format!("bench --keys command:./kms {load}");
+    Shell::new(bank.path()).measure(&line, &["/claim/accepted"]);
     assert!(!bank.read("wrapped").is_empty());
 }

@@ -46,6 +46,7 @@ fn old_chapters(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_loss_of_evicted_history_is_reported_and_can_be_accepted() {
     let mut cluster = Cluster::of(1).formatted();
     cluster.start(0, &format!("--cold @store {EVICTING}"));

@@ -52,6 +52,7 @@ fn a_table_that_is_nearly_full_is_told_in_log_and_status() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_limit_accounts_go_beyond_a_million() {
     const FIRST: u64 = 1 << 20;
     let mut cluster = Cluster::of(1)

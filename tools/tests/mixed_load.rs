@@ -7,12 +7,12 @@ use crate::shell::Shell;
 
 #[test]
 fn every_chain_of_a_mixed_load_is_proved_whole() {
-    let line = "bench --groups 4 --across 300 --batch 3 --duration 500ms --warmup 100ms --accounts 50 \
+    let line = "bench --groups 4 --across 300 --batch 3  --accounts 50 \
                 --reserve-transfers 0 --preallocate 0";
-    let report = Shell::new(Path::new(".")).json(line);
+    let report = Shell::new(Path::new(".")).measure(line, &["/claim/accepted", "/across/verified"]);
     assert_eq!(report["passed"], true, "{report}");
     let across = &report["across"];
-    assert!(across["verified"].as_u64() > Some(0), "{across}");
+
     assert_eq!(
         (&across["halves"], &across["in_doubt"]),
         (&0.into(), &0.into())

@@ -118,6 +118,25 @@ impl Shell {
         serde_json::from_str(&self.text(&format!("{line} --output json"))).expect("it is JSON")
     }
 
+    /// Runs a benchmark that must pass, and returns its report. A stalled machine may count nothing in a
+    /// short run, which is therefore repeated for longer while one of the counts at these JSON pointers is 0.
+    #[track_caller]
+    pub(crate) fn measure(&self, line: &str, counts: &[&str]) -> Value {
+        for duration in ["500ms", "2s", "8s", "32s"] {
+            let line = format!("{line} --warmup 0s --duration {duration} --output json");
+            let output = self.output(&line);
+            let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            let is_counted = |at: &&str| report.pointer(at).and_then(Value::as_f64) > Some(0.0);
+            let is_wrong = report["correctness"]["findings"][0] != Value::Null;
+            if is_wrong || report.is_null() || counts.iter().all(is_counted) {
+                assert!(output.status.success(), "{line}: {output:?}");
+                assert!(counts.iter().all(is_counted), "{line}: {output:?}");
+                return report;
+            }
+        }
+        panic!("{line}: one of {counts:?} is 0 or missing in every run");
+    }
+
     /// Runs a command that may fail. Returns whether it has succeeded, and its JSON document, which
     /// is null if there is none.
     pub(crate) fn report(&self, line: &str) -> (bool, Value) {

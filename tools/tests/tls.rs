@@ -52,9 +52,9 @@ fn start(plan: Builder) -> (Cluster, PathBuf) {
 #[test]
 fn the_benchmark_proves_a_run_of_random_ids_over_tls() {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let load = "--clients 2 --batch 500 --accounts 100 --duration 500ms --warmup 0s";
+    let load = "--clients 2 --batch 500 --accounts 100";
     let line = format!("bench --with-tls --random-ids --data-dir . {load}");
-    let report = Shell::new(base.path()).json(&line);
+    let report = Shell::new(base.path()).measure(&line, &["/claim/accepted"]);
     assert_eq!(report["passed"], true);
     assert_eq!(report["replication"]["tls"], true);
     let headline = report["headline"].as_str().expect("text");

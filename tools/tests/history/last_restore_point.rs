@@ -44,30 +44,34 @@ fn restored(lost: &Cluster) -> u128 {
 }
 
 #[test]
+fn a_node_that_stops_under_load_leaves_every_acknowledged_transfer_in_the_backup() {
+    stop_all_under_load(1);
+}
+
+#[test]
 fn nodes_that_stop_at_once_under_load_leave_every_acknowledged_transfer_in_the_backup() {
-    for count in [1, 3] {
-        let (mut cluster, paid) = (start(count), AtomicU64::new(0));
-        let mut payer = cluster.client(3);
-        let has_warned = std::thread::scope(|scope| {
-            scope.spawn(|| {
-                payer.set_patience(Duration::from_secs(3));
-                let body = |id: u64| transfers(id.into(), 1).as_bytes().to_vec();
-                for id in 1.. {
-                    match payer.request(GroupId(0), operation::CREATE_TRANSFERS, body(id)) {
-                        Ok(_) => paid.store(id, Ordering::Relaxed),
-                        Err(_) => break,
-                    }
+    stop_all_under_load(3);
+}
+
+fn stop_all_under_load(count: u32) {
+    let (mut cluster, paid) = (start(count), AtomicU64::new(0));
+    let mut payer = cluster.client(3);
+    let has_warned = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            payer.set_patience(Duration::from_secs(3));
+            let body = |id: u64| transfers(id.into(), 1).as_bytes().to_vec();
+            for id in 1.. {
+                match payer.request(GroupId(0), operation::CREATE_TRANSFERS, body(id)) {
+                    Ok(_) => paid.store(id, Ordering::Relaxed),
+                    Err(_) => break,
                 }
-            });
-            until("transfers flow", || paid.load(Ordering::Relaxed) >= 10);
-            stop(&mut cluster, &Vec::from_iter(0..count as usize))
+            }
         });
-        assert!(!has_warned, "{count} nodes");
-        assert!(
-            restored(&cluster) >= paid.into_inner().into(),
-            "{count} nodes"
-        );
-    }
+        until("transfers flow", || paid.load(Ordering::Relaxed) >= 10);
+        stop(&mut cluster, &Vec::from_iter(0..count as usize))
+    });
+    assert!(!has_warned);
+    assert!(restored(&cluster) >= paid.into_inner().into());
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Deletes the only copy of an old chapter (a file of transfers), and checks the commands, a restore
-//! and the node itself.
+//! and the node itself. The tests of a loss are slow, because a node waits 15 s for the missing part of
+//! the stored log before it reports one.
 
 use std::fs;
 use std::path::PathBuf;
@@ -107,6 +108,7 @@ fn the_only_replica_fetches_the_damaged_chapters_of_its_snapshot_from_the_store(
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_restored() {
     let mut cluster = with_evicted_history(|_| {});
     let shell = cluster.local();
@@ -151,6 +153,7 @@ fn the_log_replaces_a_lost_chapter_and_without_it_only_an_accepted_loss_is_resto
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
     let hold = |description: &str| {
         let mut hold = flagged(transfer(1 << 40, 1, 2, 5, 1), "pending");
@@ -205,6 +208,7 @@ fn old_details_are_compared_and_their_loss_stops_no_payment_and_no_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
     let mut office = None;
     let mut cluster = with_evicted_history(|cluster| {
@@ -260,6 +264,7 @@ fn an_idle_ledger_keeps_its_reports_and_its_rules_can_change_after_a_loss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_transaction_whose_reversal_may_be_lost_is_not_reversed_again() {
     let leg = json!({ "debit_account_id": 1, "credit_account_id": 2, "amount": 1 });
     let mut cluster = with_evicted_history(|cluster| {

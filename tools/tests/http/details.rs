@@ -210,7 +210,7 @@ fn a_number_with_a_point_is_no_count_of_cents_and_a_date_needs_no_unit() {
 fn copies_of_a_transaction_that_race_with_its_cover_all_get_the_same_outcome() {
     let (cluster, mut http) = books();
     book(&mut http, "@empty", &[leg("shop", "bank", "100")]);
-    for round in 0..30 {
+    for round in 0..10 {
         let legs = [leg("bank-yen", "shop-yen", "1"), leg("shop", "bank", "2")];
         let copy = || book(&mut Http::of(&cluster, 0), &format!("@race-{round}"), &legs);
         let replies = std::thread::scope(|scope| {

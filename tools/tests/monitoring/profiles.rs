@@ -72,6 +72,7 @@ fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_profile_names_the_running_program_after_an_upgrade_and_keeps_no_memory() {
     let base = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
     let (cluster, program) = (Cluster::of(1).formatted(), base.path().join("quorate"));

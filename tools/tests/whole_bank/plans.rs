@@ -116,10 +116,10 @@ fn a_running_bank_is_planned_within_its_map() {
     }
     bank.regions[US].more_flags[0] = "--location=Dallas".into();
     [DE, US].into_iter().for_each(|at| bank.start(at, MAP));
-    assert_eq!(
-        until_healthy(&bank)["regions"][US]["coordinates"],
-        json!([32.8, -96.8])
-    );
+    // A region is shown at its first site until a report of its node names another.
+    until("the region is shown at Dallas", || {
+        until_healthy(&bank)["regions"][US]["coordinates"] == json!([32.8, -96.8])
+    });
     let (code, text) = run(&["plan", &address_of(&bank, DE)]);
     assert_eq!(code, Some(2), "{text}");
     assert_contains!(text, "region us may use 1 sites");
