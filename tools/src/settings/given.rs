@@ -303,10 +303,14 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
 }
 
 /// Makes the path of a key provider relative to the folder of the settings file. A program without
-/// a folder is still searched in `PATH`.
+/// a folder is still searched in `PATH`. A path that exists only in the working directory stays as
+/// it is.
 fn provider_beside(file: &Path, provider: &str) -> OsString {
+    let stays = |path: &str| {
+        path.is_empty() || Path::new(path).exists() && !file.with_file_name(path).exists()
+    };
     match provider.split_once(':') {
-        Some((kind, path)) if !path.is_empty() && (kind == "file" || path.contains('/')) => {
+        Some((kind, path)) if !stays(path) && (kind == "file" || path.contains('/')) => {
             [kind.as_ref(), file.with_file_name(path).as_os_str()].join(":".as_ref())
         }
         _ => provider.into(),

@@ -28,12 +28,12 @@ const CRATES: [Layers; 4] = [
     Layers {
         root: "engine/ledger/src/",
         order: "records memory chapter volumes tables execute query replay persist operations instruction seen \
-                ledger commands long_books old_names",
+                ledger commands long_books",
         exempts_tests: true,
     },
     Layers {
         root: "engine/src/",
-        order: "config telemetry network runtime storage client service node server old_names",
+        order: "config telemetry network runtime storage client service node server",
         exempts_tests: true,
     },
     Layers {
