@@ -132,15 +132,12 @@ fn an_open_gateway_overrides_the_users_of_the_file() {
 }
 
 #[test]
-fn keys_are_beside_the_file_and_not_in_the_working_directory() {
+fn keys_are_beside_the_file_unless_they_are_only_in_the_working_directory() {
     let cluster = Cluster::of(1).formatted();
     let put = |name: &str, text: &str| fs::write(cluster.path(name), text).expect("a file");
     fs::create_dir(cluster.path("etc")).expect("a folder");
     put("etc/node.toml", "data_dir = '../node-1'\nkeys = 'file:k'");
-    for (name, text, cause) in [
-        ("k", "", "etc/k: the key file cannot be read"),
-        ("etc/k", "x", "line 1 of"),
-    ] {
+    for (name, text, cause) in [("k", "", "holds no key"), ("etc/k", "x", "line 1 of")] {
         put(name, text);
         let mut check = quorate(&["config", "check", "--config", "etc/node.toml"]);
         let printed = outcome(check.current_dir(cluster.folder())).1;
