@@ -5,9 +5,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use wal::inspect::{self, FileStatus};
+
 use super::Bank;
 use super::features::{pay_across_groups, pay_in_each_group};
-use crate::processes::{copy, files_below, flip, signal, until};
+use crate::processes::{copy, eventually, files_below, flip, signal, until};
 
 /// Stops a node without closing its sockets. The others must go on meanwhile.
 pub(super) fn pause_a_node(bank: &mut Bank) {
@@ -41,18 +43,21 @@ pub(super) fn damage_chapters(bank: &mut Bank) {
     }
 }
 
-/// Kills a node, and cuts each file of its log after the header.
+/// Kills a node, and cuts the newest file of its first log after the header.
 pub(super) fn cut_a_log(bank: &mut Bank) {
     let at = choose_a_node(bank);
     bank.deployment.nodes[at].process = None;
-    let mut logs = files_below(&folder_of(bank, at));
-    logs.retain(|path| is_named(path, "segment-"));
-    assert!(!logs.is_empty());
-    for log in logs {
-        let file = fs::File::options().write(true).open(log);
-        file.and_then(|file| file.set_len(4_096))
-            .expect("it is ours");
-    }
+    let log = folder_of(bank, at).join("core-000");
+    // The kernel may hold the lock of the log for a moment after the process has ended.
+    let files = eventually(|| inspect::files(&log).map_err(|error| error.to_string()));
+    let used = files.into_iter().filter_map(|file| match file.status {
+        FileStatus::Sound { segment, .. } => Some((segment, file.path)),
+        _ => None,
+    });
+    let (_, newest) = used.max().expect("the log has a file");
+    let file = fs::File::options().write(true).open(newest);
+    file.and_then(|file| file.set_len(4_096))
+        .expect("it is ours");
     bank.deployment.start(at, "");
 }
 

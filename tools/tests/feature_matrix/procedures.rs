@@ -33,7 +33,7 @@ pub(super) const PROCEDURES: &[Procedure] = &[
     Procedure { name: "a clean stop",                        run: stop_cleanly },
     Procedure { name: "a node that hangs",                   run: faults::pause_a_node },
     Procedure { name: "damaged chapters",                    run: faults::damage_chapters },
-    Procedure { name: "a log that has lost its files",       run: faults::cut_a_log },
+    Procedure { name: "a log that has lost its end",         run: faults::cut_a_log },
     Procedure { name: "an old copy of a folder",             run: faults::put_back_an_old_folder },
     Procedure { name: "other numbers of cores",              run: change_cores },
     Procedure { name: "a split",                             run: split },
