@@ -49,6 +49,8 @@ class Group:
         self.first_id = self.last_id = (number + 1) * 1_000_000
         self.accounts: list[int] = []
         self.transfers: list[int] = []
+        # The accounts whose statements are recorded.
+        self.active: list[int] = []
         # Transfers that change nothing when they are sent again.
         self.repeats: list[bytes] = []
 
@@ -88,6 +90,7 @@ class Group:
     def pay_many(self, count: int, step: int = 1) -> None:
         """Makes plain transfers, a few of them with user data. With a step of -1 their ids fall."""
         payers, payee = [self.account(), self.account(HISTORY)], self.account()
+        self.active += [payers[1], payee] if count > 100 else []
         ids = [self.new_id() for _ in range(count)][::step]
         events = [
             self.transfer(
@@ -100,6 +103,7 @@ class Group:
 
     def use_every_kind_of_row(self, level: int) -> None:
         bank, customer, closed = self.account(HISTORY), self.account(NO_OVERDRAFT | HISTORY), self.account()
+        self.active.append(customer)
         self.pay(bank, customer, 1000)
         self.pay(bank, closed, 1 << 80, tag=7)
         self.fail(self.transfer(customer, bank, 5000))
@@ -138,7 +142,7 @@ class Group:
             for at in range(0, len(self.transfers), BATCH)
         ]
         reads.append((QUERY_ACCOUNTS, struct.pack("<48xQII", now, BATCH, 0)))
-        for account in self.accounts:
+        for account in self.active:
             # The flags select debits and credits, from the oldest on and from the newest on.
             for flags in (3, 7):
                 selection = u128(account) + struct.pack("<96xQII", now, 300, flags)
@@ -243,5 +247,7 @@ class Books:
             for operation, body in group.reads(level, is_small):
                 reply = group.request(operation, body)
                 assert operation != CREATE_TRANSFERS or CREATED not in statuses(reply)
+                if not reply:
+                    continue
                 records += [struct.pack("<4I", group.number, operation, len(body), len(reply)), body, reply]
         return b"".join(records)

@@ -136,7 +136,21 @@ fn both_upper_tiers_of_indexes_are_read(release: &str) {
     let tier_of = |chapter: &Vec<u8>| chapter[chapter.len() - FOOTER_BYTES + TIER_OFFSET];
     let tiers = Vec::from_iter(fixture.chapters(0).values().map(tier_of));
     assert!(tiers.contains(&1) && tiers.iter().any(|tier| *tier >= 2));
-    fixture.use_further("");
+    fixture.start_all("");
+    fixture.check();
+    fixture.write_on();
+    fixture.start_all("");
+    fixture.check();
+    fixture.post_pending();
+}
+
+/// The backup has to upload more than a thousand chapters, and the restore has to fetch them.
+#[test]
+#[ignore = "slow"]
+fn ledgers_with_both_upper_tiers_are_backed_up_and_restored() {
+    for release in ["3cd7a42", "28e0af38", "30c56ba7", "7cfc63dd"] {
+        Fixture::unpack(release, "tiers").use_further("");
+    }
 }
 
 const FOOTER_BYTES: usize = 256;

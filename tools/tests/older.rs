@@ -52,9 +52,10 @@ fn releases() -> Vec<PathBuf> {
 fn upgrade_stopped(older: &Path) {
     println!("from {}", older.display());
     let plan = Cluster::of(3).program(older);
-    let mut cluster = plan.flags("--image-after 1MiB --cold @store").formatted();
+    let mut cluster = plan.flags("--cold @store").formatted();
     std::fs::create_dir(cluster.path("store")).expect("a folder");
-    cluster.start_all("");
+    // The first release knows only this name of the flag.
+    cluster.start_all("--image-after 1MiB");
     let (mut client, group) = (cluster.client(1), GroupId(0));
     create_accounts(&mut client, group);
     (0..BATCHES).for_each(|batch| pay(&mut client, group, batch));
@@ -85,7 +86,7 @@ fn upgrade_stopped(older: &Path) {
 /// leader changes between the versions.
 fn upgrade_running(older: &Path, codec: &str) {
     let flags =
-        format!("--image-after 1MiB --cold @store --cold-every 1s --cold-compression {codec}");
+        format!("--snapshot-after 1MiB --cold @store --cold-every 1s --cold-compression {codec}");
     let plan = Cluster::of(3).groups(3).program(older);
     let mut cluster = plan.flags(&flags).formatted();
     std::fs::create_dir(cluster.path("store")).expect("a folder");

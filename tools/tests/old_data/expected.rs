@@ -3,6 +3,7 @@
 use engine::{Client, GroupId};
 use ledger::account::Account;
 use ledger::audit::Audit;
+use ledger::change::{Change, ChangesFilter};
 use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::Transfer;
@@ -127,6 +128,9 @@ impl Expected {
 
 impl Answer {
     fn check(&self, client: &mut Client) {
+        if self.operation == operation::GET_CHANGES {
+            return self.check_changes(client);
+        }
         let reply: Vec<u8> = read(client, self.group, self.operation, &self.body);
         let (group, operation, body) = (self.group, self.operation, &self.body);
         let what = || format!("{group:?}, operation {operation}, {:?}", &body[..16]);
@@ -143,6 +147,22 @@ impl Answer {
         let difference = rows.find(|(found, old)| found != old);
         assert_eq!(difference, None, "{}", what());
         assert_eq!(reply.len(), self.reply.len(), "{}", what());
+    }
+
+    /// Compares the changes apart from placeholders, which the release of level 5 leaves out.
+    fn check_changes(&self, client: &mut Client) {
+        let mut filter = ChangesFilter::read_from_bytes(&self.body).expect("a filter");
+        let mut old = <[Change]>::ref_from_bytes(&self.reply)
+            .expect("changes")
+            .to_vec();
+        let end = old.last().expect("a change").number.get() + 1;
+        filter.limit.set((end - filter.number_min.get()) as u32);
+        let mut found: Vec<Change> = read(client, self.group, self.operation, filter.as_bytes());
+        for changes in [&mut old, &mut found] {
+            changes.retain(|change| !change.event.is_placeholder());
+        }
+        let difference = found.iter().zip(&old).find(|(found, old)| found != old);
+        assert_eq!((difference, found.len()), (None, old.len()));
     }
 }
 

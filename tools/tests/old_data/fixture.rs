@@ -77,22 +77,27 @@ impl Fixture {
     /// Starts the cluster with its store, checks it, writes on, restarts it and restores it. `keys` is
     /// the flag for the key file, or empty.
     pub(super) fn use_further(&mut self, keys: &str) {
-        let flags = format!("--cold @store --image-after 32KiB {keys}");
+        let flags = format!("--cold @store {keys}");
         self.start_all(&flags);
         self.check();
         let written = self.write_on();
         self.start_all(&flags);
         self.check();
         self.check_restore(Some(written), keys);
-        self.expected.post_pending(&mut self.cluster.client(1));
+        self.post_pending();
         self.await_equal_replicas();
+    }
+
+    /// Posts the pending transfers that the release left open. No check may follow.
+    pub(super) fn post_pending(&self) {
+        self.expected.post_pending(&mut self.cluster.client(1));
     }
 
     /// Starts a node at the addresses that this test has, instead of those in its folder.
     pub(super) fn start(&mut self, node: usize, flags: &str) {
         let addresses = (1..).zip(self.cluster.addresses());
         let nodes = Vec::from_iter(addresses.map(|(id, address)| format!("{id}={address}")));
-        let flags = format!("--nodes {} {flags}", nodes.join(","));
+        let flags = format!("--nodes {} --snapshot-after 32KiB {flags}", nodes.join(","));
         self.cluster.start(node, &flags);
     }
 
