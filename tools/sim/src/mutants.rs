@@ -27,7 +27,7 @@ const MEMBERS: &str = "--rate 100 --all-on --storm --faults \
 const LOSSES: &str = "--rate 200 --all-on --storm --faults \
     empty-disk,old-image,old-log,erased-end,isolate,crash,mute,power,scattered";
 /// Only clocks fail.
-const CLOCKS: &str = "--faults clock-step --rate 60 --all-on";
+const CLOCKS: &str = "--faults clock-step --rate 10 --all-on --groups 3 --minutes 0.12";
 /// The operator acts on nodes. Most faults must be mild, so that the cluster is healthy enough for
 /// that.
 const ACTIONS: &str = "--with small-chapters,actions --minutes 0.4 --rate 60 --all-on";
@@ -57,17 +57,15 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "turn-does-not-write-votes": Turn(T::PromiseUnwritten), 0;
         "turn-forgets-votes-at-a-restart": Turn(T::VoteForgotten), 0;
         "turn-replies-before-commit": Turn(T::AppliesUncommitted), 0;
-        "turn-recovers-what-is-not-committed": Turn(T::RecoversUncommitted), 0;
         "turn-applies-twice-after-a-restart": Turn(T::AppliedTwiceAfterRestart), 0;
         "turn-takes-the-wrong-group": Turn(T::WrongGroup), 0;
         "turn-skips-an-entry-of-an-append": Turn(T::EntrySkipped), 0;
-        "log-does-not-verify-checksums": Log(L::ChecksumNotVerified), 24;
         "log-overwrites-its-tail": Log(L::TailOverwritten), 0;
         "books-accept-a-duplicate": Books(B::DuplicateAccepted), 0;
     }
     [SMALL, MIXED, "--topology five"] {
-        "turn-does-not-notice-a-failed-log": Turn(T::FailureUnnoticed), 3;
-        "log-takes-failed-writes-for-done": Log(L::FailedWriteTakenAsDone), 3;
+        "turn-does-not-notice-a-failed-log": Turn(T::FailureUnnoticed), 5;
+        "log-takes-failed-writes-for-done": Log(L::FailedWriteTakenAsDone), 5;
     }
     [SMALL, MIXED, "--workload chains"] {
         "chains-post-on-one-yes": Chains(X::PostsOnOneYes), 0;
@@ -76,7 +74,6 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "books-share-timestamps": Books(B::LanesShared), 0;
         "books-forget-a-post": Books(B::PostForgotten), 0;
         "books-decide-again": Books(B::DecidedAgain), 0;
-        "books-let-a-promise-expire": Books(B::PromiseExpires), 0;
         "books-forget-failed-ids": Books(B::FailedIdForgotten), 0;
         "books-allow-overdrafts": Books(B::OverdraftAllowed), 0;
         "books-forget-a-credit": Books(B::CreditForgotten), 0;
@@ -85,24 +82,24 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "books-never-expire": Books(B::ExpiryForgotten), 0;
     }
     [SMALL, STORM] {
-        "consensus-acknowledges-before-durable": Consensus(C::AcknowledgeBeforeDurable), 1;
+        "turn-recovers-what-is-not-committed": Turn(T::RecoversUncommitted), 0;
+        "consensus-acknowledges-before-durable": Consensus(C::AcknowledgeBeforeDurable), 0;
         "consensus-takes-entries-unchecked": Consensus(C::LogUnchecked), 4;
         "consensus-reads-before-an-own-entry": Consensus(C::ReadBeforeOwnEntry), 4;
         "turn-seals-otherwise": Turn(T::SealedOtherwise), 1;
-        "turn-vouches-for-what-is-not-written": Turn(T::PromiseVouchesForAll), 16;
+        "turn-vouches-for-what-is-not-written": Turn(T::PromiseVouchesForAll), 0;
         "turn-reads-too-early": Turn(T::ReadsTooEarly), 1;
         "turn-gives-up-what-is-not-sealed": Turn(T::GivenUpUnsealed), 1;
-        "log-accepts-a-torn-tail": Log(L::TornTailAccepted), 4;
+        "log-accepts-a-torn-tail": Log(L::TornTailAccepted), 2;
         "log-loses-a-record-at-rotation": Log(L::LostOnRotation), 1;
         "books-take-time-from-the-clock": Books(B::TimestampFromClock), 1;
         "books-forget-ids-with-a-snapshot": Books(B::IdsNotRestored), 1;
         "store-makes-nonces-of-the-index-alone": Stored(S::NonceOfIndexAlone), 1;
     }
     [SMALL, STORM, "--topology five"] {
-        "consensus-votes-twice": Consensus(C::SecondVote), 7;
-        "consensus-commits-what-it-did-not-compare": Consensus(C::CommitUnverified), 10;
+        "consensus-votes-twice": Consensus(C::SecondVote), 5;
+        "consensus-commits-what-it-did-not-compare": Consensus(C::CommitUnverified), 2;
         "turn-promises-before-durable": Turn(T::PersistedBeforeDurable), 7;
-        "turn-does-not-honour-cuts": Turn(T::CutForgotten), 319;
         "log-is-durable-when-appended": Log(L::DurableWhenAppended), 7;
     }
     [SMALL, STORM, "--with small-chapters"] {
@@ -112,12 +109,15 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "demands-read-before-the-quorums-entries": Turn(T::QuorumReadTooEarly), 1;
         "demands-await-no-copies": Turn(T::CopiesNotAwaited), 1;
     }
+    [SMALL, STORM, "--faults stall-disk,mute,isolate,transfer --rate 100 --groups 4"] {
+        "turn-does-not-honour-cuts": Turn(T::CutForgotten), 7;
+    }
     [SMALL, MUTE] {
         "turn-refuses-what-may-have-happened": Turn(T::DeposedRefuses), 8;
     }
     [SMALL, MUTE, "--topology five"] {
-        "consensus-takes-a-stale-completion": Consensus(C::StaleAcknowledgement), 2;
-        "consensus-votes-for-any-log": Consensus(C::VoteForAnyLog), 2;
+        "consensus-takes-a-stale-completion": Consensus(C::StaleAcknowledgement), 1;
+        "consensus-votes-for-any-log": Consensus(C::VoteForAnyLog), 0;
         "consensus-reads-without-a-round": Consensus(C::ReadWithoutRound), 2;
         "consensus-lowers-its-commit-quorum": Consensus(C::CommitQuorumLowered), 2;
         "turn-keeps-what-nobody-waits-for": Turn(T::NothingTrimmed), 2;
@@ -131,28 +131,32 @@ pub(crate) const GROUPS: &[Group] = groups! {
     [SMALL, MEMBERS] {
         "members-vote-before-they-have-learned": Turn(T::EverybodyFit), 1;
         "members-target-ends-with-its-leader": Turn(T::TargetLeftBehind), 1;
-        "members-lead-while-they-rest": Turn(T::RestIgnored), 5;
+        "members-lead-while-they-rest": Turn(T::RestIgnored), 1;
         "members-are-refused-while-a-group-needs-them": Turn(T::RefusedTooEarly), 3;
     }
     [SMALL, LOSSES] {
-        "consensus-forgets-where-a-log-ended": Consensus(C::EndForgotten), 0;
         "turn-misses-no-end": Turn(T::EndNotMissed), 0;
-        "turn-asks-no-peer-what-it-saw": Turn(T::NobodyAsked), 0;
-        "log-trusts-a-copy": Log(L::CopyTrusted), 0;
+        "turn-asks-no-peer-what-it-saw": Turn(T::NobodyAsked), 3;
+        "log-trusts-a-copy": Log(L::CopyTrusted), 2;
         "log-ends-at-damage": Log(L::CutsAtDamage), 0;
     }
     [SMALL, LOSSES, "--with small-chapters,actions,cores"] {
         "cores-change-without-votes": Turn(T::CoreChangeForgetsVotes), 0;
-        "cores-of-earlier-times-are-forgotten": Turn(T::OtherCoresForgotten), 0;
+    }
+    [SMALL, STORM, "--faults erased-end,erased-end,old-log,isolate,crash --rate 100 --groups 4"] {
+        "consensus-forgets-where-a-log-ended": Consensus(C::EndForgotten), 1;
+    }
+    [SMALL, STORM, "--with cores --faults empty-disk,empty-disk,isolate,mute --rate 60"] {
+        "cores-of-earlier-times-are-forgotten": Turn(T::OtherCoresForgotten), 1;
     }
     [SMALL, CLOCKS] {
-        "turn-believes-its-own-clock": Turn(T::OwnClockBelieved), 0;
+        "turn-believes-its-own-clock": Turn(T::OwnClockBelieved), 45;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,crash"] {
-        "operator-starts-a-copy-that-joins": Turn(T::CopyJoinsUnchecked), 0;
+        "operator-starts-a-copy-that-joins": Turn(T::CopyJoinsUnchecked), 4;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,eio"] {
-        "start-removes-its-snapshot": Turn(T::StartRemovesSnapshot), 0;
+        "start-removes-its-snapshot": Turn(T::StartRemovesSnapshot), 1;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,empty-disk"] {
         "operator-accepts-a-loss-blindly": Turn(T::LossAcceptedBlindly), 0;
@@ -160,28 +164,35 @@ pub(crate) const GROUPS: &[Group] = groups! {
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,old-image"] {
         "operator-moves-folders-and-loses-votes": Turn(T::MovedFolderLosesVotes), 0;
     }
-    [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,old-image --minutes 0.07"] {
-        "consensus-believes-a-stand-in-for-ever": Consensus(C::MatchedNeverFalls), 0;
+    // These runs are short, because the leader probes without a pause, which is slow to simulate.
+    [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,old-image",
+        "--with demands --minutes 0.06666666667"] {
+        "consensus-believes-a-stand-in-for-ever": Consensus(C::MatchedNeverFalls), 9_000_015;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,stall-disk"] {
-        "health-overlooks-a-stall": Turn(T::StallUnnoticed), 0;
+        "health-overlooks-a-stall": Turn(T::StallUnnoticed), 2;
+    }
+    [SMALL, MOVES, "--with demands"] {
+        "copies-are-deleted-unconfirmed": Turn(T::CopiesUnconfirmed), 9_800_001;
     }
     [SMALL, MOVES] {
-        "copies-are-deleted-unconfirmed": Turn(T::CopiesUnconfirmed), 0;
         "copies-leave-their-files-behind": Turn(T::FilesLeftBehind), 0;
     }
     ["--world power-storm"] {
         "log-reuses-a-file-too-early": Log(L::RetiredTooEarly), 0;
     }
+    ["--world log-storm"] {
+        "log-does-not-verify-checksums": Log(L::ChecksumNotVerified), 2;
+    }
     ["--world payments"] {
-        "stack-numbers-from-the-counter": Chains(X::NumberFromCounter), 0;
+        "stack-numbers-from-the-counter": Chains(X::NumberFromCounter), 3;
         "stack-sends-unrouted-voids-home": Chains(X::UnroutedGoesHome), 0;
-        "stack-refuses-unmapped-ledgers": Chains(X::UnknownLedgerRefused), 0;
+        "stack-refuses-unmapped-ledgers": Chains(X::UnknownLedgerRefused), 1;
         "stack-lets-any-replica-refuse": Turn(T::AnyReplicaRefuses), 0;
         "stack-does-not-wait-for-the-holder": Chains(X::HolderNotAwaited), 0;
         "stack-keeps-a-dead-decider": Chains(X::SilentDeciderKept), 0;
         "stack-withdraws-after-delegating": Books(B::WithdrawsAfterDelegation), 0;
-        "stack-ignores-a-partner-that-went-back": Books(B::MissingPaymentIgnored), 0;
+        "stack-ignores-a-partner-that-went-back": Books(B::MissingPaymentIgnored), 4;
         "stack-closes-despite-a-reservation": Books(B::ClosesDespiteReservation), 0;
         "stack-refuses-a-repeat-after-an-import": Books(B::ImportedFlagCompared), 0;
         "stack-reads-on-after-a-restore": Chains(X::CursorUnchecked), 0;
@@ -198,16 +209,16 @@ pub(crate) const GROUPS: &[Group] = groups! {
     }
     ["--world payments --with ledger-client"] {
         "client-waits-in-its-session": Chains(X::ChainsKeepSession), 0;
-        "client-withdraws-a-part-that-may-be-executed": Chains(X::WithdrawnUnfenced), 0;
-        "client-keeps-asking-a-dark-site": Chains(X::FirstPortPreferred), 0;
-        "client-misses-a-racing-account": Chains(X::RacingAccountUnseen), 0;
+        "client-withdraws-a-part-that-may-be-executed": Chains(X::WithdrawnUnfenced), 5;
+        "client-keeps-asking-a-dark-site": Chains(X::FirstPortPreferred), 3;
+        "client-misses-a-racing-account": Chains(X::RacingAccountUnseen), 2;
         "client-denies-an-unknown-outcome": Chains(X::UnknownOutcomeDenied), 0;
     }
     ["--world payments --with routes"] {
         "shortcut-takes-silence-for-a-vote": Chains(X::MissingVoteIsYes), 0;
         "shortcut-votes-despite-an-objection": Chains(X::ObjectionVotesYes), 0;
-        "shortcut-skips-the-delegation": Chains(X::ShortcutUndelegated), 0;
-        "map-moves-a-ledger": Chains(X::LedgerMayMove), 0;
+        "shortcut-skips-the-delegation": Chains(X::ShortcutUndelegated), 1;
+        "map-moves-a-ledger": Chains(X::LedgerMayMove), 1;
     }
     ["--world payments --with splits"] {
         "split-group-serves-moved-ledgers": Books(B::MovedLedgerServed), 0;

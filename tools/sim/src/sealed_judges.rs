@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::ids::GroupId;
-use sealed::SegmentReader;
+use sealed::{Codec, SegmentReader};
 use shard::group::entry::{EntryHead, EntryKind};
 use shard::group::packing::Packed;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -20,8 +20,8 @@ use crate::verdict::{Broken, Scope};
 /// The hashes of the sealed segments and entries that have been seen so far.
 #[derive(Debug, Default)]
 pub struct SealedJudges {
-    /// The hash of each sealed segment, by node, group, first index and last index.
-    files: BTreeMap<(usize, u64, u64, u64), u128>,
+    /// The hash and the codec of each sealed segment, by node, group, first index and last index.
+    files: BTreeMap<(usize, u64, u64, u64), (u128, Codec)>,
     /// For each range of a group: the first node that sealed it, and the hash of what its file
     /// contains. The compressed bytes may differ between nodes.
     alike: BTreeMap<(Scope, u64, u64), (usize, [u8; 32])>,
@@ -68,21 +68,23 @@ impl SealedJudges {
                 let bytes = file.contents.as_ref().as_ref();
                 let hash = xxh3_128(bytes);
                 let key = (node.number, group, file.first, file.last);
-                let known = self.files.insert(key, hash);
-                if known == Some(hash) {
+                let known = self.files.get(&key).copied();
+                if known.is_some_and(|(known, _)| known == hash) {
                     continue;
                 }
-                if known.is_some() {
+                let (contents, codec) = self.entries(scope, node.number, bytes, chronicle)?;
+                self.files.insert(key, (hash, codec));
+                // A later process may seal the same range again with another codec.
+                if known.is_some_and(|(_, known)| known == codec) {
                     return Err(Broken::SealedChanged {
                         scope,
                         node: node.number,
                         first: file.first,
                     });
                 }
-                let hash = self.entries(scope, node.number, bytes, chronicle)?;
                 let range = (scope, file.first, file.last);
-                let (other, known) = *self.alike.entry(range).or_insert((node.number, hash));
-                if known != hash {
+                let (other, known) = *self.alike.entry(range).or_insert((node.number, contents));
+                if known != contents {
                     return Err(Broken::SealedApart {
                         scope,
                         node: node.number,
@@ -97,14 +99,14 @@ impl SealedJudges {
     }
 
     /// Checks that the entries of a sealed segment equal those that other replicas sealed and
-    /// applied. Returns their hash.
+    /// applied. Returns their hash, and the codec of the segment.
     fn entries(
         &mut self,
         scope: Scope,
         node: usize,
         bytes: &[u8],
         chronicle: &Chronicle,
-    ) -> Result<[u8; 32], Broken> {
+    ) -> Result<([u8; 32], Codec), Broken> {
         let otherwise = |index| Broken::SealedOtherwise { scope, node, index };
         let segment = SegmentReader::open(bytes).map_err(|_| otherwise(0))?;
         let mut next = segment.first();
@@ -138,9 +140,10 @@ impl SealedJudges {
         if next != segment.last() + 1 {
             return Err(otherwise(next));
         }
-        segment
+        let hash = segment
             .entries_hash()
-            .map_err(|_| otherwise(segment.first()))
+            .map_err(|_| otherwise(segment.first()))?;
+        Ok((hash, segment.spec().codec))
     }
 
     /// Checks that all segments in the manifests of a cluster's object store can be read, contain

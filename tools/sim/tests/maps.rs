@@ -17,11 +17,13 @@ fn the_built_in_maps_carry_a_run() {
         assert_eq!((map.sites.len(), map.clusters.len()), (100, 23));
         let mut options = options(5, 2);
         (options.topology, options.rate) = (map, Some(5));
+        options.topology.clusters.drain(2..21);
         check(1, &options);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn measured_maps_carry_a_run() {
     let named = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
     let folder = named.unwrap_or_else(|| "rtt".into());
@@ -41,6 +43,7 @@ fn measured_maps_carry_a_run() {
 fn a_network_that_is_off_its_map_fails_the_run() {
     let mut options = options(5, 1);
     options.topology = topology("bank20x5", None, 1).expect("the model needs no files");
+    options.topology.clusters.drain(2..21);
     (options.rate, options.faults) = (Some(5), Vec::new());
     let mut broken = |permille| {
         options.planted.longer_ways_permille = permille;

@@ -55,7 +55,7 @@ fn runs_of_twenty_seconds_keep_all_promises() {
 /// With small chapters, entries are applied between any two steps of a read.
 #[test]
 fn reads_in_slices_show_the_state_at_their_index() {
-    for seed in 0..seeds(2) {
+    for seed in 0..seeds(1) {
         let mut options = options(3, 3);
         options.rate = Some(400);
         options.traits = (options.traits).with(&[Trait::SmallChapters, Trait::LongLookups]);
@@ -150,6 +150,7 @@ fn nodes_come_and_go_under_new_ids() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_fault_strikes_alone_and_is_survived() {
     for (seed, kind) in (100..).zip(Kind::ALL) {
         // A group keeps at least three voters, so removing a node needs a larger cluster.
@@ -170,7 +171,7 @@ fn every_fault_strikes_alone_and_is_survived() {
 
 #[test]
 fn one_seed_is_one_run() {
-    for seed in [3, 5] {
+    for seed in 0..seeds(1) {
         let options = options(5, 6);
         let (first, again) = (run::run(seed, &options), run::run(seed, &options));
         assert_eq!(

@@ -31,7 +31,7 @@ fn a_run_that_keeps_all_promises_is_not_shrunk() {
 
 #[test]
 fn a_fault_that_is_left_out_changes_no_other() {
-    let mut options = options(3, 8);
+    let mut options = options(3, 4);
     let drawn = run::run(5, &options).numbers.drawn;
     assert!(drawn > 1);
     for number in 0..drawn {

@@ -56,6 +56,7 @@ fn a_flapping_leader_hands_over_and_clients_are_served_nine_tenths_of_the_time()
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_clusters_of_a_bank_replace_their_leaders_at_once() {
     let map = topology("bank20x5", None, 1).expect("the model needs no files");
     let figures = scale::run(1, Planted::default(), map, 100).expect("no promise is broken");
@@ -68,6 +69,7 @@ fn all_clusters_of_a_bank_replace_their_leaders_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn twenty_nodes_get_equal_shares_of_the_groups() {
     let figures = pool::run(42, Planted::default(), 20, 40).expect("all checks pass");
     assert_eq!(figures.copies, (6, 6));

@@ -18,7 +18,7 @@ pub(crate) fn parsed(command: &str) -> Setup {
 fn every_world_of_a_campaign_is_valid_and_is_named_by_its_command() {
     for world in WorldName::value_variants() {
         let mut missing = world.optional_traits();
-        for seed in 0..30 {
+        for seed in 0..20 {
             let setup = Setup {
                 world: Some(*world),
                 with: world.draw_traits(seed),

@@ -1,6 +1,7 @@
 //! The part of a node's process that runs beside its cores: the gateway's event loop, and the
 //! services.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use engine::config::{Layout, NodeAddress};
 use engine::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use engine::gateway::limits::SWEEP_NS;
 use engine::region::peering_port::service::Output;
-use net::request::{ReplyHead, RequestHead, Status};
+use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Announced;
 use raft::ids::Time;
 use transaction::address;
@@ -46,6 +47,8 @@ pub(super) struct Process {
     pub(super) reconciliation: Option<Reconciliation>,
     early_resolver: Option<EarlyResolver>,
     sweep_at: u64,
+    /// The ids of the requests that a replica may answer from its own state, however old that is.
+    local_reads: BTreeSet<u64>,
 }
 
 impl Process {
@@ -82,6 +85,7 @@ impl Process {
             reconciliation: None,
             early_resolver: EarlyResolver::of(world, number, start),
             sweep_at: 0,
+            local_reads: BTreeSet::new(),
         };
         if let Some(map) = &map {
             process.take_map(world, map, &mut Chance::new(start));
@@ -131,6 +135,11 @@ impl Process {
         self.coordinator.wall_is(WALL_START_NS + now.0);
         let (answers, lost) = self.wires.drive(now.0);
         for (head, body) in answers {
+            // A gateway treats this refusal as final, and evicts its client.
+            assert!(
+                head.status != Status::UnknownOperation || self.local_reads.contains(&head.id),
+                "a group has refused a valid request as an unknown operation"
+            );
             self.answer(0, &head, body, now);
         }
         for (index, core) in lost {
@@ -250,6 +259,9 @@ impl Process {
                     body,
                     ..
                 } => {
+                    if head.consistency == Consistency::Local {
+                        self.local_reads.insert(head.id);
+                    }
                     let caller = match self.services.sender_of(head.id) {
                         Some(runner) => runner.caller_of(head.id),
                         None => self.coordinator.caller_of(head.id),
