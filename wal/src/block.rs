@@ -39,6 +39,7 @@ use crate::block::{chain::Chain, tally::Tally};
 use crate::device::ALIGNMENT;
 use crate::identity::{Life, Seeds};
 use crate::record::{self, Found};
+#[cfg(feature = "testing")]
 use crate::segment;
 
 /// Bytes of a block's header.

@@ -227,6 +227,7 @@ pub(crate) fn checksum(seed: u32, bytes: &[u8]) -> u32 {
 pub(crate) struct Seed(u32);
 
 impl Seed {
+    #[cfg(feature = "testing")]
     pub(crate) const fn new(header_crc: u32) -> Self {
         Self(header_crc)
     }

@@ -23,6 +23,7 @@ const VERSION: u32 = 3;
 const VERSION_MIN: u32 = 1;
 
 /// The magic number and the version with which an encoded session table begins.
+#[cfg(feature = "testing")]
 pub(crate) const START: [u8; 8] = *b"QSES\x03\0\0\0";
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]

@@ -20,6 +20,7 @@ use crate::name::{self, ContentHash, Segment};
 pub(crate) const MAGIC: &[u8; 8] = b"QRTPAGE1";
 
 /// The size in bytes of the magic and the hash.
+#[cfg(feature = "testing")]
 pub(crate) const HEAD_BYTES: usize = MAGIC.len() + 32;
 
 /// The range of edits that added some segments. If their page is lost, it is rebuilt by replaying
