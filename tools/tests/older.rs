@@ -20,9 +20,9 @@ use crate::cluster::Cluster;
 use crate::processes::{CLUSTER, SetOnDrop, eventually, files_below, large_transfers, until};
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_quorate");
-const BATCH: u128 = 2_000;
+const BATCH: u128 = 200;
 /// The number of batches that fills a chapter and leaves some transfers outside of it.
-const BATCHES: u64 = 40;
+const BATCHES: u64 = 350;
 
 #[test]
 #[ignore = "slow"]
@@ -85,8 +85,10 @@ fn upgrade_stopped(older: &Path) {
 /// Each node leads one group, so both versions compress segments for the same store, and each group's
 /// leader changes between the versions.
 fn upgrade_running(older: &Path, codec: &str) {
+    // The release is not optimized, and would miss the short election timeout of other tests.
+    let timers = "--election-timeout 2s --cold-every 1s";
     let flags =
-        format!("--snapshot-after 1MiB --cold @store --cold-every 1s --cold-compression {codec}");
+        format!("{timers} --snapshot-after 256KiB --cold @store --cold-compression {codec}");
     let plan = Cluster::of(3).groups(3).program(older);
     let mut cluster = plan.flags(&flags).formatted();
     std::fs::create_dir(cluster.path("store")).expect("a folder");
