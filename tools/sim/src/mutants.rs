@@ -179,7 +179,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "copies-leave-their-files-behind": Turn(T::FilesLeftBehind), 0;
     }
     ["--world power-storm"] {
-        "log-reuses-a-file-too-early": Log(L::RetiredTooEarly), 0;
+        "log-reuses-a-file-too-early": Log(L::RetiredTooEarly), 92;
     }
     ["--world log-storm"] {
         "log-does-not-verify-checksums": Log(L::ChecksumNotVerified), 2;
@@ -229,39 +229,41 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "backup-stores-a-moment-before-its-log": Backup(K::MomentBeforeItsLog), 0;
         "backup-is-cut-by-the-clock-of-entries": Backup(K::CutByEntryClock), 0;
         "backup-loses-its-base-to-retention": Backup(K::BaseStateRemoved), 0;
-        "backup-is-reconciled-despite-silence": Chains(X::VoidsBeforeAllAnswered), 0;
-        "backup-lets-a-successor-decide": Chains(X::SuccessorDecides), 0;
+        "backup-is-reconciled-despite-silence": Chains(X::VoidsBeforeAllAnswered), 5;
+        "backup-lets-a-successor-decide": Chains(X::SuccessorDecides), 3;
     }
     ["--world history"] {
         "horizon-skips-a-root": Books(B::RootSkipped), 0;
-        "horizon-is-searched-before-it-moves": Books(B::OldHorizonAccepted), 0;
-        "horizon-drops-an-outcome-early": Books(B::OutcomeDroppedEarly), 0;
-        "horizon-evicts-before-it-stores": Books(B::EvictsUnstored), 0;
-        "horizon-never-evicts": Books(B::NeverEvicts), 0;
-        "horizon-trusts-damaged-pages": Books(B::PagesUnchecked), 0;
+        "horizon-is-searched-before-it-moves": Books(B::OldHorizonAccepted), 3;
+        "horizon-drops-an-outcome-early": Books(B::OutcomeDroppedEarly), 9;
+        "horizon-evicts-before-it-stores": Books(B::EvictsUnstored), 5;
+        "horizon-never-evicts": Books(B::NeverEvicts), 2;
+        "horizon-trusts-damaged-pages": Books(B::PagesUnchecked), 2;
     }
     ["--world rules"] {
-        "rules-ignore-signatures": Books(B::SignaturesIgnored), 0;
-        "rules-ignore-rights": Books(B::RightsIgnored), 0;
+        "rules-ignore-signatures": Books(B::SignaturesIgnored), 1;
+        "rules-ignore-rights": Books(B::RightsIgnored), 1;
         "rules-reset-totals": Books(B::VersionResetsTotals), 0;
-        "rules-skip-posts": Books(B::PostsNotJudged), 0;
-        "rules-skip-outgoing-transfers": Books(B::OutgoingNotJudged), 0;
-        "rules-skip-sites-for-repeats": Books(B::RepeatsSkipSites), 0;
+        "rules-skip-posts": Books(B::PostsNotJudged), 4;
+        "rules-skip-outgoing-transfers": Books(B::OutgoingNotJudged), 6;
         "rules-await-no-sites": Turn(T::SitesNotAwaited), 0;
-        "rules-ignore-residency": Turn(T::ResidencyIgnored), 0;
-        "rules-tell-third-regions": Chains(X::CauseTravels), 0;
+        "rules-ignore-residency": Turn(T::ResidencyIgnored), 4;
+        "rules-tell-third-regions": Chains(X::CauseTravels), 1;
+    }
+    ["--world rules --faults isolate --all-on --groups 1 --clients 12 --rate 40"] {
+        "rules-skip-sites-for-repeats": Books(B::RepeatsSkipSites), 4;
     }
     ["--world rules --with owners"] {
         "rules-ignore-owners": Books(B::OwnerMarksIgnored), 0;
         "rules-forget-rolling-sums": Books(B::RingCutShort), 0;
     }
     ["--world stores"] {
-        "last-copy-is-evicted-on-trust": Books(B::EvictsOnTrust), 0;
+        "last-copy-is-evicted-on-trust": Books(B::EvictsOnTrust), 4;
         "last-copy-is-never-scrubbed": Books(B::StoreUnscrubbed), 0;
-        "last-copy-stays-away-without-a-limit": Books(B::EvictedStayAway), 0;
+        "last-copy-stays-away-without-a-limit": Books(B::EvictedStayAway), 6;
         "last-copy-goes-to-any-store": Backup(K::IdentityUnchecked), 0;
-        "last-copy-misses-a-rotation": Stored(S::RotationSkipsVolumes), 0;
-        "last-copy-expires-by-a-wrong-clock": Backup(K::AgesByOwnClock), 0;
+        "last-copy-misses-a-rotation": Stored(S::RotationSkipsVolumes), 1;
+        "last-copy-expires-by-a-wrong-clock": Backup(K::AgesByOwnClock), 8;
         "last-copy-in-the-log-is-ignored": Backup(K::OldChapterNotRebuilt), 0;
     }
 };
