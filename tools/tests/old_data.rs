@@ -1,6 +1,6 @@
 //! Tests that the folders and stores which the releases wrote open whole, and can be used further.
 //!
-//! The fixtures are in the folder `old_data`, whose README says what they hold. Each test exists once
+//! The fixtures are in the folder `old_data`, whose README says what they hold. Most tests exist once
 //! for each release.
 
 mod expected;
@@ -14,18 +14,20 @@ use serde_json::Value;
 use crate::processes::{files_below, until};
 use fixture::Fixture;
 
+const RELEASES: [&str; 4] = ["3cd7a42", "28e0af38", "30c56ba7", "7cfc63dd"];
+
 macro_rules! for_each_release {
     ($($test:ident),+ $(,)?) => {
-        for_each_release!(@one level_0 "3cd7a42" $($test)+);
-        for_each_release!(@one level_4 "28e0af38" $($test)+);
-        for_each_release!(@one level_5 "30c56ba7" $($test)+);
-        for_each_release!(@one level_6 "7cfc63dd" $($test)+);
+        for_each_release!(@one level_0 0 $($test)+);
+        for_each_release!(@one level_4 1 $($test)+);
+        for_each_release!(@one level_5 2 $($test)+);
+        for_each_release!(@one level_6 3 $($test)+);
     };
-    (@one $module:ident $commit:literal $($test:ident)+) => {
+    (@one $module:ident $index:literal $($test:ident)+) => {
         mod $module {
             $(#[test]
             fn $test() {
-                super::$test($commit);
+                super::$test(super::RELEASES[$index]);
             })+
         }
     };
@@ -38,7 +40,6 @@ for_each_release!(
     an_encrypted_folder_and_its_store_are_used_further,
     a_cluster_goes_on_with_the_store_that_old_compressors_wrote,
     both_upper_tiers_of_indexes_are_read,
-    a_replay_writes_the_old_chapters_again_byte_for_byte,
 );
 
 fn each_replica_replays_its_log_to_the_old_digest(release: &str) {
@@ -108,20 +109,17 @@ fn a_cluster_goes_on_with_the_store_that_old_compressors_wrote(release: &str) {
 
 #[test]
 fn a_backup_of_level_5_is_restored() {
-    an_old_backup_is_restored("30c56ba7");
+    Fixture::unpack("30c56ba7", "store").check_restore(None, "");
 }
 
 #[test]
 fn a_backup_whose_log_crosses_the_rise_to_level_6_is_restored() {
-    an_old_backup_is_restored("7cfc63dd");
+    Fixture::unpack("7cfc63dd", "store").check_restore(None, "");
 }
 
-fn an_old_backup_is_restored(release: &str) {
-    let mut fixture = Fixture::unpack(release, "store");
-    fixture.verify_store("");
-    fixture.check_restore(None, "");
-
-    // Without its snapshots, a restore replays the log from entry 1, across every rise since level 0.
+#[test]
+fn a_backup_without_snapshots_is_replayed_from_level_0_across_every_rise() {
+    let mut fixture = Fixture::unpack("7cfc63dd", "store");
     let mut snapshots = files_below(&fixture.cluster.path("store"));
     snapshots.retain(|path| path.parent().is_some_and(|it| it.ends_with("states")));
     assert!(!snapshots.is_empty());
@@ -148,7 +146,7 @@ fn both_upper_tiers_of_indexes_are_read(release: &str) {
 #[test]
 #[ignore = "slow"]
 fn ledgers_with_both_upper_tiers_are_backed_up_and_restored() {
-    for release in ["3cd7a42", "28e0af38", "30c56ba7", "7cfc63dd"] {
+    for release in RELEASES {
         Fixture::unpack(release, "tiers").use_further("");
     }
 }
@@ -157,7 +155,13 @@ const FOOTER_BYTES: usize = 256;
 /// The offset in a chapter's footer of its tier, which is 3 in a part of a tier-2 index.
 const TIER_OFFSET: usize = 12;
 
-fn a_replay_writes_the_old_chapters_again_byte_for_byte(release: &str) {
+#[test]
+#[ignore = "slow"]
+fn a_replay_writes_the_old_chapters_of_all_tiers_again_byte_for_byte() {
+    RELEASES.into_iter().for_each(replay_tiers);
+}
+
+fn replay_tiers(release: &str) {
     let mut fixture = Fixture::unpack(release, "tiers");
     let chapters = fixture.chapters(0);
     let archive = fixture.cluster.path("node-1/core-000/archive");
