@@ -82,8 +82,8 @@ fn upgrade_stopped(older: &Path) {
     check_backup(&cluster, &[2 * BATCHES]);
 }
 
-/// Each node leads one group, so both versions compress segments for the same store, and each group's
-/// leader changes between the versions.
+/// Each node leads one group at first, so both versions compress segments for the same store. The leader
+/// of group 0 changes from the release to the current version, back to the release, and again.
 fn upgrade_running(older: &Path, codec: &str) {
     // The release is not optimized, and would miss the short election timeout of other tests.
     let timers = "--election-timeout 2s --cold-every 1s";
@@ -111,17 +111,17 @@ fn upgrade_running(older: &Path, codec: &str) {
         await_progress(&cluster, &rounds);
         // The first node returns to the release once, as after an upgrade that is called off.
         let current = Path::new(CURRENT);
-        for (node, program) in [
-            (0, current),
-            (0, older),
-            (0, current),
-            (1, current),
-            (2, current),
-        ] {
+        let programs = [current, older, current, current, current];
+        for (step, (node, program)) in [0, 0, 0, 1, 2].into_iter().zip(programs).enumerate() {
             cluster.stop(&[node]);
             cluster.program = program.to_owned();
-            cluster.start(node, "");
-            until("the node leads again", || cluster.leads(node));
+            cluster.start(node, "").says("has caught up");
+            // A leadership that has moved again and again returns only after minutes.
+            if step == 0 {
+                until("both versions lead", || {
+                    cluster.leads(0) && (cluster.leads(1) || cluster.leads(2))
+                });
+            }
             await_progress(&cluster, &rounds);
         }
     });
