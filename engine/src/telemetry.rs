@@ -3,4 +3,3 @@
 pub(crate) mod backup;
 pub mod front_ends;
 pub mod notices;
-pub(crate) mod trouble;

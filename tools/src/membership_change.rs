@@ -271,7 +271,7 @@ impl<'a> Survey<'a> {
     /// the new node.
     pub(crate) fn check_residency(&self, plan: &Plan) -> Result<(), String> {
         let (present, target) = (self.target(), plan.target());
-        if target.number == present.number || !raft::levels::Features::of(self.level()).rules {
+        if target.number == present.number {
             return Ok(());
         }
         let newcomers = target

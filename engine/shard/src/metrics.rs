@@ -13,6 +13,7 @@ pub mod report;
 pub mod slow;
 pub(crate) mod space_progress;
 pub mod stopwatch;
+pub mod trouble;
 
 use crate::group::fault::Fault;
 use crate::limits;

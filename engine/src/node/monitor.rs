@@ -18,6 +18,7 @@ pub use shard::metrics::load;
 pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
 pub use shard::metrics::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
+pub use shard::metrics::trouble::Trouble;
 pub use shard::metrics::{ANNEX, kinds, slow};
 use shard::setup::RetentionOptions;
 pub use shard::status_document;

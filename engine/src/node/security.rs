@@ -17,6 +17,7 @@ use net::tls::stream::Reception;
 use raft::ids::NodeId;
 use serde_json::{Value, json};
 use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
 
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
@@ -30,7 +31,6 @@ use crate::service::region::remote::RemoteRegions;
 use crate::storage::keys::FolderKeys;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{Notices, Severity};
-use crate::telemetry::trouble::Trouble;
 
 /// The name of the marker file in the data folder that records that the node has used TLS.
 const MARKER_FILE: &str = "tls";
@@ -291,7 +291,8 @@ impl SecurityReport {
         }
         for trouble in self.troubles() {
             let text = format!("{}; {}", trouble.text, trouble.what_to_do);
-            notices.say(Severity::Warning, trouble.what, 0, text);
+            let kind = kinds::KINDS.iter().find(|kind| kind.0 == trouble.what);
+            notices.say(Severity::Warning, kind.expect("a listed kind").0, 0, text);
         }
     }
 
@@ -341,7 +342,7 @@ impl SecurityReport {
         }
         let troubles = self.troubles();
         if !troubles.is_empty() {
-            status["troubles"] = troubles.iter().map(Trouble::to_json).collect();
+            status["troubles"] = json!(troubles);
         }
         status
     }
@@ -349,23 +350,20 @@ impl SecurityReport {
     fn troubles(&self) -> Vec<Trouble> {
         let mut found = Vec::new();
         if !self.open.is_empty() {
-            found.push(Trouble {
-                what: kinds::OPEN_PORT,
-                is_failure: false,
-                text: format!(
-                    "whoever reaches {} can read the ledger and move money: the port accepts anybody, without certificates",
-                    self.open.join(" and ")
+            let text = format!(
+                "whoever reaches {} can read the ledger and move money: the port accepts anybody, without certificates",
+                self.open.join(" and ")
+            );
+            let fix = match self.security.tls {
+                Some(_) => "start without --tigerbeetle-anywhere: clients on other machines use quorate proxy"
+                    .to_owned(),
+                None => format!(
+                    "quorate cert new --domain bank.example --cluster {} --node-count {} --out tls, then start each node with \
+                     --tls (docs/operating.md, \"Certificates\"); or say --trust-network",
+                    self.cluster, self.nodes
                 ),
-                what_to_do: match self.security.tls {
-                    Some(_) => "start without --tigerbeetle-anywhere: clients on other machines use quorate proxy"
-                        .to_owned(),
-                    None => format!(
-                        "quorate cert new --domain bank.example --cluster {} --node-count {} --out tls, then start each node with \
-                         --tls (docs/operating.md, \"Certificates\"); or say --trust-network",
-                        self.cluster, self.nodes
-                    ),
-                },
-            });
+            };
+            found.push(Trouble::warning(kinds::OPEN_PORT, text, &fix));
         }
         found.extend(self.open_locally.map(open_locally));
         if let Some(region) = &self.security.region {
@@ -378,13 +376,9 @@ impl SecurityReport {
         of_certificate(tls, "its certificate", &mut found);
         let plain = tls.credentials().tally().plain();
         if self.security.takes_plain {
-            found.push(Trouble {
-                what: kinds::PLAIN_TAKEN,
-                is_failure: false,
-                text: format!("connections without TLS are accepted, {plain} are open"),
-                what_to_do: "when every node has --tls and none is open, start each node again without --plain-too"
-                    .to_owned(),
-            });
+            let text = format!("connections without TLS are accepted, {plain} are open");
+            let fix = "when every node has --tls and none is open, start each node again without --plain-too";
+            found.push(Trouble::warning(kinds::PLAIN_TAKEN, text, fix));
         }
         found
     }
@@ -392,26 +386,24 @@ impl SecurityReport {
 
 /// Reports a gateway to which every local user can connect without a certificate.
 fn open_locally(address: SocketAddr) -> Trouble {
-    Trouble {
-        what: kinds::OPEN_PORT,
-        is_failure: false,
-        text: format!(
+    Trouble::warning(
+        kinds::OPEN_PORT,
+        format!(
             "every user of this machine can read the ledger and move money at {address}, without a certificate"
         ),
-        what_to_do: "name the users that may: quorate start --tigerbeetle-users UID".to_owned(),
-    }
+        "name the users that may: quorate start --tigerbeetle-users UID",
+    )
 }
 
 /// Reports certificate files that have changed but cannot be loaded, and a certificate that expires
 /// soon.
 fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
     if let Some(trouble) = tls.trouble() {
-        found.push(Trouble {
-            what: kinds::CERTIFICATE_NOT_TAKEN,
-            is_failure: false,
-            text: format!("new certificates are invalid, the old ones stay in force: {trouble}"),
-            what_to_do: format!("put matching files into {}", tls.dir().display()),
-        });
+        found.push(Trouble::warning(
+            kinds::CERTIFICATE_NOT_TAKEN,
+            format!("new certificates are invalid, the old ones stay in force: {trouble}"),
+            &format!("put matching files into {}", tls.dir().display()),
+        ));
     }
     let (certificate, now) = (tls.certificate(), SystemClock.wall() / 1_000_000_000);
     found.extend(clock_behind(certificate.since, now));
@@ -421,17 +413,13 @@ fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
 /// Reports a clock that is behind if the node's own certificate is not valid yet. Such a node also
 /// rejects the valid certificates of others.
 fn clock_behind(since: u64, now: u64) -> Option<Trouble> {
-    let is_behind = now < since;
-    is_behind.then(|| Trouble {
-        what: kinds::CLOCK_BEHIND,
-        is_failure: true,
-        text: format!(
-            "its clock says {}, and its certificate begins on {}: it refuses others as too early, and they may refuse it",
-            Date(now),
-            Date(since)
-        ),
-        what_to_do: "set the clock, for example with NTP; the node then connects by itself".to_owned(),
-    })
+    let text = format!(
+        "its clock says {}, and its certificate begins on {}: it refuses others as too early, and they may refuse it",
+        Date(now),
+        Date(since)
+    );
+    let fix = "set the clock, for example with NTP; the node then connects by itself";
+    (now < since).then(|| Trouble::failure(kinds::CLOCK_BEHIND, text, fix))
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ use bytes::Bytes;
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
 use raft::ids::NodeId;
+use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 use transaction::routes::Routes;
@@ -41,7 +42,6 @@ pub use crate::config::error::region::RegionError;
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::region::bank::{Bank, NodeReport};
-use crate::telemetry::trouble::Trouble;
 
 /// The map of all regions, and the certificates of the local region.
 ///

@@ -11,8 +11,7 @@ use backup::maker::{Obstacle, Report};
 use raft::ids::{NodeId, Time};
 use serde_json::{Value, json};
 use shard::metrics::kinds;
-
-use crate::telemetry::trouble::Trouble;
+use shard::metrics::trouble::Trouble;
 
 const SECOND: u64 = 1_000_000_000;
 /// The backup's age causes a warning once it reaches this many intervals between restore points.
@@ -209,7 +208,7 @@ impl BackupAge {
             "unrebuilt": Vec::from_iter(known.unrebuilt.values()),
             "waits_for": waits_for,
             "cause": cause,
-            "trouble": known.trouble(age, now).as_ref().map(Trouble::to_json),
+            "trouble": known.trouble(age, now),
         })
     }
 }
@@ -236,10 +235,8 @@ impl Known {
             }
         };
         Some(Trouble {
-            what: kinds::BACKUP_OLD,
             is_failure: age >= self.failure_ns,
-            text,
-            what_to_do: what_to_do.to_owned(),
+            ..Trouble::warning(kinds::BACKUP_OLD, text, what_to_do)
         })
     }
 }

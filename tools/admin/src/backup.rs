@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use engine::monitor::Trouble;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::SECOND;
-use crate::summary::Trouble;
 use crate::words::{display_nanos, lasting, timestamp};
 
 /// One node's knowledge of the backup.

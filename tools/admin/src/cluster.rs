@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use engine::monitor::Places;
+use engine::monitor::Trouble;
 use engine::monitor::load::CoreLoad;
 use engine::monitor::status_document::{PeerStatus, ReplicaStatus, SealedTotals, StatusDocument};
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use self::troubles::Finding;
 use crate::backup::Backup;
 use crate::kinds;
 use crate::load::{self, ClusterLoad};
-use crate::summary::{Summary, Trouble};
+use crate::summary::Summary;
 
 /// The reason why a node's state is not known.
 #[derive(Clone, Debug, Default)]

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use engine::addresses::place::Place;
+use engine::monitor::Trouble;
 use engine::monitor::front_ends::RequestKind;
 use engine::monitor::load::CoreLoad;
 use engine::monitor::{Buckets, CoreReport, GroupReport, Identity, Monitor, Stage};
@@ -16,7 +17,6 @@ use serde_json::Value;
 use crate::backup::Backup;
 use crate::histogram::{self, Stages};
 use crate::metrics::open_files;
-use crate::summary::Trouble;
 use crate::words::ratio;
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -253,13 +253,7 @@ impl NodeReading {
         self.groups.fetching += core.fetching;
         self.groups.catching_up.0 += core.groups_total.saturating_sub(core.groups.len()) as u64;
         core.groups.iter().for_each(|group| self.add_group(group));
-        self.troubles
-            .extend(core.troubles.iter().map(|found| Trouble {
-                is_failure: found.is_failure,
-                group: found.group,
-                since_ns: found.since_ns,
-                ..Trouble::warning(found.what, found.text.clone(), found.what_to_do)
-            }));
+        self.troubles.extend_from_slice(&core.troubles);
     }
 
     fn add_group(&mut self, group: &GroupReport) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use engine::clock::SystemClock;
+use engine::monitor::Trouble;
 use engine::monitor::{Monitor, Reloader};
 use engine::tls::Tls;
 use log::Level;
@@ -16,7 +17,6 @@ use crate::access::Access;
 use crate::kinds::{self, Finder};
 use crate::peers::{self, Peers};
 use crate::reading::NodeReading;
-use crate::summary::Trouble;
 use crate::systemd::Systemd;
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, printable};

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use engine::monitor::Buckets;
+use engine::monitor::Trouble;
 use serde::{Deserialize, Serialize};
 
 use crate::kinds;
@@ -42,51 +43,13 @@ pub struct Summary {
     pub stages: Vec<Buckets>,
 }
 
-/// A health problem, with its cause and its remedy.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Trouble {
-    /// The kind of the trouble, which is one of the names in [`kinds::KINDS`].
-    pub what: String,
-    /// True if something does not work, and false for a warning.
-    pub is_failure: bool,
-    /// The affected group, if the trouble concerns a single group.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub group: Option<u64>,
-    /// The time at which the trouble began, in nanoseconds since the Unix epoch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since_ns: Option<u64>,
-    /// The cause.
-    pub text: String,
-    /// The remedy.
-    pub what_to_do: String,
+/// Returns the trouble of a core that makes no progress. `text` describes the evidence.
+pub fn core_stuck(text: String) -> Trouble {
+    let fix = "restart that node: nothing acknowledged is lost. If it happens again, look for a hanging disk in dmesg";
+    Trouble::failure(kinds::CORE_STUCK, text, fix)
 }
 
-impl Trouble {
-    pub(crate) fn warning(what: &str, text: String, what_to_do: &str) -> Self {
-        Self {
-            what: what.to_owned(),
-            text,
-            what_to_do: what_to_do.to_owned(),
-            ..Self::default()
-        }
-    }
-
-    pub(crate) fn failure(what: &str, text: String, what_to_do: &str) -> Self {
-        Self {
-            is_failure: true,
-            ..Self::warning(what, text, what_to_do)
-        }
-    }
-
-    /// Returns the trouble of a core that makes no progress. `text` describes the evidence.
-    pub fn core_stuck(text: String) -> Self {
-        let fix = "restart that node: nothing acknowledged is lost. If it happens again, look for a hanging disk in dmesg";
-        Self::failure(kinds::CORE_STUCK, text, fix)
-    }
-
-    /// Returns a sort key that puts failures before warnings, and causes before their effects.
-    pub(crate) fn sort_key(&self) -> (bool, usize) {
-        (!self.is_failure, kinds::rank(&self.what))
-    }
+/// Returns a sort key that puts failures before warnings, and causes before their effects.
+pub(crate) fn urgency(trouble: &Trouble) -> (bool, usize) {
+    (!trouble.is_failure, kinds::rank(&trouble.what))
 }

@@ -5,8 +5,8 @@
 //! own, and only read `quorate_troubles`.
 
 use engine::monitor::Stage;
+use engine::monitor::Trouble;
 
-use crate::summary::Trouble;
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, display_nanos, display_size, percent, ratio, thousands};
 use crate::{SECOND, histogram, kinds};
@@ -25,7 +25,7 @@ pub(crate) fn find(watch: &Watch) -> Vec<(Trouble, u64)> {
     let since_ns = silent.map(|silent| watch.wall.saturating_sub(silent));
     let stuck = watch.silent_core(STUCK_NS).map(|text| Trouble {
         since_ns,
-        ..Trouble::core_stuck(text)
+        ..crate::summary::core_stuck(text)
     });
     let settings = watch.profile.not_taken.clone().map(|text| {
         let fix =

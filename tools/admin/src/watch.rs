@@ -8,13 +8,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use engine::monitor::Stage;
+use engine::monitor::Trouble;
 use engine::region::bank::{Health, NodeReport};
 use serde::Serialize;
 
 use crate::histogram::{self, Stages};
 use crate::reading::{Counters, NodeReading};
 use crate::service::Profile;
-use crate::summary::{Summary, Trouble};
+use crate::summary::Summary;
 use crate::words::{count, ratio};
 use crate::{SECOND, kinds, troubles};
 
@@ -133,7 +134,7 @@ impl Watch {
                 self.troubles.push(trouble);
             }
         }
-        self.troubles.sort_by_key(Trouble::sort_key);
+        self.troubles.sort_by_key(crate::summary::urgency);
     }
 
     fn remember(&mut self, now: u64) {

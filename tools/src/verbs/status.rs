@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use admin::cluster::{self, Answered, Cluster, Page};
-use admin::summary::Trouble;
 use clap::Args;
 use engine::client::discovery;
 use net::client::{ClientConnection, ClientError};
@@ -138,8 +137,9 @@ fn query_node(
         let queried =
             connection.and_then(|mut connection| query_core(&mut connection, timeout, &mut pages));
         if let (Err(silence), Some(page)) = (queried, pages.first_mut()) {
-            let mut trouble =
-                Trouble::core_stuck(format!("core {core} does not answer at {at}: {silence}"));
+            let mut trouble = admin::summary::core_stuck(format!(
+                "core {core} does not answer at {at}: {silence}"
+            ));
             if is_closed {
                 let (port, otherwise) = (at.port(), trouble.what_to_do);
                 trouble.what_to_do =

@@ -10,6 +10,7 @@ pub use crate::limits::TABLES_MAX;
 use crate::metrics::counts::{Counts, MaintenanceCounts};
 use crate::metrics::load::{CoreLoad, LoadMeter};
 use crate::metrics::stopwatch::{Buckets, STAGES};
+use crate::metrics::trouble::Trouble;
 
 /// A copy of one core's metrics and current problems.
 #[derive(Clone, Debug, Default)]
@@ -119,24 +120,4 @@ pub struct GroupReport {
     pub files: u64,
     /// The size and capacity of each table of the group's state.
     pub tables: [Option<TableFill>; TABLES_MAX],
-}
-
-/// A current problem of a core or a group, with its cause and its remedy.
-#[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
-pub struct Trouble {
-    /// The stable, machine-readable name of this kind of problem.
-    pub what: &'static str,
-    /// True if something does not work, and false if this is only a warning.
-    pub is_failure: bool,
-    /// The affected group, if the problem concerns a single group.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub group: Option<u64>,
-    /// The time at which the problem began, in nanoseconds since the Unix epoch, if it is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since_ns: Option<u64>,
-    /// A description of the problem and its cause.
-    pub text: String,
-    /// The action with which an operator can solve the problem.
-    pub what_to_do: &'static str,
 }

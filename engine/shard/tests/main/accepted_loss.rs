@@ -23,10 +23,14 @@ pub(crate) fn filled(nodes: u32, count: u8) -> World {
     world
 }
 
-pub(crate) fn troubles(world: &World, node: u32) -> Vec<&'static str> {
+pub(crate) fn troubles(world: &World, node: u32) -> Vec<String> {
     let mut report = CoreReport::default();
     world.shard(node).report(&mut report, Time(world.now()), 1);
-    report.troubles.iter().map(|trouble| trouble.what).collect()
+    report
+        .troubles
+        .into_iter()
+        .map(|trouble| trouble.what)
+        .collect()
 }
 
 /// Checks that the group takes a write, and that all running nodes then have the same payloads.
@@ -215,7 +219,7 @@ fn entries_behind_a_lost_one_are_not_overwritten_before_they_are_set_aside() {
     }
     world.run_for(30 * SECOND);
     assert_eq!(world.leader(0), None);
-    assert!(troubles(&world, 2).contains(&"loss_waits"));
+    assert!(troubles(&world, 2).contains(&"loss_waits".to_owned()));
     has_space.store(true, Ordering::Relaxed);
     continues_with(&mut world, 4);
     assert_eq!(copies.load(Ordering::Relaxed), 3, "one copy on each node");

@@ -84,7 +84,7 @@ fn a_node_whose_clock_alone_is_wrong_uses_the_others_time_and_gives_way() {
     assert_ne!(world.leader(0), Some(leader), "others lead");
     let away = |world: &World| world.shard(leader).clock_error();
     assert!(away(&world).is_some_and(|by| by.unsigned_abs() > 29 * DAY));
-    assert!(troubles(&world, leader).contains(&"clock_wrong"));
+    assert!(troubles(&world, leader).contains(&"clock_wrong".to_owned()));
     world.ahead[leader as usize - 1] = 0;
     world.run_for(5 * SECOND);
     assert_eq!(away(&world), None);

@@ -45,13 +45,13 @@ fn a_leader_without_keys_uploads_nothing_while_a_peer_encrypts() {
         world.kill(follower, Crash::Seeded(1));
         world.run_for(30 * SECOND);
         assert_eq!(world.leader(0), Some(leader));
-        assert!(troubles(&world, leader).contains(&KEYS_MISSING));
+        assert!(troubles(&world, leader).contains(&KEYS_MISSING.to_owned()));
         assert_eq!(world.shard(leader).lacks_keys_of(), None);
         assert_eq!(vault.steps() > 0, is_optional);
 
         restart(&mut world, follower, false);
         world.run_until(60 * SECOND, "it uploads", |_| !vault.files(0).is_empty());
-        assert!(!troubles(&world, leader).contains(&KEYS_MISSING));
+        assert!(!troubles(&world, leader).contains(&KEYS_MISSING.to_owned()));
     }
 }
 

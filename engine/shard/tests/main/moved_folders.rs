@@ -103,8 +103,9 @@ fn a_group_whose_disks_hang_reports_that_writes_stall() {
     world.disks.iter().for_each(|disk| disk.hold(true));
     world.request(leader, 0, ADD, b"waits", false);
     world.run_for(5 * SECOND);
-    let stalls =
-        |world: &World| (1..=3).any(|node| troubles(world, node).contains(&"writes_stall"));
+    let stalls = |world: &World| {
+        (1..=3).any(|node| troubles(world, node).contains(&"writes_stall".to_owned()))
+    };
     assert!(stalls(&world));
     world.disks.iter().for_each(|disk| disk.hold(false));
     world.run_for(5 * SECOND);

@@ -7,7 +7,8 @@ use raft::ids::Time;
 use shard::group::manifest::chapter_name;
 use shard::group::sealed_segments::History;
 use shard::limits::STRAYS_NS;
-use shard::metrics::report::{CoreReport, Trouble};
+use shard::metrics::report::CoreReport;
+use shard::metrics::trouble::Trouble;
 use shard::mutants::{Mutant, plant};
 use shard::recovery::open::OpenError;
 use shard::setup::Accepted;
@@ -254,7 +255,7 @@ fn a_log_that_cannot_open_its_next_segment_does_not_ask_for_disk_space() {
         world.run_for(SECOND / 10);
     }
     let troubles = report(&world, 1).troubles;
-    let kinds: Vec<&str> = troubles.iter().map(|trouble| trouble.what).collect();
+    let kinds: Vec<&str> = troubles.iter().map(|trouble| &*trouble.what).collect();
     assert_eq!(kinds, ["log_full", "files_fail"]);
     for trouble in troubles {
         assert!(

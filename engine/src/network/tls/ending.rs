@@ -7,9 +7,9 @@
 use net::tls::certificate::{Link, Period};
 use net::tls::fault::Date;
 use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
 
 use crate::network::tls::Tls;
-use crate::telemetry::trouble::Trouble;
 
 const DAY: u64 = 86_400;
 
@@ -51,10 +51,12 @@ impl Tls {
         };
         let ends = if now >= until { "ended" } else { "ends" };
         Some(Trouble {
-            what: kinds::CERTIFICATE_ENDS,
             is_failure: urgency == Urgency::Failure,
-            text: format!("{subject} {ends} on {}", Date(until)),
-            what_to_do: format!("{first_step} to {dir}: the node reads them while it runs"),
+            ..Trouble::warning(
+                kinds::CERTIFICATE_ENDS,
+                format!("{subject} {ends} on {}", Date(until)),
+                &format!("{first_step} to {dir}: the node reads them while it runs"),
+            )
         })
     }
 }

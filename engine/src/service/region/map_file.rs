@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use raft::ids::NodeId;
 use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 
 use crate::config::Layout;
 use crate::service::region::{Region, Source};
 use crate::telemetry::notices::TARGET;
-use crate::telemetry::trouble::Trouble;
 
 /// The reason why a file is refused, and the remedy.
 type Refusal = (String, String);
@@ -65,12 +65,11 @@ impl MapFile {
         let new = match self.check(read) {
             Ok(new) => new,
             Err((cause, what_to_do)) => {
-                let trouble = Trouble {
-                    what: kinds::MAP_NOT_TAKEN,
-                    is_failure: false,
-                    text: format!("{path} is not in force, and the node keeps its map: {cause}"),
-                    what_to_do,
-                };
+                let trouble = Trouble::warning(
+                    kinds::MAP_NOT_TAKEN,
+                    format!("{path} is not in force, and the node keeps its map: {cause}"),
+                    &what_to_do,
+                );
                 self.region.report(Source::MapFile, &[trouble]);
                 return false;
             }

@@ -8,11 +8,11 @@ use ledger::account::Account;
 use ledger::instruction::operation::LOOKUP_ACCOUNTS;
 use ledger::limits::EVENTS_MAX;
 use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
 use transaction::regions::Regions;
 use zerocopy::FromBytes;
 
 use crate::service::background::Calls;
-use crate::telemetry::trouble::Trouble;
 
 #[derive(Default)]
 pub(super) struct SettlementLedgers {
@@ -56,13 +56,12 @@ impl SettlementLedgers {
             .iter()
             .find(|(_, one)| directory.group_of(**one) != directory.group_at(**one, 0))?;
         let what_to_do = "replace it in the map by an account in a ledger that has never moved";
-        Some(Trouble {
-            what: kinds::SETTLEMENT_MOVED,
-            is_failure: true,
-            text: format!(
+        Some(Trouble::failure(
+            kinds::SETTLEMENT_MOVED,
+            format!(
                 "the map names account {account}, but its ledger {ledger} was given to another group, where payments from other regions cannot reach it"
             ),
-            what_to_do: what_to_do.to_owned(),
-        })
+            what_to_do,
+        ))
     }
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use raft::ids::{NodeId, Time};
 use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{self, Regions};
 
@@ -23,7 +24,6 @@ use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::service::region::bank::{Bank, Health, Link, NodeReport, RegionReport, RegionView};
 use crate::service::region::{Findings, Region, Source};
-use crate::telemetry::trouble::Trouble;
 
 /// The number of rounds over which payments are counted.
 const TRAFFIC_ROUNDS: usize = 10;
@@ -231,10 +231,8 @@ impl Survey {
             Some(Vec::from_iter(sentences).join(", and ")).filter(|text| !text.is_empty())
         };
         let trouble = |what, is_failure, text, what_to_do: &str| Trouble {
-            what,
             is_failure,
-            text,
-            what_to_do: what_to_do.to_owned(),
+            ..Trouble::warning(what, text, what_to_do)
         };
         let mut found = Vec::new();
         found.extend(

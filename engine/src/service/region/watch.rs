@@ -16,6 +16,7 @@ use ledger::partners::PartnerPayment;
 use ledger::transaction::{OpenFilter, OpenTransaction};
 use net::request::Status;
 use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
 use transaction::address;
 use transaction::history_check::HistoryCheck;
 use transaction::regions::Regions;
@@ -24,7 +25,6 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::service::background::Calls;
 use crate::service::region::settlement::SettlementLedgers;
 use crate::service::region::{Region, Source, name_of};
-use crate::telemetry::trouble::Trouble;
 
 /// The pause between two rounds.
 const EVERY_NS: u64 = 1_000_000_000;
@@ -171,17 +171,15 @@ impl Partners {
 
 fn went_back(map: &Regions, cluster: u32) -> Trouble {
     let partner = name_of(map, cluster);
-    Trouble {
-        what: kinds::REGION_WENT_BACK,
-        is_failure: true,
-        text: format!(
+    Trouble::failure(
+        kinds::REGION_WENT_BACK,
+        format!(
             "{partner} no longer has a payment that was posted here: it, or the cluster that \
                  decided the payment, was restored from a backup or formatted again, so the books disagree"
         ),
-        what_to_do: "quorate payments transactions shows since when; run quorate payments reconcile, which settles \
-                         the difference and ends this report"
-            .to_owned(),
-    }
+        "quorate payments transactions shows since when; run quorate payments reconcile, which settles \
+                         the difference and ends this report",
+    )
 }
 
 fn stuck(map: &Regions, cluster: u32) -> Trouble {
@@ -197,10 +195,9 @@ fn stuck(map: &Regions, cluster: u32) -> Trouble {
                  if it was restored, or add it to `lost` in the map if it is gone permanently",
         ),
     };
-    Trouble {
-        what: kinds::TRANSACTION_STUCK,
-        is_failure: false,
-        text: format!("money stays reserved because {decider} {cause}"),
-        what_to_do: what_to_do.to_owned(),
-    }
+    Trouble::warning(
+        kinds::TRANSACTION_STUCK,
+        format!("money stays reserved because {decider} {cause}"),
+        what_to_do,
+    )
 }

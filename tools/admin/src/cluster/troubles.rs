@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use engine::monitor::Trouble;
 use serde::{Deserialize, Serialize};
 
 use super::{Answered, Page, PeerStatus, survivor};
 use crate::kinds::{self, Finder, finder};
-use crate::summary::Trouble;
 use crate::words::lasting;
 
 /// The number of troubles of one kind that are listed for a node. Further ones are only counted.

@@ -1,11 +1,11 @@
 //! The top of every console page, which says whether payments work, what is wrong, and what to do.
 
+use engine::monitor::Trouble;
 use maud::{Markup, html};
 
 use crate::SECOND;
 use crate::console::{Node, View, badge};
 use crate::kinds::{self, Finder};
-use crate::summary::Trouble;
 use crate::watch::Verdict;
 use crate::words::{count, lasting};
 
@@ -37,7 +37,7 @@ pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
         .map(|trouble| (trouble, None))
         .chain(of_nodes)
         .collect();
-    found.sort_by_key(|(trouble, _)| trouble.sort_key());
+    found.sort_by_key(|(trouble, _)| crate::summary::urgency(trouble));
     let kinds: Vec<_> = found
         .chunk_by(|one, other| one.0.what == other.0.what)
         .collect();

@@ -17,7 +17,7 @@ use raft::state_machine::StateMachine;
 use crate::group::Groups;
 use crate::group::replica::Replica;
 use crate::metrics::kinds;
-use crate::metrics::report::Trouble;
+use crate::metrics::trouble::Trouble;
 use crate::peers::cluster::Cluster;
 use crate::peers::frames;
 use crate::peers::placement::{Placement, SITE_BYTES_MAX};
@@ -183,14 +183,6 @@ impl Sites {
         now: Time,
     ) -> Vec<Trouble> {
         let (known, replicas) = (&cluster.placements, &groups.replicas);
-        let trouble = |what, text, what_to_do| Trouble {
-            what,
-            is_failure: true,
-            group: None,
-            since_ns: None,
-            text,
-            what_to_do,
-        };
         let is_lasting = |since: &Time| now.since(*since) > setup.patience();
         let peers = self.withheld.iter().filter(|(_, since)| is_lasting(since));
         let mut nodes = Vec::from_iter(peers.map(|((node, _), _)| *node));
@@ -203,14 +195,14 @@ impl Sites {
                 "node {} receives no data, because the rules forbid its site {site:?} or its address, or demand keys that it lacks",
                 node.0
             );
-            trouble(kinds::OUTSIDE_RESIDENCY, text, MOVE_NODE)
+            Trouble::failure(kinds::OUTSIDE_RESIDENCY, text, MOVE_NODE)
         }));
         if replicas
             .iter()
             .any(|one| !cluster.permits_store(&one.machine))
         {
             let text = "the rules do not list this node's object store, so it uploads nothing and makes no backup";
-            found.push(trouble(
+            found.push(Trouble::failure(
                 kinds::OUTSIDE_RESIDENCY,
                 text.to_owned(),
                 CHANGE_STORE,
@@ -220,14 +212,18 @@ impl Sites {
         let lacks_keys = !cluster.encryption.own.of_disk && self.outside.is_empty();
         if lacks_keys && residencies.any(|one| one.demands_keys()) {
             let text = "the rules demand encrypted disks, and this node has no keys";
-            found.push(trouble(kinds::OUTSIDE_RESIDENCY, text.to_owned(), ADD_KEYS));
+            found.push(Trouble::failure(
+                kinds::OUTSIDE_RESIDENCY,
+                text.to_owned(),
+                ADD_KEYS,
+            ));
         }
         found.extend(replicas.iter().find_map(|replica| {
             let demanded = replica.machine.residency()?.sites_max();
             let is_settled = replica.raft.role() == Role::Leader && is_lasting(&replica.led_since);
             let sites = is_settled.then(|| held_replies::live_sites(replica, known))?;
             let text = || format!("a rule demands copies at {demanded} sites and {sites} are alive, so the payments that it matches wait");
-            (sites < demanded.into()).then(|| trouble(kinds::COPIES_WAIT, text(), ADD_SITES))
+            (sites < demanded.into()).then(|| Trouble::failure(kinds::COPIES_WAIT, text(), ADD_SITES))
         }));
         found
     }

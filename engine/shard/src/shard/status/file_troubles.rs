@@ -10,7 +10,7 @@ use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
 use crate::metrics::kinds;
-use crate::metrics::report::Trouble;
+use crate::metrics::trouble::Trouble;
 use crate::shard::status::{ShardView, condition};
 use crate::snapshot::old_history;
 
@@ -38,12 +38,8 @@ fn history_troubles<M: StateMachine>(replica: &Replica<M>) -> Vec<Trouble> {
     let (group, mut found) = (replica.group.0, Vec::new());
     let mut add = |what, text: &str, what_to_do| {
         found.push(Trouble {
-            what,
-            is_failure: true,
             group: Some(group),
-            since_ns: None,
-            text: format!("group {group}: {text}"),
-            what_to_do,
+            ..Trouble::failure(what, format!("group {group}: {text}"), what_to_do)
         });
     };
     if let Some(name) = report.lost_file.map(|file| chapter_name(group, file)) {
@@ -82,15 +78,16 @@ impl<M: StateMachine> ShardView<'_, M> {
             && let Some(full) = found.iter_mut().find(|one| one.what == kinds::LOG_FULL)
         {
             full.text = format!("the log is full and writes are refused, because {shortage}");
-            full.what_to_do = remedy(shortage);
+            full.what_to_do = remedy(shortage).to_owned();
         }
         let files_fail = |file: String, shortage, is_failure, since_ns| Trouble {
-            what: kinds::FILES_FAIL,
             is_failure,
-            group: None,
             since_ns,
-            text: format!("{file} cannot be opened: {shortage}"),
-            what_to_do: remedy(shortage),
+            ..Trouble::warning(
+                kinds::FILES_FAIL,
+                format!("{file} cannot be opened: {shortage}"),
+                remedy(shortage),
+            )
         };
         if let Some(shortage) = self.log_shortage {
             let file = "the next segment of the log".to_owned();
@@ -104,12 +101,9 @@ impl<M: StateMachine> ShardView<'_, M> {
         let incomplete = replicas.iter().filter(|one| one.files.lacks_chapters());
         let room = limits::TROUBLES_MAX.saturating_sub(found.len());
         found.extend(incomplete.take(room).map(|replica| Trouble {
-            what: kinds::REPLICA_DAMAGED,
-            is_failure: true,
             group: Some(replica.group.0),
             since_ns: since(replica.damaged_since),
-            text: lacking(replica),
-            what_to_do: FETCH_CHAPTER,
+            ..Trouble::failure(kinds::REPLICA_DAMAGED, lacking(replica), FETCH_CHAPTER)
         }));
     }
 }

@@ -13,7 +13,7 @@ use crate::metrics::condition::SpaceLeft;
 use crate::metrics::incident::Incident;
 use crate::metrics::kinds;
 use crate::metrics::notice::{Notice, Severity};
-use crate::metrics::report::Trouble;
+use crate::metrics::trouble::Trouble;
 use crate::peers::cluster_time::ClusterTime;
 use crate::peers::encryption::{DISK, OBJECTS};
 use crate::shard::status::{ShardView, condition};
@@ -55,12 +55,9 @@ pub(crate) fn troubles<M: StateMachine>(
 ) -> (Vec<Trouble>, u64) {
     let since = |at: Time| Some(wall.saturating_sub(now.since(at)));
     let of = |what, notice: &Notice, since_ns, what_to_do| Trouble {
-        what,
         is_failure: notice.severity() >= Severity::Error,
-        group: None,
         since_ns,
-        text: notice.to_string(),
-        what_to_do,
+        ..Trouble::warning(what, notice.to_string(), what_to_do)
     };
     let condition = &shard.metrics.condition;
     let mut found = Vec::new();
@@ -114,19 +111,15 @@ pub(crate) fn troubles<M: StateMachine>(
     (found, count)
 }
 
-const fn failure(
+fn failure(
     what: &'static str,
     text: String,
     since_ns: Option<u64>,
     what_to_do: &'static str,
 ) -> Trouble {
     Trouble {
-        what,
-        is_failure: true,
-        group: None,
         since_ns,
-        text,
-        what_to_do,
+        ..Trouble::failure(what, text, what_to_do)
     }
 }
 
@@ -157,24 +150,16 @@ fn of_store<M: StateMachine>(
 /// Returns the warnings about the differences between this node's encryption and its peers'.
 fn of_encryption<M>(shard: &ShardView<'_, M>) -> impl Iterator<Item = Trouble> {
     let known = &shard.cluster.encryption;
-    let warning = |what, text, what_to_do| Trouble {
-        what,
-        is_failure: false,
-        group: None,
-        since_ns: None,
-        text,
-        what_to_do,
-    };
     let lacking = known.stricter_peer(DISK | OBJECTS).map(|peer| {
         let mut text = Incident::NotEncrypted { peer }.to_string();
         if known.withholds_uploads() && shard.archived_log.offloading.has_store() {
             text += "; it uploads nothing, so its groups refuse writes once its log is full";
         }
-        warning(kinds::KEYS_MISSING, text, GIVE_KEYS)
+        Trouble::warning(kinds::KEYS_MISSING, text, GIVE_KEYS)
     });
     let differing = known.differing.first().map(|&peer| {
         let text = Incident::KeysDiffer { peer }.to_string();
-        warning(kinds::KEYS_DIFFER, text, SHARE_KEYS)
+        Trouble::warning(kinds::KEYS_DIFFER, text, SHARE_KEYS)
     });
     lacking.into_iter().chain(differing)
 }

@@ -44,13 +44,13 @@ impl World {
     }
 
     /// Returns the kinds of the failures that a node reports.
-    fn troubles_of(&self, node: &Node) -> BTreeSet<&'static str> {
+    fn troubles_of(&self, node: &Node) -> BTreeSet<String> {
         let (clock, mut troubles) = (node.clock.at(self.now), BTreeSet::new());
         for core in &node.cores {
             let mut report = CoreReport::default();
             core.shard.report(&mut report, clock.now(), clock.wall());
             let failures = report.troubles.iter().filter(|it| it.is_failure);
-            troubles.extend(failures.map(|trouble| trouble.what));
+            troubles.extend(failures.map(|trouble| trouble.what.clone()));
         }
         troubles
     }
