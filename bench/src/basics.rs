@@ -8,5 +8,5 @@ pub mod progress;
 pub(crate) mod random;
 pub mod schedule;
 pub mod text;
-pub mod ticker;
+pub(crate) mod ticker;
 pub(crate) mod worker;

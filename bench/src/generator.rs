@@ -10,13 +10,13 @@
 //!   but its latency still counts from its scheduled time. This avoids coordinated omission.
 //! - No request starts after the end of the load. The thread then waits for those in flight.
 
-pub mod acks;
+pub(crate) mod acks;
 pub(crate) mod carrier;
 #[cfg(test)]
 mod ceiling;
 pub(crate) mod chain_proof;
 pub(crate) mod chains;
-pub mod choice;
+pub(crate) mod choice;
 pub(crate) mod connection;
 pub(crate) mod inquiry;
 pub(crate) mod line;

@@ -29,9 +29,9 @@ mod scenarios;
 pub mod testbed;
 mod throughput;
 
-pub use basics::{clock, error, host, options, progress, schedule, text, ticker};
-pub use generator::{acks, choice, wire, workload};
-pub use measurement::{across, hiccup, hlog, report, stages, trend, verdict, warning};
+pub use basics::{clock, error, host, options, progress, schedule, text};
+pub use generator::{wire, workload};
+pub use measurement::{across, hlog, report, stages, trend, verdict, warning};
 pub use nodes::{status, target};
 pub use scenarios::{drill, exchanges, grow, reads, roll, sites, world};
 pub use throughput::{backup_age, clients, cluster, details, sweep};
@@ -39,6 +39,4 @@ pub use throughput::{backup_age, clients, cluster, details, sweep};
 pub use basics::{error::BenchError, options::Options, progress::Progress};
 pub use measurement::report::Report;
 pub use nodes::access::Certify;
-pub use throughput::run::{
-    Extras, run, run_against, run_in_detail, run_secured, run_with, run_with_extras,
-};
+pub use throughput::run::{Extras, run, run_against, run_in_detail};

@@ -1,7 +1,7 @@
 //! The counts and latencies that a run records, and the types of the report that presents them.
 
 pub mod across;
-pub mod hiccup;
+pub(crate) mod hiccup;
 pub mod hlog;
 pub(crate) mod honesty;
 pub mod report;

@@ -13,8 +13,11 @@ pub(crate) mod scrape;
 pub mod store;
 mod wait;
 
-pub use cluster::{Cluster, Ports, make_folder, unique_cluster};
-pub use ports::{free_address, free_addresses, free_ports, loopback};
-pub use process::{Process, output, report_of};
+pub(crate) use cluster::make_folder;
+pub use cluster::{Cluster, Ports, unique_cluster};
+pub(crate) use ports::{free_address, free_addresses};
+pub use ports::{free_ports, loopback};
+pub(crate) use process::output;
+pub use process::{Process, report_of};
 pub use regions::{MapEntry, Regions, map_text};
 pub use wait::{Attempt, PERIOD, poll};

@@ -39,14 +39,14 @@ use crate::config::size::ByteSize;
 /// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 128;
 /// The maximum number of cores that a node uses.
-pub const CORES_MAX: u16 = 256;
+pub(crate) const CORES_MAX: u16 = 256;
 /// The maximum number of groups in a cluster.
-pub const GROUPS_MAX: u64 = 1 << 20;
+pub(crate) const GROUPS_MAX: u64 = 1 << 20;
 /// The maximum number of client connections per core. Each needs two entries in an io_uring
 /// completion queue of 32,768.
-pub const CONNECTIONS_MAX: u32 = 15_000;
+pub(crate) const CONNECTIONS_MAX: u32 = 15_000;
 /// The largest cluster number, which is the largest integer that TOML can represent.
-pub const CLUSTER_MAX: u64 = i64::MAX as u64;
+pub(crate) const CLUSTER_MAX: u64 = i64::MAX as u64;
 /// Shortest election timeout; the heartbeat interval is an eighth of it.
 pub const ELECTION_TIMEOUT_MS_MIN: u64 = 40;
 /// The longest allowed election timeout, in milliseconds.
@@ -55,7 +55,7 @@ const ELECTION_TIMEOUT_MS_DEFAULT: u64 = 1_000;
 /// The smallest allowed size of a log segment, in bytes.
 pub const SEGMENT_BYTES_MIN: u64 = 4 << 20;
 /// The largest allowed size of a log segment, in bytes.
-pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 const _: () = assert!(SEGMENT_BYTES_MIN >= 2 * wal::limits::BLOCK_BYTES_MAX as u64);
 const _: () = assert!(SEGMENT_BYTES_MAX <= wal::limits::SEGMENT_BYTES_MAX);
 /// The segment size must be a multiple of this many bytes.
@@ -72,7 +72,7 @@ const FETCH_RATE_DEFAULT: u64 = 128 << 20;
 /// client's network delay.
 const AWAKE_US_DEFAULT: u64 = 200;
 /// Longest time that a core busy-polls after the last event.
-pub const AWAKE_US_MAX: u64 = 1_000_000;
+pub(crate) const AWAKE_US_MAX: u64 = 1_000_000;
 const ACCOUNTS_MAX_DEFAULT: u64 = 1 << 20;
 const TRANSFERS_MAX_DEFAULT: u64 = 1 << 24;
 const CONNECTIONS_MAX_DEFAULT: u32 = 4096;
@@ -89,7 +89,7 @@ pub struct NodeAddress {
 /// The version of the rules for applying entries: the operations, their effects, and the state
 /// digest. It is part of the layout digest, so nodes that would apply an entry differently refuse
 /// to connect. Version 2 added the client identities of sessions (operations 252 and 253).
-pub const RULES: u64 = 2;
+pub(crate) const RULES: u64 = 2;
 
 /// The capacity limits of one group. They are part of the layout digest, because all replicas must
 /// start refusing at the same entry.

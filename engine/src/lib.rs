@@ -29,7 +29,7 @@ pub use crate::node::{monitor, security};
 pub use crate::runtime::{core, driver};
 pub use crate::server::restore;
 pub use crate::service::background;
-pub use crate::service::{changes, gateway, ledger_client, prefault, region, resolver, spill};
+pub use crate::service::{changes, gateway, ledger_client, region, resolver, spill};
 pub use crate::storage::{folder, keys, log};
 pub use crate::telemetry::notices;
 

@@ -6,7 +6,7 @@ pub mod changes;
 pub mod gateway;
 pub mod ledger_client;
 pub(crate) mod node_services;
-pub mod prefault;
+pub(crate) mod prefault;
 pub mod region;
 pub mod resolver;
 pub(crate) mod restore_points;

@@ -15,23 +15,23 @@ pub fn crc(bytes: &[u8]) -> u32 {
 
 /// The running CRC-32 of a sequence of pieces.
 #[derive(Clone, Debug, Default)]
-pub struct Checksum {
+pub(crate) struct Checksum {
     hasher: Hasher,
 }
 
 impl Checksum {
     /// Returns the checksum of an empty sequence.
-    pub fn new() -> Checksum {
+    pub(crate) fn new() -> Checksum {
         Checksum::default()
     }
 
     /// Appends bytes without a known checksum.
-    pub fn update(&mut self, bytes: &[u8]) {
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.hasher.update(bytes);
     }
 
     /// Appends a piece with a known checksum. If `crc` is wrong, the receiver refuses the frame.
-    pub fn append(&mut self, piece: &[u8], crc: u32) {
+    pub(crate) fn append(&mut self, piece: &[u8], crc: u32) {
         debug_assert_eq!(
             crc32fast::hash(piece),
             crc,
@@ -48,17 +48,12 @@ impl Checksum {
     }
 
     /// Returns the number of bytes appended so far.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.hasher.total_len()
     }
 
-    /// Returns whether no bytes have been appended.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Returns the CRC-32 of the concatenated pieces.
-    pub fn value(&self) -> u32 {
+    pub(crate) fn value(&self) -> u32 {
         self.hasher.clone().finalize()
     }
 }

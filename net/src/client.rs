@@ -173,11 +173,6 @@ impl ClientConnection {
             .expect("a connection is given out with its handshake done")
     }
 
-    /// Returns the underlying socket, for tests of misbehaving clients.
-    pub fn stream(&self) -> &TcpStream {
-        self.wire.socket()
-    }
-
     /// Sends a request and blocks until it is written. The pieces of `bulk` form the payload, and
     /// `crc` is the CRC-32 of their concatenation.
     pub fn send(

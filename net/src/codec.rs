@@ -17,7 +17,7 @@ use crate::frame::FrameError;
 
 /// An LZ4 compressor that reuses its hash table and scratch buffers across frames. Each compressing
 /// connection has one.
-pub struct Packer {
+pub(crate) struct Packer {
     table: CompressTable,
     joined: Vec<u8>,
     packed: Vec<u8>,
@@ -42,7 +42,7 @@ impl std::fmt::Debug for Packer {
 impl Packer {
     /// Compresses the concatenated pieces into one block. Returns `None` if that would not be
     /// shorter.
-    pub fn pack(&mut self, pieces: &[Bytes]) -> Option<Bytes> {
+    pub(crate) fn pack(&mut self, pieces: &[Bytes]) -> Option<Bytes> {
         let raw: &[u8] = match pieces {
             [only] => only,
             _ => {
@@ -109,7 +109,7 @@ impl ThriftyPacker {
 }
 
 /// Decompresses a block, which must fill `raw` exactly.
-pub fn unpack(packed: &[u8], raw: &mut [u8]) -> Result<(), FrameError> {
+pub(crate) fn unpack(packed: &[u8], raw: &mut [u8]) -> Result<(), FrameError> {
     match decompress_into(packed, raw) {
         Ok(len) if len == raw.len() => Ok(()),
         Ok(_) | Err(_) => Err(FrameError::Unpack),

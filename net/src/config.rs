@@ -8,7 +8,7 @@ use crate::frame::Codec;
 use crate::limits::Limits;
 
 /// The maximum number of simultaneous connections of one core.
-pub const CONNECTIONS_MAX: usize = 1 << 16;
+pub(crate) const CONNECTIONS_MAX: usize = 1 << 16;
 
 /// The network configuration of a core.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ pub enum ConfigError {
 
 impl TransportConfig {
     /// Checks that the node ids, the core number and the connection limits are valid.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let mut nodes: Vec<u32> = self
             .peers
             .iter()

@@ -36,7 +36,7 @@ pub struct EndpointContext {
 
 /// An event that results from parsing received bytes.
 #[derive(Debug)]
-pub enum Arrival {
+pub(crate) enum Arrival {
     /// The handshake is done.
     Opened(Remote),
     /// A frame for the shard.
@@ -66,7 +66,7 @@ enum ConnectionStage {
 
 /// The protocol state of one connection to a peer or a client.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// The receiving half, which parses bytes into frames.
     pub inbound: Inbound,
     /// The sending half, which queues frames as bytes to write.
@@ -102,7 +102,7 @@ impl EndpointContext {
 
 impl Connection {
     /// Creates an incoming connection, which waits for a HELLO.
-    pub fn accepted(context: &EndpointContext, now: u64) -> Connection {
+    pub(crate) fn accepted(context: &EndpointContext, now: u64) -> Connection {
         Connection::new(context, ConnectionStage::AwaitHello, now)
     }
 
@@ -142,7 +142,7 @@ impl Connection {
 
     /// Returns the peer or client at the other end, or `None` during the handshake and while the
     /// connection is closing.
-    pub fn remote(&self) -> Option<Remote> {
+    pub(crate) fn remote(&self) -> Option<Remote> {
         match self.stage {
             ConnectionStage::Open(remote) => Some(remote),
             _ => None,
@@ -151,17 +151,17 @@ impl Connection {
 
     /// Records the rights of the other side's verified certificate. Call it before the first frame
     /// is read.
-    pub fn set_pass(&mut self, pass: Pass) {
+    pub(crate) fn set_pass(&mut self, pass: Pass) {
         self.pass = Some(pass);
     }
 
     /// Returns the identity in the other side's verified certificate.
-    pub fn holder(&self) -> Option<Holder> {
+    pub(crate) fn holder(&self) -> Option<Holder> {
         self.pass.as_ref().map(|pass| pass.holder)
     }
 
     /// Returns whether the handshake is in progress.
-    pub fn is_greeting(&self) -> bool {
+    pub(crate) fn is_greeting(&self) -> bool {
         matches!(
             self.stage,
             ConnectionStage::AwaitHello | ConnectionStage::AwaitWelcome(_)
@@ -169,7 +169,7 @@ impl Connection {
     }
 
     /// Returns whether the connection is closing, so that only the reason remains to be sent.
-    pub fn is_parting(&self) -> bool {
+    pub(crate) fn is_parting(&self) -> bool {
         matches!(self.stage, ConnectionStage::Parting)
     }
 
@@ -303,7 +303,7 @@ impl Connection {
 
     /// Queues a frame to be sent, completely or not at all. A frame that is refused stays
     /// unchanged.
-    pub fn offer(&mut self, frame: &mut Outgoing, now: u64) -> Result<(), SendError> {
+    pub(crate) fn offer(&mut self, frame: &mut Outgoing, now: u64) -> Result<(), SendError> {
         if self.remote().is_none() {
             return Err(SendError::Closed);
         }
@@ -314,7 +314,7 @@ impl Connection {
     }
 
     /// Records that `count` queued bytes were written to the socket.
-    pub fn wrote(&mut self, count: usize, now: u64) {
+    pub(crate) fn wrote(&mut self, count: usize, now: u64) {
         self.outbound.wrote(count);
         if count > 0 {
             self.moved_at = now;
@@ -323,7 +323,7 @@ impl Connection {
 
     /// Begins to close the connection. If this side decided that, it queues a GOODBYE with the
     /// reason, unless the queue is full.
-    pub fn part(&mut self, context: &EndpointContext, end: End, now: u64) {
+    pub(crate) fn part(&mut self, context: &EndpointContext, end: End, now: u64) {
         self.stage = ConnectionStage::Parting;
         self.began_at = now;
         self.inbound.abandon();
@@ -338,7 +338,7 @@ impl Connection {
 
     /// Returns whether the handshake, the closing, an incomplete frame or the send queue has
     /// exceeded its timeout.
-    pub fn is_late(&self, limits: &Limits, now: u64) -> bool {
+    pub(crate) fn is_late(&self, limits: &Limits, now: u64) -> bool {
         let since = |from: u64, most: u64| now.saturating_sub(from) >= most;
         if !matches!(self.stage, ConnectionStage::Open(_)) {
             return since(self.began_at, limits.handshake_timeout_ns);
@@ -350,7 +350,7 @@ impl Connection {
 
     /// Returns whether the connection holds a receive buffer for a frame that arrives too slowly.
     /// Such connections are closed while buffers are scarce.
-    pub fn is_hoarding(&self, now: u64) -> bool {
+    pub(crate) fn is_hoarding(&self, now: u64) -> bool {
         let since = |from: Option<u64>, most| from.is_some_and(|at| now.saturating_sub(at) >= most);
         let idle = self.inbound.idle_since();
         since(idle, HOARD_IDLE_NS)

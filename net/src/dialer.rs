@@ -27,7 +27,7 @@ pub(crate) type TargetId = (u32, Option<u16>);
 
 /// The schedule of connection attempts to the peers of one core.
 #[derive(Debug)]
-pub struct Dialer {
+pub(crate) struct Dialer {
     targets: Vec<Target>,
     pause_min: u64,
     pause_max: u64,
@@ -69,7 +69,7 @@ pub struct PeerReport {
 impl Dialer {
     /// Creates the dialer of node `own`, with the first attempts due at `now`. `seed` determines
     /// the jitter.
-    pub fn new(
+    pub(crate) fn new(
         own: u32,
         peers: &[(u32, SocketAddr)],
         limits: &Limits,
@@ -100,12 +100,7 @@ impl Dialer {
     }
 
     /// Returns a peer that is due to be dialled, if there is one. That peer is not due again until
-    /// `lost` is called.
-    pub fn next_due(&mut self, now: u64) -> Option<(u32, SocketAddr)> {
-        let ((node, _), address) = self.next_due_target(now)?;
-        Some((node, address))
-    }
-
+    /// `target_lost` is called.
     pub(crate) fn next_due_target(&mut self, now: u64) -> Option<(TargetId, SocketAddr)> {
         let target = self
             .targets
@@ -116,15 +111,11 @@ impl Dialer {
     }
 
     /// Returns the time at which the next attempt is due.
-    pub fn next_due_at(&self) -> Option<u64> {
+    pub(crate) fn next_due_at(&self) -> Option<u64> {
         self.targets.iter().filter_map(|target| target.due_at).min()
     }
 
-    /// Records a successful handshake with `node`, which resets its backoff.
-    pub fn opened(&mut self, node: u32) {
-        self.target_opened((node, None));
-    }
-
+    /// Records a successful handshake with a target, which resets its backoff.
     pub(crate) fn target_opened(&mut self, id: TargetId) {
         if let Some(target) = self.target(id) {
             target.failures = 0;
@@ -132,23 +123,15 @@ impl Dialer {
         }
     }
 
-    /// Records why the handshake with `node` was refused, by either side.
-    pub fn refused(&mut self, node: u32, refusal: Refusal) {
-        self.target_refused((node, None), refusal);
-    }
-
+    /// Records why the handshake with a target was refused, by either side.
     pub(crate) fn target_refused(&mut self, id: TargetId, refusal: Refusal) {
         if let Some(target) = self.target(id) {
             target.refusal = Some(refusal);
         }
     }
 
-    /// Schedules the next attempt after a backoff, because the connection to `node` has closed or
+    /// Schedules the next attempt after a backoff, because the connection to a target has closed or
     /// could not be opened.
-    pub fn lost(&mut self, node: u32, now: u64) {
-        self.target_lost((node, None), now);
-    }
-
     pub(crate) fn target_lost(&mut self, id: TargetId, now: u64) {
         let (pause_min, pause_max) = (self.pause_min, self.pause_max);
         let chance = self.random.next_u64();
@@ -264,14 +247,14 @@ impl Dialer {
     }
 
     /// Sets the address that later attempts use for `node`.
-    pub fn moved(&mut self, node: u32, address: SocketAddr) {
+    pub(crate) fn moved(&mut self, node: u32, address: SocketAddr) {
         if let Some(target) = self.target((node, None)) {
             target.address = address;
         }
     }
 
     /// Returns the state of the attempts to reach each peer, for reports.
-    pub fn report(&self) -> impl Iterator<Item = PeerReport> {
+    pub(crate) fn report(&self) -> impl Iterator<Item = PeerReport> {
         self.targets.iter().map(
             |&Target {
                  node,
@@ -316,10 +299,10 @@ mod tests {
     #[test]
     fn the_lower_dials_the_higher_once() {
         let mut dialer = dialer(1);
-        assert_eq!(dialer.next_due(49), None);
-        assert_eq!(dialer.next_due(50).map(|due| due.0), Some(3));
-        assert_eq!(dialer.next_due(50).map(|due| due.0), Some(4));
-        assert_eq!(dialer.next_due(u64::MAX), None);
+        assert_eq!(dialer.next_due_target(49), None);
+        assert_eq!(dialer.next_due_target(50).map(|due| due.0.0), Some(3));
+        assert_eq!(dialer.next_due_target(50).map(|due| due.0.0), Some(4));
+        assert_eq!(dialer.next_due_target(u64::MAX), None);
         assert_eq!(dialer.next_due_at(), None);
     }
 
@@ -328,8 +311,8 @@ mod tests {
         let mut dialer = dialer(7);
         let mut now = 50;
         for bound in [100, 200, 400, 800, 1000, 1000, 1000] {
-            while dialer.next_due(now).is_some() {}
-            dialer.lost(3, now);
+            while dialer.next_due_target(now).is_some() {}
+            dialer.target_lost((3, None), now);
             let pause = dialer.next_due_at().expect("it is due again") - now;
             assert!(
                 (bound / 2..bound).contains(&pause),
@@ -337,18 +320,18 @@ mod tests {
             );
             now += pause;
         }
-        dialer.refused(3, Refusal::ShuttingDown);
+        dialer.target_refused((3, None), Refusal::ShuttingDown);
         let report = dialer.report().next().expect("node 3");
         assert_eq!(
             (report.failures, report.refusal),
             (7, Some(Refusal::ShuttingDown))
         );
-        assert_eq!(dialer.next_due(now).map(|due| due.0), Some(3));
-        dialer.opened(3);
-        dialer.lost(3, now);
+        assert_eq!(dialer.next_due_target(now).map(|due| due.0.0), Some(3));
+        dialer.target_opened((3, None));
+        dialer.target_lost((3, None), now);
         assert!(dialer.next_due_at().expect("it is due again") < now + 100);
         for _ in 0..100 {
-            dialer.lost(3, now);
+            dialer.target_lost((3, None), now);
         }
         assert!(dialer.next_due_at().expect("no overflow") <= now + 1000);
     }
@@ -357,8 +340,8 @@ mod tests {
     fn one_seed_one_future() {
         let futures = [7, 7, 8].map(|seed| {
             let mut dialer = dialer(seed);
-            dialer.lost(3, 50);
-            dialer.lost(4, 50);
+            dialer.target_lost((3, None), 50);
+            dialer.target_lost((4, None), 50);
             dialer
                 .targets
                 .iter()

@@ -25,8 +25,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
 use std::net::{IpAddr, SocketAddr};
 
-use bytes::Bytes;
-
 use crate::config::{ConfigError, TransportConfig};
 use crate::connection::{Arrival, Connection, End, EndpointContext};
 use crate::counters::Counters;
@@ -35,7 +33,6 @@ use crate::departed::Departed;
 use crate::dialer::{Dialer, PeerReport};
 use crate::ended::Ended;
 use crate::handshake::{Demands, Identity, LEVEL_MAX};
-use crate::inbound::Lent;
 use crate::incumbent::Incumbent;
 use crate::limits::KIB;
 use crate::placement::NodeCore;
@@ -251,7 +248,7 @@ impl Endpoint {
 
     /// Records the other end's verified certificate. Call it before the first decrypted byte. The
     /// certificate of a removed node has no rights, so its connection is closed.
-    pub fn certified(&mut self, id: ConnectionId, pass: Pass) {
+    pub(crate) fn certified(&mut self, id: ConnectionId, pass: Pass) {
         if let Some(entry) = living(&mut self.slots, id) {
             entry.connection.set_pass(pass);
         }
@@ -263,7 +260,7 @@ impl Endpoint {
     }
 
     /// Returns the identity in the verified certificate of a connection's other side.
-    pub fn holder(&self, id: ConnectionId) -> Option<Holder> {
+    pub(crate) fn holder(&self, id: ConnectionId) -> Option<Holder> {
         match self.slots.get(id) {
             Some(entry) => entry.connection.holder(),
             None => self.departed.holder(id),
@@ -271,12 +268,12 @@ impl Endpoint {
     }
 
     /// Returns the address from which an incoming connection has come.
-    pub fn remote_address(&self, id: ConnectionId) -> Option<IpAddr> {
+    pub(crate) fn remote_address(&self, id: ConnectionId) -> Option<IpAddr> {
         self.slots.get(id)?.from
     }
 
     /// Ends a connection because TLS has failed. The other side gets time to read the TLS alert.
-    pub fn insecure(&mut self, id: ConnectionId, fault: Fault, now: u64) {
+    pub(crate) fn insecure(&mut self, id: ConnectionId, fault: Fault, now: u64) {
         self.now = now;
         if living(&mut self.slots, id).is_some() {
             let end = match fault {
@@ -288,13 +285,13 @@ impl Endpoint {
     }
 
     /// Returns whether the connection is closing.
-    pub fn is_parting(&self, id: ConnectionId) -> bool {
+    pub(crate) fn is_parting(&self, id: ConnectionId) -> bool {
         let entry = self.slots.get(id);
         entry.is_some_and(|entry| entry.connection.is_parting())
     }
 
     /// Returns the node that was dialled, if the connection is outgoing.
-    pub fn dialled(&self, id: ConnectionId) -> Option<u32> {
+    pub(crate) fn dialled(&self, id: ConnectionId) -> Option<u32> {
         self.slots.get(id)?.dialled
     }
 
@@ -310,7 +307,7 @@ impl Endpoint {
     }
 
     /// Closes all connections with a reason; dials and accepts no more.
-    pub fn close_all(&mut self, why: Refusal) {
+    pub(crate) fn close_all(&mut self, why: Refusal) {
         self.is_closing = true;
         let all: Vec<_> = self.slots.iter().map(|(id, _)| id).collect();
         all.into_iter().for_each(|id| self.close(id, why));
@@ -318,7 +315,7 @@ impl Endpoint {
     }
 
     /// Sets the address at which `node` is dialled from the next attempt on.
-    pub fn moved(&mut self, node: u32, address: SocketAddr) {
+    pub(crate) fn moved(&mut self, node: u32, address: SocketAddr) {
         let known = self.peer_addresses.iter_mut().find(|one| one.0 == node);
         if let Some(known) = known {
             known.1 = address;
@@ -396,25 +393,6 @@ impl Endpoint {
         space.inspect_err(|_| self.counters.starved += 1)
     }
 
-    /// Acts as [`Endpoint::space`], but hands over the buffer, for an asynchronous read. Returns
-    /// `None` if the connection is closing and needs no more reads.
-    pub fn lend(&mut self, id: ConnectionId) -> Result<Option<Lent>, PoolExhausted> {
-        let Some(entry) = living(&mut self.slots, id) else {
-            return Ok(None);
-        };
-        let lent = entry.connection.inbound.lend();
-        lent.map(Some).inspect_err(|_| self.counters.starved += 1)
-    }
-
-    /// Takes back the buffer that `lend` handed out, with `count` bytes received into it.
-    pub fn restore(&mut self, id: ConnectionId, lent: Lent, count: usize, now: u64) {
-        if let Some(entry) = living(&mut self.slots, id) {
-            entry.connection.inbound.restore(lent, count, now);
-            self.counters.bytes_received += count as u64;
-            self.resume(id, now);
-        }
-    }
-
     /// Reports that `count` bytes were read into the buffer from `space`, and parses them.
     pub fn filled(&mut self, id: ConnectionId, count: usize, now: u64) {
         if let Some(entry) = living(&mut self.slots, id) {
@@ -486,11 +464,6 @@ impl Endpoint {
             .map_or(0, |entry| entry.connection.outbound.slices(out))
     }
 
-    /// Returns a shared handle to the next piece to write, for an asynchronous write.
-    pub fn lend_chunk(&mut self, id: ConnectionId) -> Option<Bytes> {
-        self.slots.get_mut(id)?.connection.outbound.lend_chunk()
-    }
-
     /// Reports that `count` queued bytes were written to the socket.
     pub fn wrote(&mut self, id: ConnectionId, count: usize, now: u64) {
         self.now = now;
@@ -510,7 +483,7 @@ impl Endpoint {
     }
 
     /// Returns whether the connection has bytes left to write.
-    pub fn has_output(&self, id: ConnectionId) -> bool {
+    pub(crate) fn has_output(&self, id: ConnectionId) -> bool {
         self.slots
             .get(id)
             .is_some_and(|entry| !entry.connection.outbound.is_empty())

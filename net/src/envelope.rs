@@ -185,16 +185,6 @@ impl EnvelopeBuilder {
         true
     }
 
-    /// Returns the number of messages in the current envelope.
-    pub fn count(&self) -> u32 {
-        self.count
-    }
-
-    /// Returns the size in bytes of the current envelope's bulk.
-    pub fn bulk_bytes(&self) -> usize {
-        self.bulk_bytes
-    }
-
     /// Finishes the envelope and returns it as a frame. Without messages, it is only a heartbeat.
     ///
     /// # Panics

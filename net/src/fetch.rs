@@ -14,9 +14,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::frame::BadHead;
 
 /// The size of a FETCH frame's head in bytes.
-pub const FETCH_HEAD_BYTES: usize = 48;
+pub(crate) const FETCH_HEAD_BYTES: usize = 48;
 /// The size of a PART frame's head in bytes.
-pub const PART_HEAD_BYTES: usize = 48;
+pub(crate) const PART_HEAD_BYTES: usize = 48;
 
 /// The head of a FETCH frame, which requests a byte range of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -25,11 +25,11 @@ use crate::limits::{ALIGNMENT, FrameLimits, HEADER_BYTES};
 /// The first four bytes of every frame.
 pub const MAGIC: [u8; 4] = *b"QRM\x01";
 /// The oldest supported version of the protocol.
-pub const VERSION_MIN: u16 = 1;
+pub(crate) const VERSION_MIN: u16 = 1;
 /// The newest supported version of the protocol.
 pub const VERSION_MAX: u16 = 1;
 /// The version that HELLO, WELCOME and GOODBYE are always written in.
-pub const VERSION_HANDSHAKE: u16 = 1;
+pub(crate) const VERSION_HANDSHAKE: u16 = 1;
 
 /// The frame types, as the values of the `kind` byte in the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Kind {
     pub const PART: u8 = 10;
 
     /// Returns whether `kind` is a handshake frame, which is read even if it names another cluster.
-    pub const fn is_handshake(kind: u8) -> bool {
+    pub(crate) const fn is_handshake(kind: u8) -> bool {
         matches!(kind, Kind::HELLO | Kind::WELCOME | Kind::GOODBYE)
     }
 }
@@ -139,7 +139,7 @@ pub enum FrameError {
 
 impl FrameError {
     /// The length of an array that is indexed by `FrameError::number`.
-    pub const NUMBERS: usize = 16;
+    pub(crate) const NUMBERS: usize = 16;
 
     /// The name of each error in counters and reports, indexed by its number. Number 0 is unused.
     pub const NAMES: [&str; FrameError::NUMBERS] = [

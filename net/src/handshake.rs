@@ -33,7 +33,7 @@ pub const LEVEL_MIN: u8 = 6;
 
 /// The newest version of the protocol between a client and a node. In this version a request may carry,
 /// after its head, the name of the caller on whose behalf it is sent.
-pub const CLIENT_VERSION: u16 = 5;
+pub(crate) const CLIENT_VERSION: u16 = 5;
 
 /// Returns whether two cores may be connected as peers.
 fn may_be_peers(own: NodeCore, other: NodeCore) -> bool {
@@ -344,7 +344,7 @@ impl Hello {
 
 /// Returns whether node `from` dials node `to`. The lower id dials the higher, so that a pair of
 /// cores has one connection.
-pub const fn dials(from: u32, to: u32) -> bool {
+pub(crate) const fn dials(from: u32, to: u32) -> bool {
     from < to
 }
 
@@ -390,7 +390,7 @@ impl Welcome {
     }
 
     /// Validates the WELCOME on the dialling side, against the `hello` that it answers.
-    pub fn check(&self, hello: &Hello) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, hello: &Hello) -> Result<(), Refusal> {
         if self.cluster != hello.cluster {
             return Err(Refusal::WrongCluster(hello.cluster));
         }

@@ -82,7 +82,7 @@ impl Inbound {
 
     /// Switches to other limits and another pool for later frames. Call it once the handshake has
     /// identified the other side.
-    pub fn set_limits(&mut self, limits: FrameLimits, pool: Pool) {
+    pub(crate) fn set_limits(&mut self, limits: FrameLimits, pool: Pool) {
         self.limits = limits;
         self.pool = pool;
     }
@@ -154,7 +154,7 @@ impl Inbound {
     }
 
     /// Drops all received bytes and buffers, because no more frames are needed.
-    pub fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         self.buffer = None;
         self.unpacked = None;
         self.header = None;
@@ -168,7 +168,7 @@ impl Inbound {
 
     /// Returns when the latest byte of an incomplete frame arrived. Returns `None` between frames,
     /// and while the frame waits for a buffer, which is not the sender's fault.
-    pub fn idle_since(&self) -> Option<u64> {
+    pub(crate) fn idle_since(&self) -> Option<u64> {
         (self.filled > 0 && !self.is_starved).then_some(self.filled_at)
     }
 

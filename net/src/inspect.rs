@@ -10,9 +10,9 @@ use crate::frame::BadHead;
 use crate::request::Status;
 
 /// The size of an INSPECT frame's head in bytes.
-pub const INSPECT_HEAD_BYTES: usize = 32;
+pub(crate) const INSPECT_HEAD_BYTES: usize = 32;
 /// The size of a REPORT frame's head in bytes.
-pub const REPORT_HEAD_BYTES: usize = 16;
+pub(crate) const REPORT_HEAD_BYTES: usize = 16;
 
 /// The information that an INSPECT frame requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -30,7 +30,7 @@
 
 pub mod checksum;
 pub mod client;
-pub mod codec;
+mod codec;
 pub mod config;
 pub mod connection;
 pub mod counters;

@@ -20,14 +20,14 @@ pub const ALIGNMENT: usize = 16;
 
 /// The maximum size in bytes of the head of a HELLO, WELCOME or GOODBYE frame. These frames have no
 /// bulk.
-pub const HANDSHAKE_HEAD_BYTES_MAX: usize = 256;
+pub(crate) const HANDSHAKE_HEAD_BYTES_MAX: usize = 256;
 /// The maximum size in bytes of a head between a client and a node.
-pub const CLIENT_HEAD_BYTES_MAX: usize = 4 * KIB;
+pub(crate) const CLIENT_HEAD_BYTES_MAX: usize = 4 * KIB;
 /// The maximum uncompressed size in bytes of a bulk between a client and a node. It fits 8,190
 /// records of 128 bytes.
 pub const CLIENT_BULK_BYTES_MAX: usize = MIB;
 /// The maximum size in bytes of a head between two nodes.
-pub const HEAD_BYTES_MAX: usize = 256 * KIB;
+pub(crate) const HEAD_BYTES_MAX: usize = 256 * KIB;
 /// The maximum uncompressed size in bytes of a bulk between two nodes.
 pub const PEER_BULK_BYTES_MAX: usize = 4 * MIB;
 /// The maximum size in bytes of one message in an envelope, without its bulk.
@@ -38,22 +38,22 @@ pub const MESSAGE_BYTES_MAX: usize = 64 * KIB;
 pub const READ_BYTES: usize = 64 * KIB;
 /// The size of the first read after a long frame. It is small because the next frame is probably long
 /// too, and the bytes read here must then be copied to that frame's own buffer.
-pub const LOOKAHEAD_BYTES: usize = 4 * KIB;
+pub(crate) const LOOKAHEAD_BYTES: usize = 4 * KIB;
 /// The size in bytes below which a piece of bulk is copied into the send buffer. Longer pieces are
 /// sent without a copy.
-pub const COPY_BYTES_MAX: usize = 4 * KIB;
+pub(crate) const COPY_BYTES_MAX: usize = 4 * KIB;
 /// The size in bytes from which combining a piece's known checksum is cheaper than hashing the
 /// piece again.
-pub const COMBINE_BYTES_MIN: usize = 8 * KIB;
+pub(crate) const COMBINE_BYTES_MIN: usize = 8 * KIB;
 /// The size in bytes below which a bulk is not worth compressing.
-pub const COMPRESS_BYTES_MIN: usize = KIB;
+pub(crate) const COMPRESS_BYTES_MIN: usize = KIB;
 
 /// The longest pause in the middle of a frame that a connection is allowed while receive buffers
 /// are scarce, in nanoseconds.
 pub const HOARD_IDLE_NS: u64 = 1_000_000_000;
 /// The longest time that receiving one frame may take while receive buffers are scarce, in
 /// nanoseconds.
-pub const HOARD_NS: u64 = 10_000_000_000;
+pub(crate) const HOARD_NS: u64 = 10_000_000_000;
 
 /// The size limits for the parts of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct FrameLimits {
 
 impl FrameLimits {
     /// The limits that apply until the handshake is complete.
-    pub const HANDSHAKE: FrameLimits = FrameLimits {
+    pub(crate) const HANDSHAKE: FrameLimits = FrameLimits {
         head_bytes_max: HANDSHAKE_HEAD_BYTES_MAX,
         bulk_bytes_max: 0,
     };
@@ -83,7 +83,7 @@ impl FrameLimits {
 
     /// Returns the size in bytes of the longest frame within these limits, including header and
     /// padding.
-    pub const fn frame_bytes_max(&self) -> usize {
+    pub(crate) const fn frame_bytes_max(&self) -> usize {
         HEADER_BYTES
             + self.head_bytes_max.next_multiple_of(ALIGNMENT)
             + self.bulk_bytes_max.next_multiple_of(ALIGNMENT)

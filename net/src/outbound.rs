@@ -98,7 +98,7 @@ impl Outbound {
     ///
     /// # Panics
     /// Panics if the frame exceeds the limits of this connection.
-    pub fn offer(&mut self, frame: &mut Outgoing) -> Result<(), SendError> {
+    pub(crate) fn offer(&mut self, frame: &mut Outgoing) -> Result<(), SendError> {
         let raw_len: usize = frame.bulk.iter().map(Bytes::len).sum();
         assert!(
             frame.head.len() <= self.limits.head_bytes_max,
@@ -233,12 +233,6 @@ impl Outbound {
     /// Returns whether everything was written.
     pub fn is_empty(&self) -> bool {
         self.queued == self.written
-    }
-
-    /// Returns the total number of bytes written. If it stops growing while the queue is not empty,
-    /// the other side is not reading.
-    pub fn bytes_written(&self) -> u64 {
-        self.written
     }
 
     /// Returns an emptied frame whose memory can be reused, if there is one.

@@ -70,7 +70,7 @@ pub struct Pool {
 
 /// A receive buffer that is being filled. It returns to its pool when it is dropped.
 #[derive(Debug)]
-pub struct Buffer {
+pub(crate) struct Buffer {
     bytes: BytesMut,
     class: usize,
     pool: Pool,
@@ -113,7 +113,7 @@ impl Pool {
     }
 
     /// Returns a buffer of at least `bytes` bytes, with arbitrary content.
-    pub fn take(&self, bytes: usize) -> Result<Buffer, PoolExhausted> {
+    pub(crate) fn take(&self, bytes: usize) -> Result<Buffer, PoolExhausted> {
         let class = (0..CLASSES)
             .find(|&class| class_bytes(class) >= bytes)
             .expect("limits were checked: no frame is longer than the largest class");
@@ -127,7 +127,7 @@ impl Pool {
 
     /// Returns a buffer for a read of unknown length: the rest of a partly used buffer, or one of
     /// the smallest class.
-    pub fn take_for_reading(&self) -> Result<Buffer, PoolExhausted> {
+    pub(crate) fn take_for_reading(&self) -> Result<Buffer, PoolExhausted> {
         self.take(ROOM_BYTES_MIN)
     }
 
@@ -273,12 +273,12 @@ fn aligned(mut bytes: BytesMut) -> BytesMut {
 
 impl Buffer {
     /// Splits off the first `bytes` bytes as an immutable slice that shares the buffer's memory.
-    pub fn split_to(&mut self, bytes: usize) -> Bytes {
+    pub(crate) fn split_to(&mut self, bytes: usize) -> Bytes {
         self.bytes.split_to(bytes).freeze()
     }
 
     /// Returns whether the buffer has enough space left for another read.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.bytes.len() >= ROOM_BYTES_MIN
     }
 }

@@ -113,7 +113,7 @@ fn too_many(detail: u64) -> String {
 impl Refusal {
     /// Returns the refusal for a process whose node id another live process already uses.
     #[must_use]
-    pub const fn duplicate(node: u32) -> Refusal {
+    pub(crate) const fn duplicate(node: u32) -> Refusal {
         Refusal::TooManyConnections(DUPLICATE | node as u64)
     }
 
@@ -129,10 +129,10 @@ impl Refusal {
     }
 
     /// The length of an array that is indexed by `Refusal::code`.
-    pub const CODES: usize = 17;
+    pub(crate) const CODES: usize = 17;
 
     /// The name of each refusal in counters and reports, indexed by its code. Code 0 is unused.
-    pub const NAMES: [&str; Refusal::CODES] = [
+    pub(crate) const NAMES: [&str; Refusal::CODES] = [
         "",
         "wrong_cluster",
         "unknown_version",
@@ -186,7 +186,7 @@ impl Refusal {
     }
 
     /// Returns the code and the detail that are sent on the wire.
-    pub const fn parts(self) -> (u16, u64) {
+    pub(crate) const fn parts(self) -> (u16, u64) {
         match self {
             Refusal::WrongCluster(cluster) => (1, cluster),
             Refusal::UnknownVersion { min, max } => (2, (min as u64) << 16 | max as u64),
@@ -208,7 +208,7 @@ impl Refusal {
     }
 
     /// Returns the code on the wire, which also indexes the counters.
-    pub const fn code(self) -> u16 {
+    pub(crate) const fn code(self) -> u16 {
         self.parts().0
     }
 

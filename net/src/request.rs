@@ -71,7 +71,7 @@ pub struct UnknownStatus(pub u8);
 
 impl Status {
     /// All statuses, in the order of their codes.
-    pub const ALL: [Status; 12] = [
+    pub(crate) const ALL: [Status; 12] = [
         Status::Ok,
         Status::NotLeader,
         Status::Busy,

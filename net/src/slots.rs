@@ -13,7 +13,7 @@ const _: () = assert!(CONNECTIONS_MAX == 1 << SLOT_BITS && SLOT_BITS == u16::BIT
 impl ConnectionId {
     /// Returns the connection's slot: a small number that is unique among the current connections,
     /// for use as an index.
-    pub fn slot(self) -> usize {
+    pub(crate) fn slot(self) -> usize {
         usize::from(self.0 as u16)
     }
 }

@@ -64,7 +64,8 @@ fn kills_during_the_first_start_lose_nothing(release: &str) {
     let mut fixture = Fixture::unpack(release, "cluster");
     let ends = fixture.old_log_ends();
     let end_of = |replica: &Value| Some(ends[replica["group"].as_u64()? as usize]);
-    let stages: [(&str, &dyn Fn(&Value) -> bool); 4] = [
+    type Stage<'a> = (&'a str, &'a dyn Fn(&Value) -> bool);
+    let stages: [Stage<'_>; 4] = [
         ("a node has opened its folder", &|_| true),
         ("a group has a leader", &|one| one["role"] == "leader"),
         ("an entry is appended", &|one| {

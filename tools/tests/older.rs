@@ -49,6 +49,7 @@ fn releases() -> Vec<PathBuf> {
     std::env::split_paths(&list).collect()
 }
 
+#[expect(clippy::print_stdout, reason = "a failure must name the release")]
 fn upgrade_stopped(older: &Path) {
     println!("from {}", older.display());
     let plan = Cluster::of(3).program(older);

@@ -41,10 +41,10 @@ use crate::device::Errno;
 use crate::shortage::Shortage;
 
 /// The limit on bytes that are queued for writing. An empty queue always accepts one piece.
-pub const QUEUE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of queued reads.
-pub const READS_MAX: usize = 32;
+pub(crate) const READS_MAX: usize = 32;
 
 /// The maximum size in bytes of a piece that is written or read.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;

@@ -43,13 +43,13 @@ use crate::record::{self, Found};
 use crate::segment;
 
 /// Bytes of a block's header.
-pub const BLOCK_HEADER_BYTES: usize = 96;
+pub(crate) const BLOCK_HEADER_BYTES: usize = 96;
 
 /// First four bytes of a block.
-pub const BLOCK_MAGIC: [u8; 4] = *b"QBLK";
+pub(crate) const BLOCK_MAGIC: [u8; 4] = *b"QBLK";
 
 /// The block format that this version writes, and the newest that it reads.
-pub const BLOCK_VERSION: u16 = 2;
+pub(crate) const BLOCK_VERSION: u16 = 2;
 
 /// The first format, which does not count its records by kind.
 const BLOCK_VERSION_UNCOUNTED: u16 = 1;

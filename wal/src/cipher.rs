@@ -23,9 +23,9 @@ use ring::rand::{SecureRandom, SystemRandom};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Bytes of a data key.
-pub const KEY_BYTES: usize = 32;
+pub(crate) const KEY_BYTES: usize = 32;
 /// Bytes of a salt.
-pub const SALT_BYTES: usize = 12;
+pub(crate) const SALT_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 
 /// An id that identifies a data key without revealing it.

@@ -15,7 +15,7 @@ use crate::record::{Kind, Record};
 
 /// The position of a record on disk: its segment, offset and length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Position {
+pub(crate) struct Position {
     /// The low 32 bits of the segment's sequence number, which are enough to distinguish the live
     /// segments.
     pub segment: u32,
@@ -27,7 +27,7 @@ pub struct Position {
 
 impl Position {
     /// The position of an entry that was lost to damage.
-    pub const LOST: Self = Self {
+    pub(crate) const LOST: Self = Self {
         segment: 0,
         offset: 0,
         bytes: 0,
@@ -251,25 +251,5 @@ impl Index {
             group.kill_from(0, killed);
             group.begun = false;
         }
-    }
-
-    /// Removes all records of a group. Calls `killed` for each entry and `meta_killed` for the
-    /// metadata.
-    pub(crate) fn forget(
-        &mut self,
-        id: u64,
-        killed: &mut impl FnMut(Position),
-        meta_killed: &mut impl FnMut(Position),
-    ) {
-        let Some(&number) = self.numbers.get(&id) else {
-            return;
-        };
-        let group = &mut self.groups[number as usize];
-        group.kill_from(0, killed);
-        group.begun = false;
-        if let Some(meta) = group.meta.take() {
-            meta_killed(meta.position);
-        }
-        group.bytes = 0;
     }
 }

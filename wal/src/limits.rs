@@ -42,7 +42,7 @@ pub const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
 /// The number of write latencies that are kept between two calls of
 /// [`crate::Wal::take_write_latencies`]. Further ones are counted as dropped.
-pub const LATENCY_SAMPLES_MAX: usize = 4096;
+pub(crate) const LATENCY_SAMPLES_MAX: usize = 4096;
 
 /// The maximum number of metadata records that one [`crate::Wal::submit`] moves out of the oldest
 /// segment.
@@ -137,7 +137,7 @@ impl Options {
     /// Returns the smallest segment size in bytes for these options: the header, the largest block
     /// and one reserved empty block.
     #[must_use]
-    pub const fn segment_bytes_min(&self) -> u64 {
+    pub(crate) const fn segment_bytes_min(&self) -> u64 {
         (self.block_bytes_max + ALIGNMENT) as u64
     }
 

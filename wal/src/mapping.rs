@@ -179,7 +179,7 @@ impl Mapping {
     ///
     /// # Errors
     /// The same as for `read_through`.
-    pub fn read_on(&self, has_read: &mut dyn FnMut(u64)) -> io::Result<()> {
+    pub(crate) fn read_on(&self, has_read: &mut dyn FnMut(u64)) -> io::Result<()> {
         if let Some(file) = &self.encrypted {
             return file.verify(has_read);
         }
@@ -332,7 +332,7 @@ pub fn guard(map: &MmapMut) {
 
 /// Protects a writable mapping whose readers verify what they read. No watch is notified if it
 /// loses a page.
-pub fn guard_checked(map: &MmapMut) {
+pub(crate) fn guard_checked(map: &MmapMut) {
     MappedRange::enter(map.as_ptr() as usize, map.len(), usize::MAX, true);
 }
 

@@ -19,7 +19,7 @@ use self::layout::{
 };
 use crate::block::tally::Tally;
 
-pub use self::layout::PEER_MARKS_MAX;
+pub(crate) use self::layout::PEER_MARKS_MAX;
 
 /// The interval in nanoseconds at which changed watermarks are written back to the disk.
 const WRITE_BACK_NS: u64 = 100_000_000;

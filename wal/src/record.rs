@@ -232,7 +232,7 @@ fn header_crc(header: &RecordHeader, head: &[u8], seeds: Seeds, offset: u32) -> 
 /// A record that was parsed from a block. Its header is valid, and `intact` says whether its
 /// payload is.
 #[derive(Debug, Clone, Copy)]
-pub struct Found<'a> {
+pub(crate) struct Found<'a> {
     /// The record as it was appended.
     pub record: Record<'a>,
     /// True if the payload matches `payload_crc`.

@@ -25,13 +25,13 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::identity::{Identity, Life};
 
 /// Bytes of a segment's header; the first block follows.
-pub const SEGMENT_HEADER_BYTES: usize = 4096;
+pub(crate) const SEGMENT_HEADER_BYTES: usize = 4096;
 
 /// First eight bytes of a segment.
-pub const SEGMENT_MAGIC: [u8; 8] = *b"QUORLOG\0";
+pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"QUORLOG\0";
 
 /// The segment format that this version writes, and the newest that it reads.
-pub const SEGMENT_VERSION: u32 = 1;
+pub(crate) const SEGMENT_VERSION: u32 = 1;
 
 const PREFIX_BYTES: usize = 12;
 const CRC_AT: usize = SEGMENT_HEADER_BYTES - 4;

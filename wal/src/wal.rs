@@ -1059,24 +1059,6 @@ impl<D: Device> Wal<D> {
         self.advance();
     }
 
-    /// Releases all records of a group, including its metadata.
-    pub fn forget(&mut self, group: u64) {
-        let lsn = self.next_lsn - 1;
-        let space = &mut self.space;
-        let mut killed = Vec::new();
-        self.index.forget(
-            group,
-            &mut |position| killed.push((position, false)),
-            &mut |position| {
-                space.died(position, true, lsn);
-            },
-        );
-        for (position, is_meta) in killed {
-            self.space.died(position, is_meta, lsn);
-        }
-        self.advance();
-    }
-
     /// Calls `found` for each group that keeps the oldest segment in use, with the group's id and
     /// its first index. Release those entries to free space. Groups come in the order in which the
     /// log first saw them.

@@ -33,7 +33,7 @@ impl Clock {
     }
 
     /// Returns the wall-clock time at which the clock was started.
-    pub fn started(&self) -> SystemTime {
+    pub(crate) fn started(&self) -> SystemTime {
         self.started
     }
 

@@ -30,7 +30,7 @@ fn parse_process_cpu(stat: &str, ticks_per_s: u64) -> Option<u64> {
 }
 
 /// Returns the resident memory of a process, in bytes.
-pub fn process_resident(pid: u32) -> Option<u64> {
+pub(crate) fn process_resident(pid: u32) -> Option<u64> {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
     let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
@@ -56,7 +56,7 @@ pub(crate) fn threads(pid: u32) -> BTreeMap<u32, (String, u64)> {
 }
 
 /// Returns whether a process has a thread with this name.
-pub fn has_thread(pid: u32, name: &str) -> bool {
+pub(crate) fn has_thread(pid: u32, name: &str) -> bool {
     let threads = fs::read_dir(format!("/proc/{pid}/task"));
     let mut threads = threads.into_iter().flatten().flatten();
     let named = |path: std::path::PathBuf| fs::read_to_string(path.join("comm"));
@@ -65,7 +65,7 @@ pub fn has_thread(pid: u32, name: &str) -> bool {
 
 /// The clock ticks since boot, summed over all processors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ProcessorTicks {
+pub(crate) struct ProcessorTicks {
     /// The ticks that the hypervisor gave to other virtual machines.
     pub steal: u64,
     /// The idle ticks, including those spent waiting for disks.
@@ -75,7 +75,7 @@ pub struct ProcessorTicks {
 }
 
 /// Reads the ticks of all processors.
-pub fn processor_ticks() -> Option<ProcessorTicks> {
+pub(crate) fn processor_ticks() -> Option<ProcessorTicks> {
     parse_processor_ticks(&fs::read_to_string("/proc/stat").ok()?)
 }
 
@@ -96,7 +96,7 @@ fn parse_processor_ticks(stat: &str) -> Option<ProcessorTicks> {
 }
 
 /// Returns the one-minute load average.
-pub fn load_average() -> Option<f64> {
+pub(crate) fn load_average() -> Option<f64> {
     first_number(&fs::read_to_string("/proc/loadavg").ok()?)
 }
 
@@ -106,7 +106,7 @@ fn first_number(text: &str) -> Option<f64> {
 
 /// The disk that holds a folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Disk {
+pub(crate) struct Disk {
     /// The name of the disk in /proc/diskstats. It is never a partition, because the kernel counts
     /// flushes only for entire disks.
     pub device: Option<String>,
@@ -118,7 +118,7 @@ pub struct Disk {
 
 impl Disk {
     /// Finds the disk that holds `path`.
-    pub fn under(path: &Path) -> Result<Self, BenchError> {
+    pub(crate) fn under(path: &Path) -> Result<Self, BenchError> {
         let stat = rustix::fs::stat(path).map_err(|errno| {
             BenchError::io("looking for the disk under the data folder")(errno.into())
         })?;
@@ -138,12 +138,12 @@ impl Disk {
 
     /// Returns whether the file system is in memory, so that even flushed writes are lost in a
     /// power failure.
-    pub fn in_memory(&self) -> bool {
+    pub(crate) fn in_memory(&self) -> bool {
         matches!(self.file_system.as_deref(), Some("tmpfs" | "ramfs"))
     }
 
     /// Returns the number of flush requests that the device has completed since boot.
-    pub fn flushes(&self) -> Option<u64> {
+    pub(crate) fn flushes(&self) -> Option<u64> {
         parse_flushes(
             &fs::read_to_string("/proc/diskstats").ok()?,
             self.device.as_deref()?,
@@ -190,7 +190,7 @@ pub fn bytes_below(folder: &Path) -> u64 {
 }
 
 /// Returns the number of processors that this process may use.
-pub fn processors() -> usize {
+pub(crate) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
@@ -204,17 +204,17 @@ fn value_of(file: &str, key: &str) -> Option<String> {
 }
 
 /// Returns the model name of the first processor.
-pub fn processor_model() -> Option<String> {
+pub(crate) fn processor_model() -> Option<String> {
     value_of("/proc/cpuinfo", "model name")
 }
 
 /// Returns the machine's total memory, in bytes.
-pub fn memory() -> Option<u64> {
+pub(crate) fn memory() -> Option<u64> {
     memory_field("MemTotal")
 }
 
 /// Returns the memory that is available without swapping, in bytes.
-pub fn memory_available() -> Option<u64> {
+pub(crate) fn memory_available() -> Option<u64> {
     memory_field("MemAvailable")
 }
 
@@ -231,17 +231,17 @@ pub fn kernel() -> Option<String> {
 }
 
 /// Returns the name of the kernel's current clock source.
-pub fn clock_source() -> Option<String> {
+pub(crate) fn clock_source() -> Option<String> {
     trimmed("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 }
 
 /// Returns the frequency governor of the first processor.
-pub fn governor() -> Option<String> {
+pub(crate) fn governor() -> Option<String> {
     trimmed("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor")
 }
 
 /// Returns whether the kernel runs under a hypervisor.
-pub fn virtual_machine() -> Option<bool> {
+pub(crate) fn virtual_machine() -> Option<bool> {
     Some(
         value_of("/proc/cpuinfo", "flags")?
             .split(' ')
@@ -251,7 +251,7 @@ pub fn virtual_machine() -> Option<bool> {
 
 /// Returns a text with the number of CPU vulnerabilities that the kernel mitigates, and the names
 /// of those that it does not.
-pub fn mitigations() -> Option<String> {
+pub(crate) fn mitigations() -> Option<String> {
     let mut found: Vec<(String, String)> = fs::read_dir("/sys/devices/system/cpu/vulnerabilities")
         .ok()?
         .filter_map(|entry| {
@@ -282,7 +282,7 @@ pub fn mitigations() -> Option<String> {
 
 /// Returns whether this process runs in a container, judging by the files and variables that common
 /// runtimes leave.
-pub fn container() -> bool {
+pub(crate) fn container() -> bool {
     Path::new("/.dockerenv").exists()
         || Path::new("/run/.containerenv").exists()
         || fs::read("/proc/1/environ").is_ok_and(|environ| {

@@ -8,9 +8,9 @@ use std::time::Duration;
 pub const BATCH_MAX: u32 = 8189;
 /// The largest number of sessions. Each session may need its own stream (sequence of batches), and a
 /// transfer's id has only 16 bits for the stream's number.
-pub const CLIENTS_MAX: u32 = 65_535;
+pub(crate) const CLIENTS_MAX: u32 = 65_535;
 /// The largest number of requests in flight per session.
-pub const WINDOW_MAX: u32 = 1024;
+pub(crate) const WINDOW_MAX: u32 = 1024;
 
 /// The I/O driver of the replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum Arrival {
 
 impl Arrival {
     /// Returns the name of the arrival process on the command line.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Arrival::Poisson => "poisson",
             Arrival::Uniform => "uniform",
@@ -228,7 +228,7 @@ impl Options {
     }
 
     /// Returns the number of requests in flight per session, with 0 replaced by its default.
-    pub fn window_resolved(&self) -> u32 {
+    pub(crate) fn window_resolved(&self) -> u32 {
         match (self.window, self.rate) {
             (0, None) => 1,
             (0, Some(_)) => 64,
@@ -237,7 +237,7 @@ impl Options {
     }
 
     /// Returns the number of connections, with 0 replaced by its default.
-    pub fn connections_resolved(&self) -> u32 {
+    pub(crate) fn connections_resolved(&self) -> u32 {
         match self.connections {
             0 => self.clients,
             connections => connections,
@@ -246,7 +246,7 @@ impl Options {
 
     /// Returns the number of load threads for a machine with this many processors. It is never more
     /// than the number of connections.
-    pub fn threads_resolved(&self, processors: usize) -> u32 {
+    pub(crate) fn threads_resolved(&self, processors: usize) -> u32 {
         let by_processors = u32::try_from(processors / 4).unwrap_or(u32::MAX).max(1);
         let wanted = if self.threads == 0 {
             by_processors

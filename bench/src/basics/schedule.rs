@@ -45,7 +45,7 @@ impl Schedule {
     }
 
     /// Returns the next scheduled time, without consuming it.
-    pub fn peek(&self) -> u64 {
+    pub(crate) fn peek(&self) -> u64 {
         self.next_ns as u64
     }
 
@@ -71,7 +71,7 @@ impl Schedule {
 
 /// Returns the p-value of a Kolmogorov-Smirnov test that `gaps` are exponentially distributed with
 /// this mean, or `None` for fewer than 20 gaps. It sorts `gaps`.
-pub fn exponential_probability(gaps: &mut [u64], mean_ns: f64) -> Option<f64> {
+pub(crate) fn exponential_probability(gaps: &mut [u64], mean_ns: f64) -> Option<f64> {
     if gaps.len() < 20 {
         return None;
     }

@@ -7,13 +7,13 @@ use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, 
 
 /// A timerfd, which can be polled like any other file descriptor.
 #[derive(Debug)]
-pub struct Ticker {
+pub(crate) struct Ticker {
     timer: OwnedFd,
 }
 
 impl Ticker {
     /// Creates a timer that is not set.
-    pub fn unset() -> Result<Self, BenchError> {
+    pub(crate) fn unset() -> Result<Self, BenchError> {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)
             .map_err(|errno| BenchError::io("making a timer")(errno.into()))?;
@@ -21,7 +21,7 @@ impl Ticker {
     }
 
     /// Creates a timer that fires every `period_ns` nanoseconds.
-    pub fn every(period_ns: u64) -> Result<Self, BenchError> {
+    pub(crate) fn every(period_ns: u64) -> Result<Self, BenchError> {
         let ticker = Self::unset()?;
         ticker.set(period_ns, period_ns)?;
         Ok(ticker)
@@ -29,7 +29,7 @@ impl Ticker {
 
     /// Sets the timer to fire once, after `delay_ns`. A delay of 0 becomes 1, because 0 would unset
     /// it.
-    pub fn once_in(&self, delay_ns: u64) -> Result<(), BenchError> {
+    pub(crate) fn once_in(&self, delay_ns: u64) -> Result<(), BenchError> {
         self.set(delay_ns.max(1), 0)
     }
 
@@ -45,13 +45,13 @@ impl Ticker {
 
     /// Waits until the timer fires, and returns how often it has fired since it was last read.
     /// Returns 0 if a signal interrupts the wait.
-    pub fn wait(&self) -> u64 {
+    pub(crate) fn wait(&self) -> u64 {
         let woken = rustix::event::poll(&mut [PollFd::new(&self.timer, PollFlags::IN)], None);
         if woken.is_ok() { self.fired() } else { 0 }
     }
 
     /// Returns how often the timer has fired since it was last read, without waiting.
-    pub fn fired(&self) -> u64 {
+    pub(crate) fn fired(&self) -> u64 {
         let mut count = [0; 8];
         // The read fails with EAGAIN if the timer has not fired.
         rustix::io::read(&self.timer, &mut count).map_or(0, |_| u64::from_ne_bytes(count))
@@ -71,7 +71,7 @@ impl rustix::fd::AsFd for Ticker {
 }
 
 /// Converts nanoseconds to a `timespec`.
-pub fn timespec(ns: u64) -> Timespec {
+pub(crate) fn timespec(ns: u64) -> Timespec {
     let seconds =
         i64::try_from(ns / 1_000_000_000).expect("64 bits of nanoseconds are few seconds");
     Timespec {

@@ -16,7 +16,7 @@ use zerocopy::FromBytes;
 /// The outcome of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Fate {
+pub(crate) enum Fate {
     /// The batch may have been sent, and no reply has arrived.
     InDoubt = 0,
     /// All transfers of the batch were acknowledged.
@@ -29,7 +29,7 @@ pub enum Fate {
 
 /// The state in which the replicas must have a transfer, given its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
+pub(crate) enum Due {
     /// The transfer was acknowledged, so every replica must have it.
     Present,
     /// The transfer was refused, so no replica may have it.
@@ -41,7 +41,7 @@ pub enum Due {
 /// The outcomes of the batches that one load thread has sent to one group, in the order in which
 /// they were started.
 #[derive(Clone, Debug)]
-pub struct StreamLog {
+pub(crate) struct StreamLog {
     stream: u16,
     group: u32,
     fates: Vec<Fate>,
@@ -50,13 +50,13 @@ pub struct StreamLog {
 
 /// A set of indexes of transfers within a batch, stored as a bitmap.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Positions {
+pub(crate) struct Positions {
     bits: Vec<u64>,
 }
 
 impl StreamLog {
     /// Returns an empty log for a stream that goes to `group`.
-    pub fn new(stream: u16, group: u32) -> Self {
+    pub(crate) fn new(stream: u16, group: u32) -> Self {
         Self {
             stream,
             group,
@@ -66,17 +66,17 @@ impl StreamLog {
     }
 
     /// Returns the number of the stream.
-    pub fn stream(&self) -> u16 {
+    pub(crate) fn stream(&self) -> u16 {
         self.stream
     }
 
     /// Returns the group to which the stream's batches go.
-    pub fn group(&self) -> u32 {
+    pub(crate) fn group(&self) -> u32 {
         self.group
     }
 
     /// Records a new batch as in doubt, and returns its key.
-    pub fn begin(&mut self) -> BatchKey {
+    pub(crate) fn begin(&mut self) -> BatchKey {
         let sequence =
             u32::try_from(self.fates.len()).expect("four billion batches take longer than a day");
         self.fates.push(Fate::InDoubt);
@@ -87,7 +87,7 @@ impl StreamLog {
     }
 
     /// Returns the key of the batch with this sequence number.
-    pub fn key(&self, sequence: u32) -> BatchKey {
+    pub(crate) fn key(&self, sequence: u32) -> BatchKey {
         BatchKey {
             stream: self.stream,
             sequence,
@@ -95,17 +95,17 @@ impl StreamLog {
     }
 
     /// Records that all transfers of a batch were acknowledged.
-    pub fn acknowledged(&mut self, sequence: u32) {
+    pub(crate) fn acknowledged(&mut self, sequence: u32) {
         self.fates[sequence as usize] = Fate::Acknowledged;
     }
 
     /// Records that all transfers of a batch were refused.
-    pub fn refused(&mut self, sequence: u32) {
+    pub(crate) fn refused(&mut self, sequence: u32) {
         self.fates[sequence as usize] = Fate::Refused;
     }
 
     /// Records that the given transfers of a batch were refused, and the others acknowledged.
-    pub fn split(&mut self, sequence: u32, refused: Positions) {
+    pub(crate) fn split(&mut self, sequence: u32, refused: Positions) {
         self.fates[sequence as usize] = Fate::Split;
         self.refused.insert(sequence, refused);
     }
@@ -152,7 +152,7 @@ impl StreamLog {
     }
 
     /// Iterates over all batches and their outcomes, in order.
-    pub fn batches(&self) -> impl Iterator<Item = (BatchKey, Fate)> {
+    pub(crate) fn batches(&self) -> impl Iterator<Item = (BatchKey, Fate)> {
         (0..).zip(&self.fates).map(|(sequence, &fate)| {
             (
                 BatchKey {
@@ -165,7 +165,7 @@ impl StreamLog {
     }
 
     /// Returns whether the replicas must have, must lack, or may have one transfer of a batch.
-    pub fn due(&self, key: BatchKey, fate: Fate, position: u32) -> Due {
+    pub(crate) fn due(&self, key: BatchKey, fate: Fate, position: u32) -> Due {
         match fate {
             Fate::InDoubt => Due::Either,
             Fate::Acknowledged => Due::Present,
@@ -176,7 +176,7 @@ impl StreamLog {
     }
 
     /// Counts the transfers by outcome, given that every batch has `batch` transfers.
-    pub fn totals(&self, batch: u32) -> Totals {
+    pub(crate) fn totals(&self, batch: u32) -> Totals {
         let batch = u64::from(batch);
         let mut totals = Totals::default();
         for (key, fate) in self.batches() {
@@ -197,7 +197,7 @@ impl StreamLog {
 
 /// The numbers of transfers by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// The number of acknowledged transfers.
     pub acknowledged: u64,
     /// The number of refused transfers.
@@ -208,33 +208,28 @@ pub struct Totals {
 
 impl Positions {
     /// Returns an empty set for a batch of `batch` transfers.
-    pub fn none(batch: u32) -> Self {
+    pub(crate) fn none(batch: u32) -> Self {
         Self {
             bits: vec![0; batch.div_ceil(64) as usize],
         }
     }
 
     /// Adds an index to the set.
-    pub fn insert(&mut self, position: u32) {
+    pub(crate) fn insert(&mut self, position: u32) {
         self.bits[(position / 64) as usize] |= 1 << (position % 64);
     }
 
     /// Returns whether the set contains an index.
-    pub fn contains(&self, position: u32) -> bool {
+    pub(crate) fn contains(&self, position: u32) -> bool {
         self.bits[(position / 64) as usize] & (1 << (position % 64)) != 0
     }
 
     /// Returns the number of indexes in the set.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.bits
             .iter()
             .map(|word| u64::from(word.count_ones()))
             .sum()
-    }
-
-    /// Returns whether the set is empty.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 }
 

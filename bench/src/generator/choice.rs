@@ -5,7 +5,7 @@
 
 /// A distribution over `0..count`.
 #[derive(Clone, Debug)]
-pub enum Choice {
+pub(crate) enum Choice {
     /// Every account is equally likely.
     Uniform {
         /// The number of accounts.
@@ -21,20 +21,20 @@ pub enum Choice {
 
 /// One column of the alias table.
 #[derive(Clone, Copy, Debug)]
-pub struct Column {
+pub(crate) struct Column {
     keep: u32,
     other: u32,
 }
 
 impl Choice {
     /// Returns the uniform distribution over `count` accounts.
-    pub fn uniform(count: u32) -> Self {
+    pub(crate) fn uniform(count: u32) -> Self {
         assert!(count > 0, "nothing to choose from");
         Choice::Uniform { count }
     }
 
     /// Returns the exact Zipf distribution over `count` accounts. A draw takes one table lookup.
-    pub fn zipf(count: u32, theta: f64) -> Self {
+    pub(crate) fn zipf(count: u32, theta: f64) -> Self {
         assert!(count > 0, "nothing to choose from");
         let weights: Vec<f64> = (1..=count)
             .map(|rank| f64::from(rank).powf(-theta))
@@ -68,7 +68,7 @@ impl Choice {
 
     /// Returns the account that these random bits select.
     #[inline]
-    pub fn draw(&self, bits: u64) -> u32 {
+    pub(crate) fn draw(&self, bits: u64) -> u32 {
         let (low, high) = (bits as u32, (bits >> 32) as u32);
         match self {
             Choice::Uniform { count } => scale(low, *count),
@@ -87,7 +87,7 @@ impl Choice {
 
 /// Maps 32 random bits to `0..count` without a division.
 #[inline]
-pub fn scale(bits: u32, count: u32) -> u32 {
+pub(crate) fn scale(bits: u32, count: u32) -> u32 {
     ((u64::from(bits) * u64::from(count)) >> 32) as u32
 }
 

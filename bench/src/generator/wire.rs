@@ -9,13 +9,8 @@ use net::checksum::crc;
 use net::frame::{Codec, Header, Kind, VERSION_MAX, padded};
 use net::handshake::Hello;
 use net::limits::{FrameLimits, HEADER_BYTES};
-use net::request::{REQUEST_HEAD_BYTES, RequestHead};
+use net::request::RequestHead;
 use std::ops::Range;
-
-/// Returns the size of a request or reply frame that has `bulk` bytes of records.
-pub const fn request_frame_bytes(bulk: usize) -> usize {
-    HEADER_BYTES + padded(REQUEST_HEAD_BYTES) + padded(bulk)
-}
 
 /// A send buffer that holds consecutive frames. It keeps its capacity when it is cleared.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +31,7 @@ impl Outbox {
     }
 
     /// Appends a request; `fill` must write all `bulk` bytes of records.
-    pub fn push_request(
+    pub(crate) fn push_request(
         &mut self,
         cluster: u64,
         head: &RequestHead,
@@ -47,7 +42,7 @@ impl Outbox {
     }
 
     /// Appends the handshake frame with which a client opens a connection.
-    pub fn push_hello(&mut self, cluster: u64) {
+    pub(crate) fn push_hello(&mut self, cluster: u64) {
         let hello = Hello::from_client(cluster, Codec::None).encode();
         self.push(hello.kind, cluster, &hello.head, 0, |_| {});
     }
@@ -153,7 +148,10 @@ mod tests {
             ..RequestHead::default()
         };
         outbox.push_request(9, &head, 20, |records| records.fill(3));
-        assert_eq!(outbox.as_bytes().len(), request_frame_bytes(20));
+        assert_eq!(
+            outbox.as_bytes().len(),
+            HEADER_BYTES + padded(net::request::REQUEST_HEAD_BYTES) + padded(20)
+        );
         outbox.push(Kind::INSPECT, 9, &[1; 32], 0, |_| {});
         let bytes = outbox.as_bytes();
         assert_eq!(

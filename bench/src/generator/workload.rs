@@ -18,9 +18,9 @@ use crate::generator::choice::{Choice, scale};
 use ledger::transfer::{Transfer, TransferFlags};
 
 /// The size of an account or a transfer, in bytes.
-pub const RECORD_SIZE: usize = 128;
+pub(crate) const RECORD_SIZE: usize = 128;
 /// The size of an id, in bytes.
-pub const ID_SIZE: usize = 16;
+pub(crate) const ID_SIZE: usize = 16;
 /// The `ledger` field of every account and transfer.
 pub(crate) const LEDGER: u32 = 700;
 /// The `code` field of every account and transfer.
@@ -29,14 +29,14 @@ pub(crate) const CODE: u16 = 1;
 const AMOUNT_MAX: u64 = 1 << 14;
 
 /// The number of transfers in a cross-group chain.
-pub const CHAIN_EVENTS: usize = 2;
+pub(crate) const CHAIN_EVENTS: usize = 2;
 /// The index within a batch from which the id of a chain's first transfer is derived. No real batch
 /// is this long, so the ids of chains and batches cannot collide.
 const CHAIN_POSITION: u32 = 0xFFFE;
 
 /// The identity of a batch. A stream is the sequence of batches from one load thread to one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BatchKey {
+pub(crate) struct BatchKey {
     /// The number of the stream, which counts from 0.
     pub stream: u16,
     /// The number of the batch within its stream, which counts from 0.
@@ -45,7 +45,7 @@ pub struct BatchKey {
 
 /// The accounts and the amount of a transfer. Accounts are numbered from 0 within their group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Move {
+pub(crate) struct Move {
     /// The number of the account that is debited.
     pub debit: u32,
     /// The number of the account that is credited.
@@ -56,7 +56,7 @@ pub struct Move {
 
 /// The generator of all transfers of one run.
 #[derive(Clone, Debug)]
-pub struct Workload {
+pub(crate) struct Workload {
     seed: u64,
     run: u64,
     accounts: u32,
@@ -69,7 +69,7 @@ pub struct Workload {
 impl Workload {
     /// Creates the workload for these options. The start time goes into the transfers' ids, so that
     /// a later run has higher ones.
-    pub fn new(options: &Options, started_unix_ms: u64) -> Self {
+    pub(crate) fn new(options: &Options, started_unix_ms: u64) -> Self {
         let choice = match options.zipf {
             None => Choice::uniform(options.accounts),
             Some(theta) => Choice::zipf(options.accounts, theta),
@@ -95,23 +95,23 @@ impl Workload {
     }
 
     /// Returns the id of the run, which is the upper half of the ids of its transfers.
-    pub fn run(&self) -> u64 {
+    pub(crate) fn run(&self) -> u64 {
         self.run
     }
 
     /// Returns the number of transfers in a batch.
-    pub fn batch(&self) -> u32 {
+    pub(crate) fn batch(&self) -> u32 {
         self.batch
     }
 
     /// Returns the number of accounts in a group.
-    pub fn accounts(&self) -> u32 {
+    pub(crate) fn accounts(&self) -> u32 {
         self.accounts
     }
 
     /// Returns the id of the transfer with the index `position` in a batch.
     #[inline]
-    pub fn transfer_id(&self, key: BatchKey, position: u32) -> u128 {
+    pub(crate) fn transfer_id(&self, key: BatchKey, position: u32) -> u128 {
         let low =
             (u64::from(key.sequence) << 32) | (u64::from(key.stream) << 16) | u64::from(position);
         let (high, low) = if self.has_random_ids {
@@ -125,7 +125,8 @@ impl Workload {
 
     /// Returns the batch and the index that an id belongs to, or `None` if no batch of this run has
     /// it.
-    pub fn key_of(&self, id: u128) -> Option<(BatchKey, u32)> {
+    #[cfg(test)]
+    pub(crate) fn key_of(&self, id: u128) -> Option<(BatchKey, u32)> {
         let (mut high, mut low) = ((id >> 64) as u64, id as u64);
         if self.has_random_ids {
             low ^= mix(high);
@@ -141,7 +142,7 @@ impl Workload {
 
     /// Returns the accounts and the amount of the transfer with the index `position` in a batch.
     #[inline]
-    pub fn transfer(&self, key: BatchKey, position: u32) -> Move {
+    pub(crate) fn transfer(&self, key: BatchKey, position: u32) -> Move {
         self.draw(self.batch_seed(key), position)
     }
 
@@ -181,7 +182,7 @@ impl Workload {
 
     /// Writes the transfers of a batch for `group` into `records`, which must have exactly their
     /// size.
-    pub fn fill(&self, group: u32, key: BatchKey, records: &mut [u8]) {
+    pub(crate) fn fill(&self, group: u32, key: BatchKey, records: &mut [u8]) {
         let (records, rest) = records.as_chunks_mut::<RECORD_SIZE>();
         assert!(
             rest.is_empty() && records.len() == self.batch as usize,
@@ -201,13 +202,13 @@ impl Workload {
 
     /// Returns the id of one transfer of a chain. The key identifies the load thread that sends the
     /// chain, and the chain's number in that thread.
-    pub fn chain_id(&self, key: BatchKey, event: usize) -> u128 {
+    pub(crate) fn chain_id(&self, key: BatchKey, event: usize) -> u128 {
         self.transfer_id(key, CHAIN_POSITION + event as u32)
     }
 
     /// Returns the group, the accounts and the amount of both transfers of a chain. The groups
     /// differ.
-    pub fn chain(&self, key: BatchKey) -> [(u32, Move); CHAIN_EVENTS] {
+    pub(crate) fn chain(&self, key: BatchKey) -> [(u32, Move); CHAIN_EVENTS] {
         let seed = self.batch_seed(key);
         let bits = mix(seed ^ u64::from(CHAIN_POSITION));
         let first = scale(bits as u32, self.groups);
@@ -217,7 +218,7 @@ impl Workload {
     }
 
     /// Builds the linked transfers of a chain, each with its group.
-    pub fn chain_transfers(&self, key: BatchKey) -> [(u64, Transfer); CHAIN_EVENTS] {
+    pub(crate) fn chain_transfers(&self, key: BatchKey) -> [(u64, Transfer); CHAIN_EVENTS] {
         let chain = self.chain(key);
         std::array::from_fn(|event| {
             let (group, moved) = chain[event];
@@ -238,7 +239,12 @@ impl Workload {
 
     /// Returns whether a stored record equals this transfer of `group`, ignoring its id and
     /// timestamp.
-    pub fn is_stored_as(&self, group: u32, transfer: Move, record: &[u8; RECORD_SIZE]) -> bool {
+    pub(crate) fn is_stored_as(
+        &self,
+        group: u32,
+        transfer: Move,
+        record: &[u8; RECORD_SIZE],
+    ) -> bool {
         record[16..32] == account_id(group, transfer.debit).to_le_bytes()
             && record[32..48] == account_id(group, transfer.credit).to_le_bytes()
             && record[48..64] == u128::from(transfer.amount).to_le_bytes()
@@ -246,7 +252,7 @@ impl Workload {
     }
 
     /// Fills `records` with consecutive accounts of `group`, beginning with the number `from`.
-    pub fn fill_accounts(&self, group: u32, from: u32, records: &mut [u8]) {
+    pub(crate) fn fill_accounts(&self, group: u32, from: u32, records: &mut [u8]) {
         let (records, rest) = records.as_chunks_mut::<RECORD_SIZE>();
         assert!(rest.is_empty(), "whole accounts");
         for (number, record) in (from..).zip(records) {
@@ -260,7 +266,7 @@ impl Workload {
 
 /// Returns the id of the account with this number in `group`.
 #[inline]
-pub fn account_id(group: u32, number: u32) -> u128 {
+pub(crate) fn account_id(group: u32, number: u32) -> u128 {
     (u128::from(group) << 64) | (u128::from(number) + 1)
 }
 

@@ -17,14 +17,14 @@ const PERIOD_NS: u64 = 1_000_000;
 
 /// A running probe. Dropping it ends its thread.
 #[derive(Debug)]
-pub struct Probe {
+pub(crate) struct Probe {
     stop: OwnedFd,
     thread: Option<JoinHandle<Histogram<u64>>>,
 }
 
 impl Probe {
     /// Starts the probe's thread.
-    pub fn start(clock: Clock) -> Result<Self, BenchError> {
+    pub(crate) fn start(clock: Clock) -> Result<Self, BenchError> {
         let failed = BenchError::io("starting the hiccup probe");
         let timer = Ticker::every(PERIOD_NS)?;
         let (stop, thread) = spawn(clock, timer).map_err(failed)?;
@@ -35,7 +35,7 @@ impl Probe {
     }
 
     /// Stops the probe, and returns a histogram of the delays of its wake-ups, in nanoseconds.
-    pub fn finish(mut self) -> Result<Histogram<u64>, BenchError> {
+    pub(crate) fn finish(mut self) -> Result<Histogram<u64>, BenchError> {
         self.signal();
         let thread = self.thread.take().expect("only taken here and in drop");
         thread.join().map_err(|_| BenchError::Thread {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The version of the JSON format. It increases when a field is removed or changes its meaning.
-pub const SCHEMA_VERSION: u32 = 1;
+pub(crate) const SCHEMA_VERSION: u32 = 1;
 
 /// The report of a run.
 #[derive(Clone, Debug, Serialize)]
@@ -367,7 +367,7 @@ impl Report {
 
 impl Summary {
     /// Summarises a latency histogram.
-    pub fn of(histogram: &Histogram<u64>) -> Self {
+    pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         Self {
             count: histogram.len(),
@@ -384,7 +384,7 @@ impl Summary {
 
 impl Hiccup {
     /// Summarises the histogram of the hiccup probe.
-    pub fn of(histogram: &Histogram<u64>) -> Self {
+    pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         Self {
             p50_ns: at(0.5),
@@ -397,7 +397,7 @@ impl Hiccup {
 
 /// Summarises the histogram of each stage. If `hlog` is true, each summary names its tag in the
 /// interval log.
-pub fn summarise(stages: &Stages, hlog: bool) -> BTreeMap<String, StageSummary> {
+pub(crate) fn summarise(stages: &Stages, hlog: bool) -> BTreeMap<String, StageSummary> {
     let total = stages.get(SERVER_E2E).map(sum);
     let summarised = stages.ordered().map(|(name, histogram)| {
         let share = total.filter(|&total| CHAIN.contains(&name) && total > 0.0);

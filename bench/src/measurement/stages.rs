@@ -19,7 +19,7 @@ use hdrhistogram::serialization::{Serializer, V2Serializer};
 use std::collections::BTreeMap;
 
 /// The consecutive stages through which a request passes on its leader.
-pub const CHAIN: [&str; 7] = [
+pub(crate) const CHAIN: [&str; 7] = [
     "arrive",
     "receive",
     "decide",
@@ -30,19 +30,19 @@ pub const CHAIN: [&str; 7] = [
 ];
 /// The name of the time from the first byte of a request to the last byte of its reply, on the
 /// leader.
-pub const SERVER_E2E: &str = "server.e2e";
+pub(crate) const SERVER_E2E: &str = "server.e2e";
 /// The name of the time from the scheduled start of a request to its reply, at the client.
-pub const CLIENT_E2E: &str = "client.e2e";
+pub(crate) const CLIENT_E2E: &str = "client.e2e";
 /// The name of the time from when the client could have sent a request to when it did.
-pub const CLIENT_LAG: &str = "client.lag";
+pub(crate) const CLIENT_LAG: &str = "client.lag";
 /// The name of the part of a request's round trip that was spent outside the server.
-pub const CLIENT_OUTSIDE: &str = "client.outside";
+pub(crate) const CLIENT_OUTSIDE: &str = "client.outside";
 /// The name of the time from the scheduled start of a cross-group chain to its end.
-pub const CLIENT_CHAIN: &str = "client.chain";
+pub(crate) const CLIENT_CHAIN: &str = "client.chain";
 /// The name of the duration of a turn of a core's event loop.
-pub const TURN: &str = "turn";
+pub(crate) const TURN: &str = "turn";
 /// The name of the delay of a timer that should fire every millisecond.
-pub const HICCUP: &str = "hiccup";
+pub(crate) const HICCUP: &str = "hiccup";
 
 /// The largest number of histograms in one reply.
 const NAMES_MAX: usize = 1024;
@@ -50,7 +50,7 @@ const NAMES_MAX: usize = 1024;
 const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
 
 /// Returns an empty histogram for latencies of up to an hour, with three significant digits.
-pub fn latencies() -> Histogram<u64> {
+pub(crate) fn latencies() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("the bounds are valid")
 }
 
@@ -65,19 +65,19 @@ pub(crate) fn encode(histogram: &Histogram<u64>) -> String {
 
 /// Returns whether `count` samples are enough to report a quantile such as 0.99. At least five
 /// samples must lie above the quantile.
-pub fn are_enough(count: u64, quantile: f64) -> bool {
+pub(crate) fn are_enough(count: u64, quantile: f64) -> bool {
     count as f64 >= (5.0 / (1.0 - quantile)).round()
 }
 
 /// Latency histograms by name.
 #[derive(Clone, Debug, Default)]
-pub struct Stages {
+pub(crate) struct Stages {
     by_name: BTreeMap<String, Histogram<u64>>,
 }
 
 impl Stages {
     /// Parses a server's reply to a request for its histograms.
-    pub fn parse(mut bytes: &[u8]) -> Result<Self, ProtocolFault> {
+    pub(crate) fn parse(mut bytes: &[u8]) -> Result<Self, ProtocolFault> {
         let mut stages = Self::default();
         for _ in 0..NAMES_MAX {
             if bytes.is_empty() {
@@ -97,7 +97,7 @@ impl Stages {
     }
 
     /// Merges a histogram into the one with this name.
-    pub fn add(&mut self, name: &str, histogram: &Histogram<u64>) {
+    pub(crate) fn add(&mut self, name: &str, histogram: &Histogram<u64>) {
         let merged = self.by_name.entry(name.to_owned()).or_insert_with(|| {
             let mut empty = Histogram::new_from(histogram);
             empty.auto(true);
@@ -107,7 +107,7 @@ impl Stages {
     }
 
     /// Merges every histogram of `other` into the one with the same name.
-    pub fn merge(&mut self, other: &Stages) {
+    pub(crate) fn merge(&mut self, other: &Stages) {
         for (name, histogram) in &other.by_name {
             self.add(name, histogram);
         }
@@ -116,7 +116,7 @@ impl Stages {
     /// Subtracts an earlier reading of the same servers, leaving the values that were recorded
     /// since. If a server has restarted in between, the subtraction can fail, and that histogram
     /// stays unchanged.
-    pub fn since(mut self, earlier: &Stages) -> Stages {
+    pub(crate) fn since(mut self, earlier: &Stages) -> Stages {
         for (name, histogram) in &mut self.by_name {
             if let Some(before) = earlier.by_name.get(name) {
                 let mut rest = histogram.clone();
@@ -130,12 +130,12 @@ impl Stages {
     }
 
     /// Returns the histogram with this name.
-    pub fn get(&self, name: &str) -> Option<&Histogram<u64>> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Histogram<u64>> {
         self.by_name.get(name)
     }
 
     /// Iterates over all histograms: first those of `CHAIN` in its order, then the others by name.
-    pub fn ordered(&self) -> impl Iterator<Item = (&str, &Histogram<u64>)> {
+    pub(crate) fn ordered(&self) -> impl Iterator<Item = (&str, &Histogram<u64>)> {
         let chain = CHAIN
             .iter()
             .filter_map(|name| Some((*name, self.by_name.get(*name)?)));
@@ -148,7 +148,7 @@ impl Stages {
 
     /// Returns the percentage of `server.e2e` that no stage of `CHAIN` accounts for, which is
     /// negative if stages overlap. Returns `None` if `server.e2e` or all stages are missing.
-    pub fn unaccounted_pct(&self) -> Option<f64> {
+    pub(crate) fn unaccounted_pct(&self) -> Option<f64> {
         let total = sum(self.get(SERVER_E2E)?);
         let parts: Vec<f64> = CHAIN
             .iter()

@@ -20,7 +20,7 @@ impl Trend {
     /// Compares the first and the last sixth of the transfer counts per second. Returns `None` for
     /// fewer than twelve seconds, or if the first rate is zero.
     #[must_use]
-    pub fn of(by_second: &[u64]) -> Option<Self> {
+    pub(crate) fn of(by_second: &[u64]) -> Option<Self> {
         let seconds = by_second.len() / 6;
         if seconds < 2 {
             return None;

@@ -91,7 +91,7 @@ pub enum Finding {
 
 impl Correctness {
     /// Returns whether the verification found no error.
-    pub fn is_right(&self) -> bool {
+    pub(crate) fn is_right(&self) -> bool {
         self.conservation
             && self.replica_digests_equal
             && self.duplicates == 0

@@ -42,7 +42,7 @@ impl Status {
     /// {"durability":"fsync","counters":{"fsyncs":9},"groups":[
     ///   {"group":0,"role":"leader","leader":1,"term":1,"commit":9,"applied":9,"digest":"c0ffee"}]}
     /// ```
-    pub fn parse(json: &[u8]) -> Result<Self, ProtocolFault> {
+    pub(crate) fn parse(json: &[u8]) -> Result<Self, ProtocolFault> {
         let value: Value =
             serde_json::from_slice(json).map_err(|_| ProtocolFault::Status("form"))?;
         let mut status = Self {
@@ -71,7 +71,7 @@ impl Status {
     }
 
     /// Returns the value of the first of these counters that the server has.
-    pub fn counter(&self, names: &[&str]) -> Option<u64> {
+    pub(crate) fn counter(&self, names: &[&str]) -> Option<u64> {
         names
             .iter()
             .find_map(|name| self.counters.get(*name).copied())

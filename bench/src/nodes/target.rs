@@ -47,7 +47,7 @@ impl Target {
     }
 
     /// Returns the core that runs a group.
-    pub fn core_of(&self, group: u32) -> u32 {
+    pub(crate) fn core_of(&self, group: u32) -> u32 {
         let cores = u16::try_from(self.cores).expect("cores are at most 256");
         placement::core_of(group.into(), cores).into()
     }
@@ -66,12 +66,12 @@ impl Target {
     }
 
     /// Returns the index of the node with this id.
-    pub fn position(&self, id: u32) -> Option<usize> {
+    pub(crate) fn position(&self, id: u32) -> Option<usize> {
         self.nodes.iter().position(|node| node.id == id)
     }
 
     /// Returns the index of the next node, wrapping around after the last one.
-    pub fn next_node(&self, node: usize) -> usize {
+    pub(crate) fn next_node(&self, node: usize) -> usize {
         (node + 1) % self.nodes.len()
     }
 }

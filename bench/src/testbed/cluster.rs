@@ -120,7 +120,10 @@ impl Cluster {
     }
 
     /// Puts a relay between every two nodes. It must be called before the nodes are formatted.
-    pub fn link(&mut self, round_trip_ms: impl Fn(usize, usize) -> f64) -> Result<(), BenchError> {
+    pub(crate) fn link(
+        &mut self,
+        round_trip_ms: impl Fn(usize, usize) -> f64,
+    ) -> Result<(), BenchError> {
         for from in 0..self.count() {
             for to in (0..self.count()).filter(|&to| to != from) {
                 let (base, delay) = (self.target.nodes[to].base, round_trip_ms(from, to));
@@ -327,7 +330,7 @@ impl Cluster {
     }
 
     /// Stops nodes with SIGTERM, as an operator does, and waits until they have exited.
-    pub fn stop(&mut self, nodes: &[usize]) -> Result<(), BenchError> {
+    pub(crate) fn stop(&mut self, nodes: &[usize]) -> Result<(), BenchError> {
         self.end(nodes, Signal::TERM)
     }
 
@@ -362,7 +365,7 @@ impl Cluster {
     }
 
     /// Returns true if a node has exited by itself. From then on it counts as stopped.
-    pub fn has_ended(&mut self, node: usize) -> bool {
+    pub(crate) fn has_ended(&mut self, node: usize) -> bool {
         let has_ended = |process: &mut Process| !matches!(process.child.try_wait(), Ok(None));
         self.processes[node].take_if(has_ended).is_some()
     }
@@ -469,7 +472,7 @@ pub fn unique_cluster(clock: Clock) -> u64 {
 
 /// Makes a temporary folder in `parent`. The default is the system's temporary folder, or
 /// `/var/tmp` if the system's is in memory, where no write would be durable.
-pub fn make_folder(parent: Option<&Path>) -> Result<TempDir, BenchError> {
+pub(crate) fn make_folder(parent: Option<&Path>) -> Result<TempDir, BenchError> {
     let (system, on_disk) = (std::env::temp_dir(), Path::new("/var/tmp"));
     let is_in_memory = |folder| Disk::under(folder).ok().map(|disk| disk.in_memory());
     let parent = parent.unwrap_or_else(|| match (is_in_memory(&system), is_in_memory(on_disk)) {

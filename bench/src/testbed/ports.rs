@@ -86,12 +86,12 @@ fn first_port(position: u32, count: u16) -> Option<u16> {
 }
 
 /// Returns an address that is free now, without reserving it.
-pub fn free_address() -> Result<SocketAddr, BenchError> {
+pub(crate) fn free_address() -> Result<SocketAddr, BenchError> {
     Ok(loopback(free_ports(1)?.0))
 }
 
 /// Returns `count` addresses that are free now, without reserving them.
-pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BenchError> {
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BenchError> {
     (0..count).map(|_| free_address()).collect()
 }
 

@@ -66,7 +66,7 @@ impl Drop for Process {
 }
 
 /// Runs a command to its end, and returns its output.
-pub fn output(command: &mut Command) -> Result<Output, BenchError> {
+pub(crate) fn output(command: &mut Command) -> Result<Output, BenchError> {
     let output = command.stdin(Stdio::null()).output();
     output.map_err(cannot_run(command))
 }

@@ -6,7 +6,6 @@
 use crate::basics::error::BenchError;
 use crate::basics::host::Disk;
 use crate::basics::options::Options;
-use crate::basics::progress::Phase;
 use crate::nodes::access::{Access, Certify, Keys};
 use crate::nodes::target::Target;
 use crate::testbed;
@@ -23,7 +22,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Formats and starts the replicas. It does not wait until they listen or have leaders.
-    pub fn start(options: &Options, cluster: u64) -> Result<Self, BenchError> {
+    pub(crate) fn start(options: &Options, cluster: u64) -> Result<Self, BenchError> {
         Self::start_with(options, cluster, None, &[])
     }
 
@@ -58,7 +57,7 @@ impl Cluster {
     }
 
     /// Returns the addresses of the replicas.
-    pub fn target(&self) -> &Target {
+    pub(crate) fn target(&self) -> &Target {
         &self.target
     }
 
@@ -72,22 +71,17 @@ impl Cluster {
     }
 
     /// Returns the disk that holds the cluster's folder.
-    pub fn disk(&self) -> &Disk {
+    pub(crate) fn disk(&self) -> &Disk {
         &self.disk
     }
 
-    /// Returns an error if one of the processes has exited.
-    pub fn check(&mut self, during: Phase) -> Result<(), BenchError> {
-        self.nodes.check(during)
-    }
-
     /// Returns the end of each replica's stderr, which often explains an error.
-    pub fn stderr(&self) -> String {
+    pub(crate) fn stderr(&self) -> String {
         self.nodes.stderr()
     }
 
     /// Stops the processes, waits for them, and removes the folder.
-    pub fn stop(self) -> Result<(), BenchError> {
+    pub(crate) fn stop(self) -> Result<(), BenchError> {
         self.nodes.close()
     }
 }

@@ -102,56 +102,14 @@ impl std::fmt::Debug for Extras<'_> {
 /// Fails if the run could not be completed. A completed run with a wrong result is not an error; it
 /// returns a report that has not passed.
 pub fn run(options: &Options, progress: &mut dyn Progress) -> Result<Report, BenchError> {
-    run_with(options, None, None, progress)
+    Ok(run_in_detail(options, Extras::default(), progress)?.report)
 }
 
-/// Runs the benchmark as `run` does, with TLS on all connections. `certify` makes the certificates.
+/// Runs the benchmark with any combination of the optional features, and returns the report with its
+/// details.
 ///
 /// # Errors
-/// Fails as `run` does, or if `certify` fails.
-pub fn run_secured(
-    options: &Options,
-    certify: Certify,
-    progress: &mut dyn Progress,
-) -> Result<Report, BenchError> {
-    run_with(options, Some(certify), None, progress)
-}
-
-/// Runs the benchmark, with TLS if `certify` is given. If `scrape` is given, it also reads the
-/// metrics of every replica at that interval.
-///
-/// # Errors
-/// Fails as `run_secured` does, or if metrics cannot be read.
-pub fn run_with(
-    options: &Options,
-    certify: Option<Certify>,
-    scrape: Option<Duration>,
-    progress: &mut dyn Progress,
-) -> Result<Report, BenchError> {
-    let extras = Extras {
-        certify,
-        scrape,
-        ..Extras::default()
-    };
-    run_with_extras(options, extras, progress)
-}
-
-/// Runs the benchmark with any combination of the optional features.
-///
-/// # Errors
-/// Fails as `run_with` does.
-pub fn run_with_extras(
-    options: &Options,
-    extras: Extras,
-    progress: &mut dyn Progress,
-) -> Result<Report, BenchError> {
-    Ok(run_in_detail(options, extras, progress)?.report)
-}
-
-/// Runs the benchmark as `run_with_extras` does, and returns the report with its details.
-///
-/// # Errors
-/// Fails as `run_with` does, or if the backup does not catch up after the load.
+/// Fails as `run` does, if an optional feature fails, or if the backup does not catch up after the load.
 pub fn run_in_detail(
     options: &Options,
     extras: Extras,

@@ -171,7 +171,7 @@ fn search(
 
 impl Sweep {
     /// Returns the result in one sentence.
-    pub fn verdict(&self) -> String {
+    pub(crate) fn verdict(&self) -> String {
         let goal = duration(self.p99_goal_ns);
         match self.best_tx_per_s {
             _ if !self.passed => "FAILED: a run did not pass its verification".to_owned(),

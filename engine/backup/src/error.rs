@@ -32,7 +32,7 @@ pub enum ObjectError {
 impl ObjectError {
     /// Returns the error for a damaged object.
     #[must_use]
-    pub fn damaged(name: &str, cause: impl ToString) -> Self {
+    pub(crate) fn damaged(name: &str, cause: impl ToString) -> Self {
         let (name, cause) = (name.to_owned(), cause.to_string());
         Self::Damaged { name, cause }
     }
@@ -44,7 +44,7 @@ impl ObjectError {
 
     /// Returns the error for a request about the object `name` that failed.
     #[must_use]
-    pub fn of_task(name: &str, source: StoreError) -> Self {
+    pub(crate) fn of_task(name: &str, source: StoreError) -> Self {
         let name = name.to_owned();
         match source {
             StoreError::NotFound => Self::Missing(name),
@@ -54,7 +54,7 @@ impl ObjectError {
 
     /// Returns the error for a job of the cold tier that failed on the object `name`.
     #[must_use]
-    pub fn of_job(name: &str, error: JobError) -> Self {
+    pub(crate) fn of_job(name: &str, error: JobError) -> Self {
         match error {
             JobError::Store(source) => Self::of_task(name, source),
             JobError::Object { name, error } => Self::damaged(&name, error),

@@ -33,7 +33,7 @@ pub mod mutants;
 
 pub mod name;
 
-pub mod object;
+mod object;
 
 pub mod old_history;
 pub mod ownership;

@@ -96,7 +96,7 @@ impl Moment {
 
     /// Validates the content of a restore point's object, and returns the rkyv archive within it.
     #[must_use]
-    pub fn access(content: &[u8]) -> Option<&ArchivedMoment> {
+    pub(crate) fn access(content: &[u8]) -> Option<&ArchivedMoment> {
         let (splits, archive) = parts(content)?;
         let restore_point = rkyv::access::<ArchivedMoment, Failure>(archive).ok()?;
         let founding = restore_point.marks.len().saturating_sub(splits.len()) as u64;
@@ -155,7 +155,7 @@ impl StoredMoment {
 
     /// Returns the rkyv archive. Each call validates it again, so callers should keep the result.
     #[must_use]
-    pub fn archive(&self) -> &ArchivedMoment {
+    pub(crate) fn archive(&self) -> &ArchivedMoment {
         Moment::access(&self.0).expect("it was validated")
     }
 

@@ -21,7 +21,7 @@ use crate::runner::Store;
 const READS_BACK_MAX: usize = 4;
 
 /// The maximum bytes of an object's content.
-pub const CONTENT_BYTES_MAX: u64 = cold::limits::SEGMENT_BYTES_MAX;
+pub(crate) const CONTENT_BYTES_MAX: u64 = cold::limits::SEGMENT_BYTES_MAX;
 
 /// Returns the error for a failed request about the object `name`. If the store's answer does not match
 /// the request, the object may still be intact, so the store counts as unavailable.
@@ -112,7 +112,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
-    pub async fn get(&self, name: &str) -> Result<Vec<u8>, ObjectError> {
+    pub(crate) async fn get(&self, name: &str) -> Result<Vec<u8>, ObjectError> {
         let content = self
             .port
             .download(&self.stored_name(name), None, Depth::Keep)
@@ -126,7 +126,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store fails.
-    pub async fn check_without_keys(&self, name: &str) -> Result<(), ObjectError> {
+    pub(crate) async fn check_without_keys(&self, name: &str) -> Result<(), ObjectError> {
         let checked = self
             .port
             .download(&self.stored_name(name), None, Depth::WithoutKeys)
@@ -158,7 +158,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the store fails.
-    pub async fn list(
+    pub(crate) async fn list(
         &self,
         prefix: &str,
         after: &str,
@@ -208,7 +208,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the store fails.
-    pub async fn missing(
+    pub(crate) async fn missing(
         &self,
         prefix: &str,
         names: &BTreeSet<String>,

@@ -55,7 +55,7 @@ pub async fn put(
 ///
 /// # Errors
 /// Fails if the store or `visit` fails.
-pub async fn each_page(
+pub(crate) async fn each_page(
     store: &Store,
     group: u64,
     mut visit: impl AsyncFnMut(&[cold::store::Listed]) -> Result<(), ObjectError>,

@@ -20,7 +20,7 @@ use crate::runner::Store;
 pub const OWNER: &str = "owner";
 
 /// The advice for a cluster that cannot go on with its store, which may have the only copy of old rows.
-pub const NEW_PREFIX: &str = "start all nodes with a new, empty prefix or folder in --cold. If the nodes have run \
+pub(crate) const NEW_PREFIX: &str = "start all nodes with a new, empty prefix or folder in --cold. If the nodes have run \
     with --cold-disk or were restored in place, name the store that has their old history in --cold-previous, and \
     keep it until the cluster is healthy";
 
@@ -166,7 +166,7 @@ async fn open(store: &Store, segment: Segment) -> Result<SegmentReader<Vec<u8>>,
 ///
 /// # Errors
 /// Fails if the segment cannot be read, or does not hold this index.
-pub async fn stored_entry(
+pub(crate) async fn stored_entry(
     store: &Store,
     segment: Segment,
     index: u64,

@@ -39,7 +39,7 @@ impl<Q, A> Default for Port<Q, A> {
 
 impl<Q, A> Port<Q, A> {
     /// Queues a request and waits for its answer.
-    pub async fn ask(&self, request: Q) -> A {
+    pub(crate) async fn ask(&self, request: Q) -> A {
         self.0.send(request).await
     }
 
@@ -97,7 +97,7 @@ impl Store {
 
     /// Returns the time of the current poll in nanoseconds since the Unix epoch.
     #[must_use]
-    pub fn wall(&self) -> u64 {
+    pub(crate) fn wall(&self) -> u64 {
         self.wall.get()
     }
 

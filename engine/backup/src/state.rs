@@ -102,7 +102,7 @@ impl State {
 
     /// Validates the content of a stored snapshot's object, and returns the rkyv archive within it.
     #[must_use]
-    pub fn access(content: &[u8]) -> Option<&ArchivedState> {
+    pub(crate) fn access(content: &[u8]) -> Option<&ArchivedState> {
         let state = rkyv::access::<ArchivedState, Failure>(content.strip_prefix(MAGIC)?).ok()?;
         let adds_up = |file: &ArchivedFile| {
             let sizes = file.blocks.iter().map(|block| block.bytes.to_native());

@@ -40,7 +40,7 @@ pub type Files = Port<(Name, u64, usize), Option<Bytes>>;
 /// The reason why a snapshot was not stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum UploadError {
+pub(crate) enum UploadError {
     /// A file on the leader's disk cannot be read, or does not match its hash.
     #[error("the file {0} is damaged or cannot be read on this node")]
     File(Name),
@@ -52,7 +52,7 @@ pub enum UploadError {
 /// A snapshot that is to be stored.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct StateUpload {
+pub(crate) struct StateUpload {
     /// The cluster's number.
     pub cluster: u64,
     /// The list of the leader's files.
@@ -66,7 +66,7 @@ pub struct StateUpload {
 impl StateUpload {
     /// Creates the first attempt to store a snapshot.
     #[must_use]
-    pub const fn new(cluster: u64, manifest: Manifest, time: u64) -> Self {
+    pub(crate) const fn new(cluster: u64, manifest: Manifest, time: u64) -> Self {
         Self {
             cluster,
             manifest,
@@ -81,7 +81,7 @@ impl StateUpload {
 ///
 /// # Errors
 /// Fails if the store fails or a file is damaged. It can be repeated at any time.
-pub async fn store_state(
+pub(crate) async fn store_state(
     store: &Store,
     files: &Files,
     upload: &mut StateUpload,

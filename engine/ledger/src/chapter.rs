@@ -53,7 +53,7 @@ use crate::records::transfer::TransferFlags;
 pub(crate) const MAGIC: [u8; 8] = *b"QLCHAPTR";
 
 /// The format version of a chapter with packed rows.
-pub const CHAPTER_VERSION: u32 = 2;
+pub(crate) const CHAPTER_VERSION: u32 = 2;
 
 /// The format version of a chapter with unpacked rows, or of a full index in one file.
 pub(crate) const CHAPTER_VERSION_PLAIN: u32 = 1;

@@ -99,7 +99,7 @@ crate::operations!(define);
 
 /// The reason why a request is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InstructionError {
+pub(crate) enum InstructionError {
     /// No operation has this number.
     #[error("the ledger has no operation {0}")]
     UnknownOperation(u8),

@@ -17,7 +17,7 @@
 //! `tables`, `execute`, `query`, `replay`, `persist`. The table of operations and the state machine are
 //! on top.
 
-pub mod chapter;
+mod chapter;
 #[cfg(test)]
 #[path = "../tests/commands.rs"]
 mod commands;
@@ -48,7 +48,6 @@ pub use crate::records::{
     selection, status, transaction, transfer,
 };
 pub use crate::records::{detail_lookup, directory, lost_rows, pieces, value_dates};
-pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;
 pub use crate::volumes::inventory;

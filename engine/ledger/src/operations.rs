@@ -118,10 +118,13 @@ pub mod records {
     pub use crate::records::amendment::Amendment;
     pub use crate::records::change::{Change, ChangeEvent, ChangeEventsFilter, ChangesFilter};
     pub use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
-    pub use crate::records::detail_lookup::{DETAIL_KEYS_MAX, DetailKey, DetailPart};
+    pub(crate) use crate::records::detail_lookup::DETAIL_KEYS_MAX;
+    pub use crate::records::detail_lookup::{DetailKey, DetailPart};
     pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
-    pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
-    pub use crate::records::lost_rows::{LOSSES_MAX, LostRows};
+    pub(crate) use crate::records::limits::RAISES_MAX;
+    pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX};
+    pub(crate) use crate::records::lost_rows::LOSSES_MAX;
+    pub use crate::records::lost_rows::LostRows;
     pub(crate) use crate::records::mark::BarrierBody;
     pub use crate::records::mark::{Marked, Marks};
     pub use crate::records::payment::{PaymentPart, PaymentTrace};

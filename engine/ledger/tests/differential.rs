@@ -400,7 +400,6 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
     let late = random.once_in(8);
     let limits = limits(&mut random, events);
     let accounts = 6 + random.below(20);
-    let imported = 1_000_000_000;
     let order = random.one_of(&[IdOrder::Rising, IdOrder::Random, IdOrder::TwoStreams]);
     let mut outcome = Ended {
         random,
@@ -409,7 +408,7 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
         order,
         recent: Vec::new(),
         limits: Vec::new(),
-        imported,
+        imported: 1_000_000_000,
     };
     let mut world = World::new(limits);
     world.twin = Twin::new(limits, seed);

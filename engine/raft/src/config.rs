@@ -80,7 +80,7 @@ impl Config {
     }
 
     /// Checks that all limits are positive.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let limits = [
             self.election_timeout,
             self.max_inflight_messages as u64,

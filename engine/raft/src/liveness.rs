@@ -87,21 +87,15 @@ impl Liveness {
 
     /// Returns the grace period that was last set for a node.
     #[must_use]
-    pub fn grace(&self, node: NodeId) -> Grace {
+    pub(crate) fn grace(&self, node: NodeId) -> Grace {
         self.find(node)
             .map_or(Grace::default(), |at| self.nodes[at].grace)
     }
 
     /// Returns when the node was last heard from.
     #[must_use]
-    pub fn last_heard(&self, node: NodeId) -> Option<Time> {
+    pub(crate) fn last_heard(&self, node: NodeId) -> Option<Time> {
         self.find(node).ok().map(|at| self.nodes[at].at)
-    }
-
-    /// Returns the node's last known incarnation.
-    #[must_use]
-    pub fn incarnation(&self, node: NodeId) -> Option<u64> {
-        self.find(node).ok().map(|at| self.nodes[at].incarnation)
     }
 
     /// Returns whether the node has not been heard from in the last `timeout` nanoseconds.
@@ -131,6 +125,6 @@ mod tests {
         assert!(!liveness.is_silent(NodeId(2), Time(104), 100));
         assert!(liveness.is_silent(NodeId(2), Time(105), 100));
         assert!(liveness.heard(NodeId(2), 2, Time(200)));
-        assert_eq!(liveness.incarnation(NodeId(2)), Some(2));
+        assert!(!liveness.heard(NodeId(2), 2, Time(201)));
     }
 }

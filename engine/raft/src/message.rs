@@ -16,7 +16,7 @@ use crate::rare::Rare;
 
 /// The maximum number of term runs (consecutive entries of one term) in an `Append`. Further
 /// entries go into the next message.
-pub const RUNS_MAX: usize = 2;
+pub(crate) const RUNS_MAX: usize = 2;
 /// The largest plausible term or index. No group reaches it in a thousand years, so messages with
 /// larger numbers are ignored.
 pub const NUMBER_MAX: u64 = (1 << 62) - 1;
@@ -47,7 +47,7 @@ impl Message {
     /// Returns whether the message's terms and indexes are ones that a real group can reach.
     #[must_use]
     #[inline]
-    pub fn is_plausible(&self) -> bool {
+    pub(crate) fn is_plausible(&self) -> bool {
         // `NUMBER_MAX` is a bit mask, so all numbers are within it exactly if their bitwise OR is.
         const { assert!((NUMBER_MAX + 1).is_power_of_two()) };
         let entry = |id: &EntryId| id.term.0 | id.index.0;
@@ -214,7 +214,7 @@ impl Append {
     /// The runs must describe exactly the entries, with terms that increase from `prev.term` and do
     /// not exceed `term`. The configurations must lie among the entries.
     #[must_use]
-    pub fn makes_sense(&self, term: Term) -> bool {
+    pub(crate) fn makes_sense(&self, term: Term) -> bool {
         let runs = self.runs.as_slice();
         if self.last <= self.prev.index {
             return self.last == self.prev.index
@@ -261,7 +261,7 @@ impl Runs {
 
     /// Returns whether the list has `RUNS_MAX` runs, so that no more can be added.
     #[must_use]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         usize::from(self.len) == RUNS_MAX
     }
 
@@ -291,11 +291,5 @@ impl Runs {
                 .min(last);
             (start <= end).then_some((start..=end, run.term))
         })
-    }
-
-    /// Returns the term of the last run.
-    #[must_use]
-    pub fn last_term(&self) -> Option<Term> {
-        self.as_slice().last().map(|run| run.term)
     }
 }

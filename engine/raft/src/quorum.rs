@@ -124,7 +124,7 @@ impl Quorum {
 
     /// Returns the number of answers that a quorum read needs.
     #[must_use]
-    pub fn read(self) -> usize {
+    pub(crate) fn read(self) -> usize {
         usize::from(self.read)
     }
 
@@ -132,7 +132,7 @@ impl Quorum {
     /// consensus. `overlap` describes the two sets of voters. Every election quorum of either
     /// configuration must intersect every commit quorum and election quorum of the other.
     #[must_use]
-    pub fn compatible(self, next: Self, overlap: Overlap) -> bool {
+    pub(crate) fn compatible(self, next: Self, overlap: Overlap) -> bool {
         overlap.meet(self.election(), next.commit())
             && overlap.meet(self.commit(), next.election())
             && overlap.meet(self.election(), next.election())
@@ -141,7 +141,7 @@ impl Quorum {
 
 /// The sizes of the intersection and the differences of two sets of voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Overlap {
+pub(crate) struct Overlap {
     /// The number of voters that are only in the first set.
     pub first_only: usize,
     /// The number of voters that are only in the second set.
@@ -155,7 +155,7 @@ impl Overlap {
     /// choice of `second` voters from the second. The result is exact, because it tests the worst
     /// case, in which both sides use as few common voters as possible.
     #[must_use]
-    pub fn meet(self, first: usize, second: usize) -> bool {
+    pub(crate) fn meet(self, first: usize, second: usize) -> bool {
         let first = first.saturating_sub(self.first_only);
         let second = second.saturating_sub(self.second_only);
         first + second > self.common

@@ -24,7 +24,7 @@ impl<T> Rare<T> {
     /// Returns whether the list has no elements.
     #[must_use]
     #[inline]
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
@@ -50,7 +50,7 @@ impl<T> Rare<T> {
 
     /// Removes all elements and frees the allocation.
     #[inline]
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.0 = None;
     }
 }

@@ -189,7 +189,7 @@ impl Raft {
 
     /// Returns the target of the leadership transfer in progress, if there is one.
     #[must_use]
-    pub fn transferring_to(&self) -> Option<NodeId> {
+    pub(crate) fn transferring_to(&self) -> Option<NodeId> {
         self.leader_state
             .as_deref()?
             .transfer

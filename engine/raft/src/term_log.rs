@@ -38,7 +38,7 @@ pub enum LogError {
 impl TermLog {
     /// Creates a log that starts after `snapshot` and ends at `last`. `runs` gives the term and the
     /// first index of each run.
-    pub fn new(snapshot: EntryId, runs: &[EntryId], last: Index) -> Result<Self, LogError> {
+    pub(crate) fn new(snapshot: EntryId, runs: &[EntryId], last: Index) -> Result<Self, LogError> {
         let mut expected = snapshot;
         for (at, run) in runs.iter().enumerate() {
             let begins = if at == 0 {
@@ -122,7 +122,7 @@ impl TermLog {
     /// Returns the first index of the run that contains `index`, which must be in the log. The
     /// snapshot's last entry counts as a run of its own.
     #[must_use]
-    pub fn run_begins(&self, index: Index) -> Index {
+    pub(crate) fn run_begins(&self, index: Index) -> Index {
         if index >= self.run_first {
             return self.run_first;
         }
@@ -201,7 +201,7 @@ impl TermLog {
     /// term than `runs` gives. Returns `None` if the log has them all. `first` must be at most one
     /// past the end of the log.
     #[must_use]
-    pub fn first_missing(&self, first: Index, last: Index, runs: &Runs) -> Option<Index> {
+    pub(crate) fn first_missing(&self, first: Index, last: Index, runs: &Runs) -> Option<Index> {
         for (range, term) in runs.spans(first, last) {
             let mut index = *range.start();
             while index <= *range.end() {
@@ -228,7 +228,7 @@ impl TermLog {
     /// point where two logs could match. With this hint, each rejected `Append` skips an entire
     /// term (Raft paper, end of section 5.3).
     #[must_use]
-    pub fn last_not_after(&self, index: Index, term: Term) -> EntryId {
+    pub(crate) fn last_not_after(&self, index: Index, term: Term) -> EntryId {
         let mut index = index.min(self.last);
         while index > self.snapshot.index {
             let run = self.runs[self.run_of(index)];
@@ -247,7 +247,7 @@ impl TermLog {
     /// early if one message cannot describe them all, and returns the last index described.
     #[must_use]
     #[inline]
-    pub fn describe(&self, first: Index, last: Index, runs: &mut Runs) -> Index {
+    pub(crate) fn describe(&self, first: Index, last: Index, runs: &mut Runs) -> Index {
         runs.clear();
         if first >= self.run_first {
             runs.push(EntryId {

@@ -45,7 +45,7 @@ use crate::quorum::Quorum;
 use crate::target::{Sizes, Target};
 
 /// The most configurations one `Append` may carry.
-pub const CONFIGURATIONS_MAX: usize = 64;
+pub(crate) const CONFIGURATIONS_MAX: usize = 64;
 
 /// The reason why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

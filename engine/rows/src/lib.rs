@@ -40,7 +40,7 @@ pub const HEADER_BYTES: usize = WORDS + ROW_BYTES;
 pub const SLACK: usize = WORD_BYTES;
 
 /// The number of 8-byte words in a row.
-pub const WORDS: usize = ROW_BYTES / WORD_BYTES;
+pub(crate) const WORDS: usize = ROW_BYTES / WORD_BYTES;
 
 const WORD_BYTES: usize = size_of::<u64>();
 

@@ -113,7 +113,7 @@ impl Field {
     }
 
     /// Sets the field to zero in a transfer, if it is one of the fields of user data.
-    pub const fn erase(self, facts: &mut Facts) {
+    pub(crate) const fn erase(self, facts: &mut Facts) {
         match self {
             Self::UserData128 => facts.user_data_128 = 0,
             Self::UserData64 => facts.user_data_64 = 0,

@@ -3,7 +3,7 @@
 /// The maximum size of a file in bytes.
 pub const TEXT_BYTES_MAX: usize = 256 << 10;
 /// The maximum size of a compiled policy in bytes. Together with the file, it fits into one request.
-pub const POLICY_BYTES_MAX: usize = 640 << 10;
+pub(crate) const POLICY_BYTES_MAX: usize = 640 << 10;
 
 /// The maximum number of rules in a file.
 pub const RULES_MAX: usize = 512;
@@ -21,12 +21,12 @@ pub const TOTAL_MAX: u128 = (1 << 96) - 2;
 /// The number of steps into which the window of a rolling sum is divided.
 pub const ROLLING_STEPS: u32 = 30;
 /// The shortest and the longest rolling sum in seconds, which are five minutes and ten years.
-pub const ROLLING_SECONDS: std::ops::RangeInclusive<u32> = 300..=3_653 * 86_400;
+pub(crate) const ROLLING_SECONDS: std::ops::RangeInclusive<u32> = 300..=3_653 * 86_400;
 
 /// The number of approvers who must sign a version of the rules.
 pub const SIGNATURES_NEEDED: usize = 2;
 /// The minimum number of approvers. One is spare, because the rules could never be changed again if
 /// too few keys were left.
-pub const APPROVERS_MIN: usize = SIGNATURES_NEEDED + 1;
+pub(crate) const APPROVERS_MIN: usize = SIGNATURES_NEEDED + 1;
 /// The maximum number of approvers, and of signatures on a version of the rules.
 pub const APPROVERS_MAX: usize = 32;

@@ -11,11 +11,11 @@ pub struct Numbers(Vec<(u32, u32)>);
 
 impl Numbers {
     /// The empty set.
-    pub const NONE: Self = Self(Vec::new());
+    pub(crate) const NONE: Self = Self(Vec::new());
 
     /// Returns the set of all numbers.
     #[must_use]
-    pub fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Self(vec![(0, u32::MAX)])
     }
 

@@ -311,7 +311,7 @@ impl Rule {
 
     /// Returns the rule's enforced limit on a customer's sum, and the threshold above which a sum is
     /// reported. Either may be absent.
-    pub fn totals(&self) -> impl Iterator<Item = &Total> {
+    pub(crate) fn totals(&self) -> impl Iterator<Item = &Total> {
         let reported = match &self.report {
             Some(Report::Above(total)) => Some(total),
             _ => None,

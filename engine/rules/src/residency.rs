@@ -151,7 +151,7 @@ impl Network {
 
     /// Returns whether the network has this address.
     #[must_use]
-    pub fn contains(&self, address: IpAddr) -> bool {
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
         (bits(address) ^ self.first).unbounded_shr(self.host_bits.into()) == 0
     }
 }

@@ -38,12 +38,6 @@ impl Right {
         ("mark", Self::Mark),
         ("unmark", Self::Unmark),
     ];
-
-    /// Returns the right's name in a file.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        Self::ALL[self as usize].0
-    }
 }
 
 /// The rights of one client.

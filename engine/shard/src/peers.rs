@@ -10,8 +10,8 @@
 //! - On one connection, envelopes arrive in order or not at all. Messages that were lost with a
 //!   connection are sent again on the next one.
 
-pub mod balance;
-pub mod catch_up;
+pub(crate) mod balance;
+pub(crate) mod catch_up;
 pub(crate) mod clock_exchange;
 pub(crate) mod cluster;
 pub(crate) mod cluster_time;
@@ -50,7 +50,7 @@ const FAILURES_NS: u64 = 15_000_000_000;
 
 /// A core of another node: the connection to it, and what is known about it.
 #[derive(Debug)]
-pub struct Peer {
+pub(crate) struct Peer {
     /// The id of the node.
     pub node: NodeId,
     /// The peer's core. Until its node has connected, this is `None`, and this one peer represents the
@@ -112,7 +112,7 @@ pub struct Peer {
 
 /// All peers of one shard. Those of one node are adjacent.
 #[derive(Debug)]
-pub struct Peers {
+pub(crate) struct Peers {
     peers: Vec<Peer>,
     /// True once any node has had more than one peer.
     has_further: bool,
@@ -121,7 +121,7 @@ pub struct Peers {
 impl Peers {
     /// Creates a peer without a connection for each of these nodes.
     #[must_use]
-    pub fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
+    pub(crate) fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
         let peers = nodes
             .map(|node| Peer {
                 node,
@@ -244,19 +244,14 @@ impl Peers {
         }
     }
 
-    /// Returns the first peer on a node for modification.
-    pub fn get_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
-        self.peers.iter_mut().find(|peer| peer.node == node)
-    }
-
     /// Returns the first peer on a node.
     #[must_use]
-    pub fn get(&self, node: NodeId) -> Option<&Peer> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.node == node)
     }
 
     /// Returns the peer to which this connection belongs.
-    pub fn by_connection(&mut self, connection: ConnectionId) -> Option<&mut Peer> {
+    pub(crate) fn by_connection(&mut self, connection: ConnectionId) -> Option<&mut Peer> {
         self.peers
             .iter_mut()
             .find(|peer| peer.connection == Some(connection))
@@ -265,7 +260,7 @@ impl Peers {
     /// Returns whether the node could take over a leadership, has a stable link, and has been alive
     /// for at least `steady` nanoseconds.
     #[must_use]
-    pub fn is_steady(&self, node: NodeId, now: Time, steady: u64) -> bool {
+    pub(crate) fn is_steady(&self, node: NodeId, now: Time, steady: u64) -> bool {
         let steady = |peer: &Peer| {
             peer.is_reachable() && now.since(peer.alive_since) >= steady && !peer.is_unsteady(now)
         };
@@ -286,12 +281,12 @@ impl Peers {
     }
 
     /// Iterates over all peers for modification.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.peers.iter_mut()
     }
 
     /// Iterates over all peers.
-    pub fn iter(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Peer> {
         self.peers.iter()
     }
 }
@@ -303,7 +298,7 @@ impl Peer {
 
     /// Records a new connection to the peer, and discards everything that was queued for the
     /// previous one.
-    pub fn opened(&mut self, connection: ConnectionId, incarnation: u64) {
+    pub(crate) fn opened(&mut self, connection: ConnectionId, incarnation: u64) {
         self.connection = Some(connection);
         if self.incarnation != incarnation {
             // The peer has restarted, so it may run another version and have another monotonic
@@ -324,20 +319,20 @@ impl Peer {
     /// Returns whether the peer could take over a leadership now. It must be connected and alive,
     /// have space in its log, and not be shutting down.
     #[must_use]
-    pub fn is_reachable(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         let is_leaving = self.fitness.unsteady_links == Fitness::LEAVING;
         self.connection.is_some() && self.alive && !self.is_failing && !self.is_full && !is_leaving
     }
 
     /// Returns whether the link to the peer has failed repeatedly in the last seconds.
     #[must_use]
-    pub fn is_unsteady(&self, now: Time) -> bool {
+    pub(crate) fn is_unsteady(&self, now: Time) -> bool {
         self.failures[FAILURES - 1].is_some_and(|at| now.since(at) < FAILURES_NS)
     }
 
     /// Records that the connection was lost or the peer was silent for too long. Further calls are
     /// ignored until the peer sends again.
-    pub fn failed(&mut self, now: Time) {
+    pub(crate) fn failed(&mut self, now: Time) {
         if !std::mem::replace(&mut self.is_failing, true) {
             self.failures.rotate_right(1);
             self.failures[0] = Some(now);
@@ -345,7 +340,7 @@ impl Peer {
     }
 
     /// Records that the connection was closed, and discards the queued envelopes.
-    pub fn closed(&mut self) {
+    pub(crate) fn closed(&mut self) {
         self.connection = None;
         self.outbox.clear();
         self.outbox_bytes = 0;
@@ -354,25 +349,25 @@ impl Peer {
 
     /// Returns whether no envelope waits to be sent.
     #[must_use]
-    pub fn is_clear(&self) -> bool {
+    pub(crate) fn is_clear(&self) -> bool {
         self.outbox.is_empty()
     }
 
     /// Returns the payload bytes of the envelopes that wait to be sent.
     #[must_use]
-    pub fn outbox_bytes(&self) -> usize {
+    pub(crate) fn outbox_bytes(&self) -> usize {
         self.outbox_bytes
     }
 
     /// Returns the shortest round-trip time of the last seconds, in nanoseconds. The minimum
     /// approximates the link's latency without queueing delays.
     #[must_use]
-    pub const fn round_trip(&self) -> Option<u64> {
+    pub(crate) const fn round_trip(&self) -> Option<u64> {
         self.round_trip.shortest()
     }
 
     /// Processes a heartbeat that arrived from the peer.
-    pub fn hear(&mut self, heartbeat: Heartbeat, now: Time) {
+    pub(crate) fn hear(&mut self, heartbeat: Heartbeat, now: Time) {
         self.stalls.record(now.since(self.quiet_since));
         self.heard = Some(now);
         self.quiet_since = now;
@@ -385,7 +380,7 @@ impl Peer {
     }
 
     /// Returns the heartbeat for the next envelope to the peer.
-    pub fn heartbeat(&mut self, now: Time) -> Heartbeat {
+    pub(crate) fn heartbeat(&mut self, now: Time) -> Heartbeat {
         self.sequence += 1;
         Heartbeat {
             sequence: self.sequence,
@@ -398,7 +393,7 @@ impl Peer {
     }
 
     /// Begins an envelope unless one is under construction.
-    pub fn ensure_begun(&mut self, now: Time) {
+    pub(crate) fn ensure_begun(&mut self, now: Time) {
         if !self.building {
             let heartbeat = self.heartbeat(now);
             self.builder.begin(heartbeat);
@@ -407,7 +402,7 @@ impl Peer {
     }
 
     /// Finishes the envelope under construction and queues it for sending.
-    pub fn close_envelope(&mut self, now: Time) {
+    pub(crate) fn close_envelope(&mut self, now: Time) {
         if self.building {
             self.building = false;
             self.sent = now;
@@ -419,7 +414,7 @@ impl Peer {
 
     /// Passes queued envelopes to the transport until that is busy. Returns false if the remaining
     /// ones exceed `OUTBOX_BYTES_MAX`, and the caller must then close the connection.
-    pub fn send<T: Transport>(&mut self, transport: &mut T) -> bool {
+    pub(crate) fn send<T: Transport>(&mut self, transport: &mut T) -> bool {
         let Some(connection) = self.connection else {
             self.closed();
             return true;
@@ -499,7 +494,7 @@ mod tests {
     #[test]
     fn a_peer_is_silent_from_its_connection_on_and_not_without_one() {
         let mut peers = Peers::new([NodeId(2)].into_iter());
-        let peer = peers.get_mut(NodeId(2)).expect("it is there");
+        let peer = &mut peers.peers[0];
         assert_eq!(peer.change(10, Time(100)), None);
         peer.opened(ConnectionId(1), 7);
         peer.quiet_since = Time(100);

@@ -32,8 +32,8 @@
 
 pub mod origins;
 mod preview;
-pub mod snapshot;
-pub mod table;
+pub(crate) mod snapshot;
+pub(crate) mod table;
 
 use std::borrow::Cow;
 use std::sync::Arc;

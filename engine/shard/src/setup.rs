@@ -49,7 +49,7 @@ pub enum Accepted {
 impl Accepted {
     /// Returns whether the losses of this group are accepted.
     #[must_use]
-    pub fn covers(&self, group: GroupId) -> bool {
+    pub(crate) fn covers(&self, group: GroupId) -> bool {
         match self {
             Self::Nothing => false,
             Self::Everything => true,
@@ -123,7 +123,7 @@ impl Setup {
     }
 
     /// Returns the groups that run on this core.
-    pub fn own_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
+    pub(crate) fn own_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         placement::groups_of(self.core, self.cores, self.groups).map(GroupId)
     }
 
@@ -139,13 +139,13 @@ impl Setup {
 
     /// Returns the number of the core that runs a group.
     #[must_use]
-    pub fn core_of(&self, group: GroupId) -> u16 {
+    pub(crate) fn core_of(&self, group: GroupId) -> u16 {
         placement::core_of(group.0, self.cores)
     }
 
     /// Returns the timeout in nanoseconds after which a request to a peer is sent to another peer.
     #[must_use]
-    pub fn patience(&self) -> u64 {
+    pub(crate) fn patience(&self) -> u64 {
         (2 * self.election_timeout).max(1_000_000_000)
     }
 
@@ -153,18 +153,12 @@ impl Setup {
     /// is the preferred leader. The order of the founding nodes rotates from group to group, so
     /// that leaders are spread over the nodes. Spare nodes come last.
     #[must_use]
-    pub fn rank(&self, group: GroupId) -> u32 {
+    pub(crate) fn rank(&self, group: GroupId) -> u32 {
         self.rank_of(group, self.node)
     }
 
-    /// Returns the node that should lead the group whenever it can.
-    #[must_use]
-    pub fn preferred(&self, group: GroupId) -> NodeId {
-        self.by_rank(group).next().expect("a cluster has founders")
-    }
-
     /// Returns the nodes in the group's order of preference for leadership.
-    pub fn by_rank(&self, group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn by_rank(&self, group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
         let founders = placement::ranks_of(group.0, self.founders);
         let spare = self.founders..self.nodes.len();
         founders
@@ -178,7 +172,7 @@ impl Setup {
     }
 
     /// Returns the initial membership of every group, in which all founding nodes are voters.
-    pub fn membership(&self) -> Result<Membership, MembershipError> {
+    pub(crate) fn membership(&self) -> Result<Membership, MembershipError> {
         Membership::of_voters(&self.nodes[..self.founders])
     }
 
@@ -223,7 +217,7 @@ mod tests {
                 .iter()
                 .position(|rank| *rank == 0)
                 .expect("one of them is first");
-            assert_eq!(setup(1, 0).preferred(group), NodeId(first as u32 + 1));
+            assert_eq!(first as u64, group.0 % 3);
             assert_eq!(setup(9, 0).rank(group), 3, "a spare node comes last");
             assert_eq!(u64::from(setup(1, 0).core_of(group)), group.0 % 2);
         }

@@ -1,16 +1,16 @@
 //! The six stages of a turn, which is one pass of the event loop, and the timers that trigger one.
 
 pub mod apply;
-pub mod decide;
+pub(crate) mod decide;
 pub(crate) mod fresh_reads;
 pub(crate) mod held_replies;
-pub mod persist;
+pub(crate) mod persist;
 pub(crate) mod prefetch;
 pub(crate) mod pulse;
-pub mod receive;
-pub mod replicate;
+pub(crate) mod receive;
+pub(crate) mod replicate;
 pub mod reply;
-pub mod timers;
+pub(crate) mod timers;
 mod unsent;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -46,7 +46,7 @@ pub fn progress(
 ///
 /// # Errors
 /// Fails like [`progress`].
-pub fn placed_progress(
+pub(crate) fn placed_progress(
     core: &mut ClientConnection,
     change: Option<(u64, &Target)>,
     timeout: Duration,
@@ -92,25 +92,12 @@ pub(crate) fn head(operation: u8) -> RequestHead {
 
 /// Formats `dir` for a node that joins a running cluster at the address `endpoint`. `nodes` lists the
 /// current members. `options` must contain the founding layout, whether or not this node is a
-/// founder. A restored cluster refuses such a node; see [`format_joining_with_origin`].
+/// founder. If the cluster was restored, `origin` names that backup, and [`Origin::noted_in`] finds it
+/// in [`Progress::founding`].
 ///
 /// # Errors
 /// Returns the errors of [`crate::log::format`].
 pub fn format_joining(
-    dir: &Path,
-    options: FormatOptions,
-    endpoint: &Place,
-    nodes: &Nodes,
-) -> Result<(), EngineError> {
-    format_joining_with_origin(dir, options, endpoint, nodes, None)
-}
-
-/// Formats a folder like [`format_joining`], for a cluster that may have been restored. `origin` names
-/// the backup from which it was restored, and [`Origin::noted_in`] finds it in [`Progress::founding`].
-///
-/// # Errors
-/// Returns the errors of [`crate::log::format`].
-pub fn format_joining_with_origin(
     dir: &Path,
     mut options: FormatOptions,
     endpoint: &Place,

@@ -14,21 +14,9 @@ pub(crate) fn is_on() -> bool {
     miniature_rows().is_some()
 }
 
-/// Gives this process the miniature configuration. Call it before the first server starts.
-///
-/// # Panics
-/// Panics if the process already uses another configuration.
-#[cfg(feature = "testing")]
-pub fn turn_on(chapter_rows: usize) {
-    let rows = Some(chapter_rows);
-    assert_eq!(*ROWS.get_or_init(|| rows), rows, "one for each process");
-}
-
-#[cfg(feature = "testing")]
-static ROWS: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
-
 #[cfg(feature = "testing")]
 fn miniature_rows() -> Option<usize> {
+    static ROWS: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
     *ROWS.get_or_init(|| {
         let rows = std::env::var("QUORATE_MINIATURE").ok()?;
         Some(rows.parse().expect("QUORATE_MINIATURE is a number of rows"))

@@ -37,11 +37,12 @@ fn nobody_but_clients_and_nodes_moves_money() {
     use shard::operations::{ENTRIES, ORDER};
 
     let label = net::tls::name::Label::new("x").expect("a name");
+    let once = crate::service::gateway::once::once(operation::CREATE_TRANSFERS).expect("a row");
     for moves in [
         operation::CREATE_ACCOUNTS,
         operation::CREATE_TRANSFERS,
-        crate::service::gateway::once::CREATE_TRANSFERS_ONCE,
-        crate::service::gateway::once::CREATE_TRANSFERS_TOLD,
+        once.operation,
+        once.told,
     ] {
         assert!(allows(&Holder::Node(1), moves));
         assert!(allows(&Holder::Client(label), moves));

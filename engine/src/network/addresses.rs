@@ -30,7 +30,7 @@ use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
 
 /// The name of the address file in the data folder. Operators may edit this file.
-pub const FILE: &str = "addresses.toml";
+pub(crate) const FILE: &str = "addresses.toml";
 /// The size limit of the address file, which is more than any list of nodes needs.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 

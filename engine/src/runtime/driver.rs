@@ -12,11 +12,11 @@ pub(crate) mod busy_poll;
 mod contention;
 pub mod gateway_channel;
 #[cfg(feature = "glommio")]
-pub mod glommio;
+pub(crate) mod glommio;
 pub mod ring;
 pub(crate) mod slice;
 mod sockets;
-pub mod threads;
+pub(crate) mod threads;
 pub mod wake;
 
 use std::io;

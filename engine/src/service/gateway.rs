@@ -21,7 +21,7 @@
 //!   explicit option, and connections on the loopback can be limited to certain users.
 
 mod acceptor;
-pub mod client_connections;
+pub(crate) mod client_connections;
 pub mod coordinator;
 pub mod counters;
 pub(crate) mod delegates;
@@ -32,7 +32,7 @@ mod registrations;
 pub mod route;
 mod serve;
 pub(crate) mod shapes;
-pub mod upstreams;
+pub(crate) mod upstreams;
 
 use std::io;
 use std::net::SocketAddr;
@@ -106,29 +106,7 @@ pub struct Gateway {
 
 impl Gateway {
     /// Starts the gateway. If one of its threads ever ends unexpectedly, `stopper` stops the node.
-    ///
-    /// # Errors
-    /// Returns `DoorElsewhere` for an address beyond the loopback without the option that allows
-    /// it, and `Door` if the gateway cannot listen or start.
-    pub fn open(
-        options: &GatewayOptions,
-        layout: &Layout,
-        node: NodeId,
-        awake_ns: u64,
-        counters: Arc<Counters>,
-        channels: &[GatewayChannel],
-        stopper: Stopper,
-    ) -> Result<Self, EngineError> {
-        options.check()?;
-        let setup = GatewaySetup {
-            awake_ns,
-            ..GatewaySetup::default()
-        };
-        Self::open_among(options, setup, layout, node, counters, channels, stopper)
-    }
-
-    /// Starts the gateway like `open`, optionally with TLS, other regions, and lookups of host
-    /// names. The caller has already checked that the gateway may listen at its address.
+    /// The caller has already checked that the gateway may listen at its address.
     pub(crate) fn open_among(
         options: &GatewayOptions,
         mut setup: GatewaySetup,
@@ -216,7 +194,7 @@ impl Gateway {
     ///
     /// # Errors
     /// Returns `Door` if a thread had already ended with an error.
-    pub fn close(mut self) -> Result<(), EngineError> {
+    pub(crate) fn close(mut self) -> Result<(), EngineError> {
         let address = self.address;
         self.end()
             .map_err(|source| EngineError::Door { address, source })

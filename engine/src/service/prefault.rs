@@ -57,7 +57,7 @@ const THREAD: &str = "prefault";
 /// Returns how many transfers of each group may by default stay in memory until they are written to
 /// a chapter file.
 #[must_use]
-pub fn waiting_max(layout: &Layout, node: NodeId) -> u64 {
+pub(crate) fn waiting_max(layout: &Layout, node: NodeId) -> u64 {
     let most = CORE_BYTES * u64::from(layout.cores);
     waiting_within(layout, share(layout, node).min(most))
 }
@@ -65,14 +65,14 @@ pub fn waiting_max(layout: &Layout, node: NodeId) -> u64 {
 /// Returns how many transfers of each group fit into `bytes` of memory until they are written to a
 /// chapter file.
 #[must_use]
-pub fn waiting_within(layout: &Layout, bytes: u64) -> u64 {
+pub(crate) fn waiting_within(layout: &Layout, bytes: u64) -> u64 {
     bytes / WAITING_TRANSFER_BYTES / layout.groups.max(1)
 }
 
 /// Returns the bytes of memory that a node may use for transfers that are not yet in a chapter
 /// file. Nodes that the layout puts on one host divide the amount.
 #[must_use]
-pub fn share(layout: &Layout, node: NodeId) -> u64 {
+pub(crate) fn share(layout: &Layout, node: NodeId) -> u64 {
     let host = |id: u32| layout.nodes.iter().find(|known| known.id == id);
     let own = host(node.0).map(|known| known.address.ip());
     let neighbours = layout
@@ -86,7 +86,11 @@ pub fn share(layout: &Layout, node: NodeId) -> u64 {
 ///
 /// # Errors
 /// Fails if the system cannot start a thread.
-pub fn begin(layout: &Layout, node: NodeId, waiting_max: u64) -> std::io::Result<ChunkSource> {
+pub(crate) fn begin(
+    layout: &Layout,
+    node: NodeId,
+    waiting_max: u64,
+) -> std::io::Result<ChunkSource> {
     let wanted = bytes_of(layout, waiting_max);
     of(Plan::Ahead(chunks(wanted, share(layout, node))))
 }
@@ -95,7 +99,7 @@ pub fn begin(layout: &Layout, node: NodeId, waiting_max: u64) -> std::io::Result
 ///
 /// # Errors
 /// Fails if the system cannot start a thread.
-pub fn reserve(layout: &Layout, transfers: u64) -> std::io::Result<ChunkSource> {
+pub(crate) fn reserve(layout: &Layout, transfers: u64) -> std::io::Result<ChunkSource> {
     of(Plan::All(chunks(bytes_of(layout, transfers), u64::MAX)))
 }
 

@@ -42,7 +42,7 @@ pub use crate::storage::core_change::CHANGE_CORES;
 pub use shard::recovery::core_change::CoreChangeError;
 
 /// The format that `format` writes.
-pub const FORMAT_VERSION: u64 = 1;
+pub(crate) const FORMAT_VERSION: u64 = 1;
 /// The format of an encrypted folder.
 const FORMAT_ENCRYPTED: u64 = 2;
 /// The format of a restored cluster's folder. Older versions must refuse it, because they would
@@ -370,7 +370,7 @@ impl Folder {
 
     /// Returns the backup from which the cluster was restored, or `None` if it began empty.
     #[must_use]
-    pub const fn origin(&self) -> Option<Origin> {
+    pub(crate) const fn origin(&self) -> Option<Origin> {
         self.origin
     }
 

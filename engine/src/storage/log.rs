@@ -125,7 +125,11 @@ pub(crate) fn identity(layout: &Layout, node: NodeId, core: u16) -> Identity {
 ///
 /// # Errors
 /// Returns the errors of `UringDevice::open`.
-pub fn ring(path: &Path, segment_bytes: u64, wake: &Wake) -> Result<UringDevice, DeviceError> {
+pub(crate) fn ring(
+    path: &Path,
+    segment_bytes: u64,
+    wake: &Wake,
+) -> Result<UringDevice, DeviceError> {
     const EIO: i32 = 5;
     let failed = |error: io::Error| {
         DeviceError::from_errno(Action::Open, None, error.raw_os_error().unwrap_or(EIO))

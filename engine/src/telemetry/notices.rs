@@ -40,7 +40,7 @@ pub(crate) const TARGET: &str = "quorate";
 /// A handle for reporting events to the node's log. Clones share the log, and the default handle
 /// discards all events.
 #[derive(Clone, Debug, Default)]
-pub struct Notices {
+pub(crate) struct Notices {
     queue: Option<SyncSender<Message>>,
     left_out: Arc<AtomicU64>,
 }
@@ -80,7 +80,7 @@ impl Notices {
     /// Logs a line from a thread that can afford to format text. `kind` names the event and
     /// `subject` the thing that it concerns. Lines with the same kind and subject share one rate
     /// limit.
-    pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
+    pub(crate) fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
         if self.queue.is_some() {
             self.enqueue(Message::Line(
                 Key::Text(kind, subject),

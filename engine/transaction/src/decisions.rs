@@ -13,7 +13,7 @@ use crate::address;
 use crate::regions::Regions;
 
 /// The number of the ledger in which a decision cluster records decisions.
-pub const LEDGER: u32 = 1;
+pub(crate) const LEDGER: u32 = 1;
 const CODE: u16 = 1;
 /// The id of the account that every decision credits. It exceeds 32 bits, so it cannot equal a
 /// region's account id.
@@ -21,7 +21,7 @@ const OTHER_SIDE: u128 = 1 << 32;
 
 /// Returns the transfer that represents a transaction in the decision cluster.
 #[must_use]
-pub fn event(number: u128) -> Transfer {
+pub(crate) fn event(number: u128) -> Transfer {
     Transfer {
         // The complement has its lowest bits set, so it cannot collide with the ids of the
         // transaction's own rows.

@@ -72,14 +72,9 @@ impl<'a> Batches<'a> {
 
     /// Returns the number of batches.
     #[must_use]
+    #[expect(clippy::len_without_is_empty, reason = "a body has at least one batch")]
     pub fn len(&self) -> usize {
         self.counts.len() / COUNT_BYTES
-    }
-
-    /// Returns false, because a valid body has at least one batch.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        false
     }
 
     /// Returns the concatenated elements of all batches.

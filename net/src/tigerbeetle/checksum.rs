@@ -6,7 +6,7 @@
 use aegis::aegis128l::Aegis128L;
 
 /// The checksum of an empty input, which every header without a body carries.
-pub const OF_NOTHING: u128 = 0x49F1_7461_8255_402D_E6E7_E3C4_0D60_CC83;
+pub(crate) const OF_NOTHING: u128 = 0x49F1_7461_8255_402D_E6E7_E3C4_0D60_CC83;
 
 /// Returns the checksum of `bytes`. With AES instructions, it processes about 10 GB/s.
 #[must_use]

@@ -11,7 +11,7 @@ pub const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
 /// The operation that opens a client's session.
 pub const REGISTER: u8 = 2;
 /// The lowest code of a ledger operation. Lower codes belong to the replication protocol.
-pub const FIRST: u8 = 128;
+pub(crate) const FIRST: u8 = 128;
 /// The operation that returns the changes since a timestamp. It is the only one whose body is not a
 /// list of batches.
 pub const GET_CHANGE_EVENTS: u8 = 137;

@@ -118,7 +118,7 @@ impl Reader {
 
     /// Returns the number of received bytes that have not been returned as messages.
     #[must_use]
-    pub fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         let long = self.long.as_ref().map_or(0, |long| long.filled);
         long + self.held.1 - self.held.0
     }

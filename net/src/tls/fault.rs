@@ -235,7 +235,7 @@ impl Fault {
     /// Returns whether the other side reported the failure, which points to a problem with this
     /// side's certificate or settings.
     #[must_use]
-    pub const fn is_told(&self) -> bool {
+    pub(crate) const fn is_told(&self) -> bool {
         matches!(self, Fault::Told(_))
     }
 }

@@ -22,7 +22,7 @@ pub type Allows = fn(&Holder, u8) -> bool;
 
 /// The identity and the rights of a connection's other side, taken from its verified certificate.
 #[derive(Clone, Copy, Debug)]
-pub struct Pass {
+pub(crate) struct Pass {
     /// The certificate's holder.
     pub holder: Holder,
     /// The function that decides which operations the holder may request.
@@ -35,7 +35,7 @@ impl Pass {
     ///
     /// # Errors
     /// Returns `NotThatNode` otherwise.
-    pub fn check_hello(&self, hello: &Hello) -> Result<(), Refusal> {
+    pub(crate) fn check_hello(&self, hello: &Hello) -> Result<(), Refusal> {
         match hello.role {
             Role::Peer => self.check_node(hello.node),
             Role::Client => Ok(()),
@@ -46,7 +46,7 @@ impl Pass {
     ///
     /// # Errors
     /// Returns `NotThatNode` otherwise.
-    pub fn check_node(&self, node: u32) -> Result<(), Refusal> {
+    pub(crate) fn check_node(&self, node: u32) -> Result<(), Refusal> {
         match self.holder == Holder::Node(node) {
             true => Ok(()),
             false => Err(Refusal::NotThatNode(node)),
@@ -58,7 +58,7 @@ impl Pass {
     /// # Errors
     /// Returns `NotAllowed` if the holder lacks the right, and `Malformed` if the frame's head is
     /// invalid.
-    pub fn check_frame(&self, frame: &Frame) -> Result<(), Refusal> {
+    pub(crate) fn check_frame(&self, frame: &Frame) -> Result<(), Refusal> {
         let malformed = |BadHead| Refusal::Malformed(0);
         let is_allowed = match (frame.kind, self.holder) {
             (_, Holder::Node(_)) => true,
@@ -97,7 +97,7 @@ const fn kind_of(holder: &Holder) -> u64 {
 /// Returns a text that explains the rights of the role with the code `kind`, for a `NotAllowed`
 /// refusal.
 #[must_use]
-pub const fn rights_of(kind: u64) -> &'static str {
+pub(crate) const fn rights_of(kind: u64) -> &'static str {
     match kind {
         1 => "a client's certificate only uses the ledger; use that of an operator or auditor",
         2 => "an auditor's certificate only reads",

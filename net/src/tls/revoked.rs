@@ -87,7 +87,7 @@ fn negated(bytes: &[u8]) -> Vec<u8> {
 impl Revoked {
     /// Returns whether the certificate with this holder and serial number is on the list.
     #[must_use]
-    pub fn holds(&self, holder: Holder, serial: &str) -> bool {
+    pub(crate) fn holds(&self, holder: Holder, serial: &str) -> bool {
         let is_listed = |bytes: &[u8]| {
             self.0
                 .contains(&(holder, without_leading_zeros(bytes).to_vec()))
@@ -101,14 +101,8 @@ impl Revoked {
 
     /// Returns the number of certificates on the list.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
-    }
-
-    /// Returns whether the list is empty.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
     }
 }
 

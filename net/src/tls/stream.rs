@@ -214,7 +214,7 @@ impl<S: Socket> Wire<S> {
     }
 
     /// Returns whether an incoming connection has sent too few bytes to show whether it uses TLS.
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         matches!(self.state, State::Unsure(_))
     }
 

@@ -114,25 +114,9 @@ impl MemoryNetwork {
         self.world.borrow().now
     }
 
-    /// Returns when the next bytes arrive on any link that is not cut. The time is in the past if
-    /// bytes are waiting to be read.
-    pub fn next_arrival_at(&self) -> Option<u64> {
-        self.world.borrow().next_arrival_at()
-    }
-
     /// Sets the default behaviour of links.
     pub fn set_links(&self, link: Link) {
         self.world.borrow_mut().link = link;
-    }
-
-    /// Sets the behaviour of the link from `from` to `to`, in that direction only.
-    pub fn set_link(&self, from: SocketAddr, to: SocketAddr, link: Link) {
-        self.world.borrow_mut().links.insert((from, to), link);
-    }
-
-    /// Returns the behaviour of the link from `from` to `to`.
-    pub fn link(&self, from: SocketAddr, to: SocketAddr) -> Link {
-        self.world.borrow().link(from, to)
     }
 
     /// Blocks delivery from `from` to `to` until `heal` is called. Senders fill their window and
@@ -144,14 +128,6 @@ impl MemoryNetwork {
     /// Resumes delivery from `from` to `to` after `cut`.
     pub fn heal(&self, from: SocketAddr, to: SocketAddr) {
         self.change(from, to, |link| link.is_cut = false);
-    }
-
-    /// Resets all connections between the two addresses. Bytes in flight are lost.
-    pub fn tear(&self, one: SocketAddr, other: SocketAddr) {
-        let mut world = self.world.borrow_mut();
-        for wire in world.wires.values_mut() {
-            wire.is_torn |= wire.addresses == [one, other] || wire.addresses == [other, one];
-        }
     }
 
     fn change(&self, from: SocketAddr, to: SocketAddr, change: impl FnOnce(&mut Link)) {
@@ -166,21 +142,6 @@ impl MemoryTransport {
     /// Returns the core's endpoint, for reports.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
-    }
-
-    /// Returns the address on which the core listens.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Returns the latest time at which the transport must be polled, even if nothing arrives.
-    pub fn next_tick_at(&self) -> u64 {
-        self.endpoint.next_tick_at()
-    }
-
-    /// Closes a connection, and sends the reason to the other side.
-    pub fn close_because(&mut self, connection: ConnectionId, why: Refusal) {
-        self.endpoint.close(connection, why);
     }
 
     fn accept(&mut self, now: u64) {

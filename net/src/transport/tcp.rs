@@ -248,11 +248,6 @@ impl TcpTransport {
         self.endpoint.moved(node, address);
     }
 
-    /// Closes a connection, and sends the reason to the other side.
-    pub fn close_because(&mut self, connection: ConnectionId, why: Refusal) {
-        self.endpoint.close(connection, why);
-    }
-
     /// Sends a GOODBYE on every connection and stops dialling. Keep polling until `is_quiet`, so
     /// that the frames are written.
     pub fn shut_down(&mut self) {

@@ -24,14 +24,14 @@ pub struct Access {
 
 /// A request that has passed the access checks.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Request<'a> {
+pub(crate) struct Request<'a> {
     /// The path of the URL, without the query string.
     pub path: &'a str,
     query: &'a str,
 }
 
 /// The HTTP status line and the explanation with which a request is refused.
-pub type Refusal = (&'static str, &'static str);
+pub(crate) type Refusal = (&'static str, &'static str);
 
 const MALFORMED: Refusal = (
     "400 Bad Request",
@@ -49,6 +49,7 @@ const HOST: Refusal = (
     "421 Misdirected Request",
     "this host name is not in admin_names",
 );
+#[cfg(any(test, feature = "testing"))]
 const TOO_LONG: Refusal = (
     "431 Request Header Fields Too Large",
     "a request may have at most 64 headers with 8 KiB in total",
@@ -73,7 +74,8 @@ impl Access {
     ///
     /// # Errors
     /// Returns the response to send if the request is malformed or not allowed.
-    pub fn admit<'a>(&self, head: &'a [u8]) -> Result<Option<Request<'a>>, Refusal> {
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn admit<'a>(&self, head: &'a [u8]) -> Result<Option<Request<'a>>, Refusal> {
         let mut fields = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut request = httparse::Request::new(&mut fields);
         match request.parse(head) {

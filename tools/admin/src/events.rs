@@ -67,7 +67,7 @@ impl Format {
 
 /// One logged event.
 #[derive(Clone, Debug, Serialize)]
-pub struct Line {
+pub(crate) struct Line {
     pub(crate) time: String,
     #[serde(serialize_with = "level_as_text")]
     pub(crate) level: Level,

@@ -11,7 +11,7 @@ pub(crate) fn rank(what: &str) -> usize {
 }
 
 /// Returns the component that detects this kind. An unknown kind is attributed to the engine.
-pub fn finder(what: &str) -> Finder {
+pub(crate) fn finder(what: &str) -> Finder {
     KINDS.get(rank(what)).map_or(Finder::Engine, |kind| kind.1)
 }
 

@@ -14,7 +14,7 @@ use crate::kinds;
 /// The key figures and the troubles of one node.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// The node's id.
     pub node: u32,
     /// The version of the node's binary.

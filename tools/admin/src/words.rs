@@ -28,7 +28,7 @@ pub fn lasting(seconds: u64) -> String {
 }
 
 /// Formats a number with commas between the thousands.
-pub fn thousands(number: u64) -> String {
+pub(crate) fn thousands(number: u64) -> String {
     foundation::human::thousands(number.into())
 }
 
@@ -42,7 +42,7 @@ pub fn count(number: u64, thing: &str) -> String {
 }
 
 /// Formats a fraction as a percentage. It rounds down, so that `100 %` always means full.
-pub fn percent(ratio: f64) -> String {
+pub(crate) fn percent(ratio: f64) -> String {
     format!("{} %", (ratio * 100.0).floor())
 }
 

@@ -131,7 +131,7 @@ pub(crate) fn results(
 }
 
 /// Adds details to the object with which `out` ends.
-pub fn add_details(out: &mut Vec<u8>, details: &StoredDetails) {
+pub(crate) fn add_details(out: &mut Vec<u8>, details: &StoredDetails) {
     let mut members = serde_json::json!({});
     crate::details::add_stored(&mut members, details);
     let text = String::from_utf8(crate::details::to_text(&members)).expect("it is JSON");
@@ -142,7 +142,7 @@ pub fn add_details(out: &mut Vec<u8>, details: &StoredDetails) {
 }
 
 /// Appends an event of the stream of changes as one JSON object, with the cursor if one is given.
-pub fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: Option<&Position>) {
+pub(crate) fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: Option<&Position>) {
     change_with(out, group, event, None, cursor);
 }
 

@@ -6,7 +6,7 @@ use net::sites::{great_circle_km, modelled_ns};
 use serde::{Deserialize, Serialize};
 
 /// The distance within which two sites fail together, because one power cut or flood hits both.
-pub const TOGETHER_KM: f64 = 50.0;
+pub(crate) const TOGETHER_KM: f64 = 50.0;
 
 /// A data centre.
 #[derive(Clone, Debug, Default)]

@@ -169,7 +169,7 @@ fn sum(total: &Total) -> String {
 
 /// Says which transfers a rule matches, and what it demands of them.
 #[must_use]
-pub fn rule(rule: &Rule) -> String {
+pub(crate) fn rule(rule: &Rule) -> String {
     let kind = if rule.is_outgoing {
         "transfer to another region"
     } else {
@@ -263,7 +263,7 @@ fn site(site: &Site) -> String {
 /// Returns each part of a policy with the sentences that say what it means. Without a policy, it
 /// returns those that hold in a cluster that has no rules.
 #[must_use]
-pub fn statements(policy: Option<&Policy>) -> Vec<(String, String)> {
+pub(crate) fn statements(policy: Option<&Policy>) -> Vec<(String, String)> {
     let none = Policy::default();
     let Policy {
         approvers,

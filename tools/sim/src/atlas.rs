@@ -226,6 +226,6 @@ impl Map {
 
 /// Returns the modelled round-trip time between two locations, given as latitude and longitude.
 #[must_use]
-pub fn modelled_ns(one: (f64, f64), other: (f64, f64)) -> u64 {
+pub(crate) fn modelled_ns(one: (f64, f64), other: (f64, f64)) -> u64 {
     sites::modelled_ns(one, other).unwrap_or(SITE_ROUND_TRIP_NS)
 }

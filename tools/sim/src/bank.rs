@@ -64,7 +64,13 @@ struct GroupKnowledge {
 impl BankWorkload {
     /// Creates the workload for one client of a cluster.
     #[must_use]
-    pub fn new(client: usize, cluster: usize, groups: u64, seed: u64, traits: Traits) -> Self {
+    pub(crate) fn new(
+        client: usize,
+        cluster: usize,
+        groups: u64,
+        seed: u64,
+        traits: Traits,
+    ) -> Self {
         let chance = Chance::named(seed.wrapping_add(client as u64), "teller");
         Self {
             chance,
@@ -82,13 +88,13 @@ impl BankWorkload {
     }
 
     /// Returns the next request, for a random group.
-    pub fn next_request(&mut self) -> Request {
+    pub(crate) fn next_request(&mut self) -> Request {
         let group = self.chance.below(self.groups);
         self.next_for(group)
     }
 
     /// Returns the next request for the given group.
-    pub fn next_for(&mut self, group: u64) -> Request {
+    pub(crate) fn next_for(&mut self, group: u64) -> Request {
         let has_accounts = self.groups_known.entry(group).or_default().has_accounts;
         let draw = self.chance.below(100);
         let (operation, payload) = match draw {
@@ -119,7 +125,7 @@ impl BankWorkload {
     }
 
     /// Returns a write to the given group that is retried until it is answered.
-    pub fn write_to(&mut self, group: u64) -> Request {
+    pub(crate) fn write_to(&mut self, group: u64) -> Request {
         let payload = self.batch(group, 2);
         let mut request = self.request(group, operation::CREATE_TRANSFERS, payload);
         request.is_once = false;
@@ -146,7 +152,7 @@ impl BankWorkload {
     }
 
     /// Updates the client's knowledge from an answer.
-    pub fn learn(&mut self, done: &Done) {
+    pub(crate) fn learn(&mut self, done: &Done) {
         let knowledge = self
             .groups_known
             .entry(done.request.scope.group)

@@ -12,7 +12,7 @@ pub struct Chance(SplitMix64);
 impl Chance {
     /// Creates the unnamed stream of a seed.
     #[must_use]
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
 
@@ -30,7 +30,7 @@ impl Chance {
     }
 
     /// Returns a number below `bound`, or 0 if the bound is 0.
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound)
     }
 
@@ -38,13 +38,13 @@ impl Chance {
     ///
     /// # Panics
     /// Panics if the length is 0.
-    pub fn place(&mut self, length: usize) -> usize {
+    pub(crate) fn place(&mut self, length: usize) -> usize {
         assert!(length > 0, "nothing to choose from");
         usize::try_from(self.0.below(length as u64)).expect("below a usize")
     }
 
     /// Returns a random element of `among`.
-    pub fn pick<T: Copy>(&mut self, among: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, among: &[T]) -> T {
         among[self.place(among.len())]
     }
 
@@ -62,13 +62,13 @@ impl Chance {
     }
 
     /// Returns true with a probability of `odds` in 1,000.
-    pub fn permille(&mut self, odds: u64) -> bool {
+    pub(crate) fn permille(&mut self, odds: u64) -> bool {
         self.0.below(1000) < odds
     }
 
     /// Returns a waiting time with this mean. It is the sum of two uniform draws, so very short and
     /// very long times are rare.
-    pub fn around(&mut self, mean: u64) -> u64 {
+    pub(crate) fn around(&mut self, mean: u64) -> u64 {
         self.0.below(mean + 1) + self.0.below(mean + 1)
     }
 }

@@ -70,7 +70,7 @@ pub struct Chronicle(Rc<RefCell<Inner>>);
 impl Chronicle {
     /// Returns and clears the first violation that was found.
     #[must_use]
-    pub fn take_broken(&self) -> Option<Broken> {
+    pub(crate) fn take_broken(&self) -> Option<Broken> {
         self.0.borrow_mut().broken.take()
     }
 
@@ -81,13 +81,13 @@ impl Chronicle {
 
     /// Returns how often entries were applied, summed over all replicas.
     #[must_use]
-    pub fn applications(&self) -> u64 {
+    pub(crate) fn applications(&self) -> u64 {
         self.0.borrow().applications
     }
 
     /// Returns the total size of the group's commands that any replica has applied.
     #[must_use]
-    pub fn agreed_bytes(&self, scope: Scope) -> u64 {
+    pub(crate) fn agreed_bytes(&self, scope: Scope) -> u64 {
         let inner = self.0.borrow();
         inner.agreed_bytes.get(&scope).copied().unwrap_or_default()
     }

@@ -43,7 +43,7 @@ const PAUSE_NS: u64 = 20 * MILLISECOND;
 
 /// A client's configuration.
 #[derive(Clone, Debug)]
-pub struct ClientSetup {
+pub(crate) struct ClientSetup {
     /// The client's number among all clients.
     pub number: usize,
     /// The id of the client's cluster, for the handshake.
@@ -126,7 +126,7 @@ struct Current {
 impl Client {
     /// Creates a client that sends its first request at `now`.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         setup: ClientSetup,
         workload: RequestSource,
         network: &Network,
@@ -158,12 +158,12 @@ impl Client {
 
     /// Returns the request that is waiting for an answer.
     #[must_use]
-    pub fn waits_for(&self) -> Option<&Request> {
+    pub(crate) fn waits_for(&self) -> Option<&Request> {
         self.current.as_ref().map(|current| &current.request)
     }
 
     /// Handles everything that is due; returns the time of the next call if nothing arrives.
-    pub fn turn(&mut self, now: u64, history: &mut History, trace: &Trace) -> u64 {
+    pub(crate) fn turn(&mut self, now: u64, history: &mut History, trace: &Trace) -> u64 {
         let mut frames = Vec::new();
         let keys: Vec<_> = self.wires.keys().copied().collect();
         for key in keys {

@@ -51,7 +51,7 @@ impl NodeClock {
 
     /// Sets both clocks back as if they had stopped between the simulated times `since` and
     /// `until`.
-    pub fn stood_still(&mut self, since: u64, until: u64) {
+    pub(crate) fn stood_still(&mut self, since: u64, until: u64) {
         let gone = self.local(until) - self.local(since);
         if gone > self.start_ns {
             // Setting the monotonic clock back this far would make `start_ns` negative, so both clocks
@@ -64,7 +64,7 @@ impl NodeClock {
 
     /// Returns the clock for a turn of the event loop that begins at the simulated time `at`.
     #[must_use]
-    pub fn at(&self, at: u64) -> Moment {
+    pub(crate) fn at(&self, at: u64) -> Moment {
         let wall = (WALL_START_NS + at).saturating_add_signed(self.wall_ahead_ns);
         Moment {
             now: Time(self.local(at)),
@@ -84,7 +84,7 @@ pub struct Lookup {
 
 impl Lookup {
     /// Returns the result of [`NodeClock::world`], from the cache if possible.
-    pub fn world(&mut self, clock: &NodeClock, local: u64) -> u64 {
+    pub(crate) fn world(&mut self, clock: &NodeClock, local: u64) -> u64 {
         if (self.start_ns, self.local) != (clock.start_ns, local) {
             *self = Self {
                 start_ns: clock.start_ns,
@@ -98,7 +98,7 @@ impl Lookup {
 
 /// The clock that a core sees during one turn. It does not advance within the turn.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub(crate) struct Moment {
     now: Time,
     wall: u64,
 }

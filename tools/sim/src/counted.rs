@@ -40,7 +40,7 @@ pub struct Counted {
 impl Counted {
     /// Samples the counters of a shard.
     #[must_use]
-    pub fn of(shard: &WorldShard) -> Self {
+    pub(crate) fn of(shard: &WorldShard) -> Self {
         let (log, counts) = (shard.log_stats(), shard.counts());
         let sealed = shard.seal_counts();
         Self {

@@ -92,26 +92,26 @@ pub struct Coverage {
 
 impl Coverage {
     /// Records that a fault was injected at `now` and lasts for `lasts_ns`.
-    pub fn struck(&mut self, kind: Kind, now: u64, lasts_ns: u64) {
+    pub(crate) fn struck(&mut self, kind: Kind, now: u64, lasts_ns: u64) {
         let until = self.until.entry(kind).or_default();
         *until = (*until).max(now + lasts_ns.max(ECHO_NS));
     }
 
     /// Returns the time until which faults of this kind count as active.
     #[must_use]
-    pub fn counts_until(&self, kind: Kind) -> Option<u64> {
+    pub(crate) fn counts_until(&self, kind: Kind) -> Option<u64> {
         self.until.get(&kind).copied()
     }
 
     /// Records that a point was reached, together with the faults that are active.
-    pub fn reached(&mut self, point: Point, now: u64) {
+    pub(crate) fn reached(&mut self, point: Point, now: u64) {
         *self.reached.entry(point).or_default() += 1;
         let active = self.until.iter().filter(|(_, until)| **until >= now);
         self.pairs.extend(active.map(|(kind, _)| (point, *kind)));
     }
 
     /// Merges the coverage of another run into this one.
-    pub fn join(&mut self, other: &Self) {
+    pub(crate) fn join(&mut self, other: &Self) {
         for (point, count) in &other.reached {
             *self.reached.entry(*point).or_default() += count;
         }
@@ -120,7 +120,7 @@ impl Coverage {
 
     /// Returns how often a point was reached.
     #[must_use]
-    pub fn count(&self, point: Point) -> u64 {
+    pub(crate) fn count(&self, point: Point) -> u64 {
         self.reached.get(&point).copied().unwrap_or(0)
     }
 
@@ -136,7 +136,7 @@ impl Coverage {
 
     /// Returns the pairs of a point and one of these fault kinds that never occurred together.
     #[must_use]
-    pub fn never(&self, kinds: &[Kind]) -> Vec<(Point, Kind)> {
+    pub(crate) fn never(&self, kinds: &[Kind]) -> Vec<(Point, Kind)> {
         let all = Point::ALL
             .iter()
             .flat_map(|point| kinds.iter().map(move |kind| (*point, *kind)));

@@ -173,7 +173,7 @@ impl Kind {
 
     /// Returns whether this kind affects the object store.
     #[must_use]
-    pub const fn is_of_store(self) -> bool {
+    pub(crate) const fn is_of_store(self) -> bool {
         matches!(
             self,
             Self::StoreBusy
@@ -186,11 +186,11 @@ impl Kind {
 }
 
 /// The bytes of a log's files.
-pub type Slots = BTreeMap<u32, Vec<u8>>;
+pub(crate) type Slots = BTreeMap<u32, Vec<u8>>;
 
 /// A scheduled action that ends a fault or performs its next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Undo {
+pub(crate) enum Undo {
     /// Starts the process of a node.
     Restart(usize),
     /// Restores the normal speed of a node's cores.
@@ -251,7 +251,7 @@ pub struct Swarm {
 impl Swarm {
     /// Chooses from the seed which of the allowed kinds are enabled.
     #[must_use]
-    pub fn draw(allowed: &[Kind], seed: u64) -> Self {
+    pub(crate) fn draw(allowed: &[Kind], seed: u64) -> Self {
         let mut chance = Chance::named(seed, "swarm");
         let odds = chance.pick(&[150, 400, 700]);
         // Some kinds have odds of their own.
@@ -283,7 +283,7 @@ impl Swarm {
 ///
 /// # Errors
 /// Fails if a name is not a kind of fault.
-pub fn parse(list: &str) -> Result<Vec<Kind>, String> {
+pub(crate) fn parse(list: &str) -> Result<Vec<Kind>, String> {
     match list {
         "all" => Ok(Kind::ALL.to_vec()),
         "settled" => Ok(Kind::of_settled_clusters()),

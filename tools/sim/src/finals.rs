@@ -32,7 +32,7 @@ use crate::verdict::{Broken, Scope};
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn judge(plan: &Plan, chronicle: &Chronicle, history: &History) -> Result<(), Broken> {
+pub(crate) fn judge(plan: &Plan, chronicle: &Chronicle, history: &History) -> Result<(), Broken> {
     let mut done: BTreeMap<Scope, Vec<&Done>> = BTreeMap::new();
     for one in &history.done {
         done.entry(one.request.scope).or_default().push(one);
@@ -231,7 +231,12 @@ fn refusals(
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn books(scope: Scope, node: usize, ledger: &Ledger, history: &History) -> Result<(), Broken> {
+pub(crate) fn books(
+    scope: Scope,
+    node: usize,
+    ledger: &Ledger,
+    history: &History,
+) -> Result<(), Broken> {
     if !ledger.audit().conserves() {
         return Err(Broken::NotConserved { scope, node });
     }

@@ -234,7 +234,7 @@ impl World {
     ///
     /// # Errors
     /// Fails if a process cannot be started.
-    pub fn calm(&mut self) -> Result<(), Broken> {
+    pub(crate) fn calm(&mut self) -> Result<(), Broken> {
         self.is_calm = true;
         for node in 0..self.nodes.len() {
             self.upgrade(node);

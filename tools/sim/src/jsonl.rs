@@ -38,7 +38,7 @@ struct HistoryLine {
 
 /// Returns the history with one JSON document per line.
 #[must_use]
-pub fn lines(history: &History) -> String {
+pub(crate) fn lines(history: &History) -> String {
     let mut all: Vec<HistoryLine> = Vec::new();
     // Local reads are left out, because they may be stale.
     let ordered = |done: &&Done| {

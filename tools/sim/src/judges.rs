@@ -51,7 +51,7 @@ struct Group {
 
 /// Identifies the node and core whose replicas are being checked.
 #[derive(Clone, Copy, Debug)]
-pub struct Judged {
+pub(crate) struct Judged {
     /// The node's number among all nodes of the run.
     pub node: usize,
     /// The index of the node's cluster.
@@ -67,7 +67,7 @@ impl Judges {
     ///
     /// # Errors
     /// Fails if a replica lacks something that it knew to be durable.
-    pub fn restarted<'a, M: 'a>(
+    pub(crate) fn restarted<'a, M: 'a>(
         &mut self,
         judged: Judged,
         replicas: impl Iterator<Item = &'a Replica<M>>,
@@ -106,7 +106,7 @@ impl Judges {
 
     /// Exempts a node from the durability check at its next start, because a fault has destroyed
     /// data on its disk.
-    pub fn excuse(&mut self, node: usize) {
+    pub(crate) fn excuse(&mut self, node: usize) {
         self.kept.retain(|(kept, _), _| *kept != node);
     }
 
@@ -156,7 +156,11 @@ impl Judges {
     ///
     /// # Errors
     /// Fails if a replica has changed.
-    pub fn at_rest<M>(&mut self, judged: Judged, replicas: &[Replica<M>]) -> Result<(), Broken> {
+    pub(crate) fn at_rest<M>(
+        &mut self,
+        judged: Judged,
+        replicas: &[Replica<M>],
+    ) -> Result<(), Broken> {
         for replica in replicas {
             let group = replica.group.0;
             let seen = *self.seen_of(judged.node, group);
@@ -173,7 +177,7 @@ impl Judges {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn turned<'a, M: 'a>(
+    pub(crate) fn turned<'a, M: 'a>(
         &mut self,
         judged: Judged,
         replicas: impl Iterator<Item = &'a Replica<M>>,
@@ -314,7 +318,7 @@ impl Judges {
     ///
     /// # Errors
     /// Returns the first invariant that does not hold.
-    pub fn logs(&mut self, scope: Scope, rafts: &[&Raft]) -> Result<(), Broken> {
+    pub(crate) fn logs(&mut self, scope: Scope, rafts: &[&Raft]) -> Result<(), Broken> {
         let group = self.groups.entry(scope).or_default();
         let is_excused = |node: NodeId| {
             let raft = rafts.iter().find(|raft| raft.id() == node);

@@ -38,7 +38,7 @@ pub(crate) const SMALL_CHAPTER_ROWS: usize = 16;
 
 /// The kind of state machine that the replicas of a run use.
 #[derive(Clone, Copy, Debug)]
-pub struct Model {
+pub(crate) struct Model {
     /// The workload that the state machine serves.
     pub workload: Workload,
     /// The traits of the world.
@@ -58,7 +58,7 @@ pub enum Machine {
 impl Machine {
     /// Creates the empty state machine of a group's replica.
     #[must_use]
-    pub fn new(model: Model, group: u64) -> Self {
+    pub(crate) fn new(model: Model, group: u64) -> Self {
         if !matches!(model.workload, Workload::Bank | Workload::Chains) {
             return Self::Objects(Objects::default());
         }
@@ -90,7 +90,7 @@ impl Machine {
 
     /// Returns the ledger, if the state machine has one.
     #[must_use]
-    pub fn ledger(&self) -> Option<&Ledger> {
+    pub(crate) fn ledger(&self) -> Option<&Ledger> {
         match self {
             Self::Ledger(held) => Some(held.inner()),
             Self::Objects(_) => None,
@@ -99,7 +99,7 @@ impl Machine {
 
     /// Returns the state machine if it supports snapshots and chapters, which only the ledger does.
     #[must_use]
-    pub fn kept(&self) -> Option<&dyn StateMachine> {
+    pub(crate) fn kept(&self) -> Option<&dyn StateMachine> {
         match self {
             Self::Ledger(held) => Some(&**held),
             Self::Objects(_) => None,
@@ -107,7 +107,7 @@ impl Machine {
     }
 
     /// Returns the state machine mutably if it supports snapshots and chapters.
-    pub fn kept_mut(&mut self) -> Option<&mut dyn StateMachine> {
+    pub(crate) fn kept_mut(&mut self) -> Option<&mut dyn StateMachine> {
         match self {
             Self::Ledger(held) => Some(&mut **held),
             Self::Objects(_) => None,
@@ -118,7 +118,7 @@ impl Machine {
     ///
     /// # Errors
     /// Returns the reason why the request is refused.
-    pub fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+    pub(crate) fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match self {
             Self::Ledger(held) => held.admit(operation, payload),
             Self::Objects(_) => objects::admit(operation, payload),
@@ -126,7 +126,7 @@ impl Machine {
     }
 
     /// Applies one entry.
-    pub fn apply(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+    pub(crate) fn apply(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         match self {
             Self::Ledger(held) => held.apply_for(requester, command, reply),
             Self::Objects(objects) => objects.apply(command, reply),
@@ -134,7 +134,7 @@ impl Machine {
     }
 
     /// Answers a read.
-    pub fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
+    pub(crate) fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
         match self {
             Self::Ledger(held) => held.query(operation, payload, reply),
             Self::Objects(objects) => objects.query(payload, reply),
@@ -143,7 +143,7 @@ impl Machine {
 
     /// Returns the size of the state in memory, as far as the state machine tracks it.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Ledger(held) => held.inner().bytes(),
             Self::Objects(objects) => objects.bytes(),
@@ -152,7 +152,7 @@ impl Machine {
 
     /// Returns the state hash.
     #[must_use]
-    pub fn digest(&self) -> u128 {
+    pub(crate) fn digest(&self) -> u128 {
         match self {
             Self::Ledger(held) => held.digest(),
             Self::Objects(objects) => objects.digest(),
@@ -162,7 +162,7 @@ impl Machine {
 
 /// Returns whether this operation goes through the log.
 #[must_use]
-pub fn is_write(operation: u8) -> bool {
+pub(crate) fn is_write(operation: u8) -> bool {
     Operation::find(operation).is_some_and(|row| row.writes)
         || operation == REGISTER
         || objects::is_write(operation)
@@ -170,7 +170,7 @@ pub fn is_write(operation: u8) -> bool {
 
 /// Returns the capacity limits of a simulated ledger.
 #[must_use]
-pub fn limits() -> ledger::limits::Limits {
+pub(crate) fn limits() -> ledger::limits::Limits {
     ledger::limits::Limits {
         accounts_max: 10_000,
         transfers_max: 1_000_000,

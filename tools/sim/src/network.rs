@@ -29,13 +29,13 @@ const SPARE_BYTES_MAX: usize = 16 << 10;
 const RETRANSMIT_NS_MAX: u64 = 300_000_000;
 
 /// The number of a network endpoint, which is a core or a client.
-pub type Place = usize;
+pub(crate) type Place = usize;
 /// The number of a machine, which hosts all cores of a node, or one client.
 pub type Machine = usize;
 
 /// The behaviour of the link from one machine to another, in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Link {
+pub(crate) struct Link {
     /// The one-way delay in nanoseconds.
     pub delay_ns: u64,
     /// The maximum random addition to the delay.
@@ -54,7 +54,7 @@ pub struct Link {
 
 /// One end of a stream: side 0 dialled, side 1 accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct End {
+pub(crate) struct End {
     /// The number of the stream.
     pub wire: usize,
     /// The side of the stream, 0 or 1.
@@ -63,7 +63,7 @@ pub struct End {
 
 /// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Taken {
+pub(crate) enum Taken {
     /// This many bytes were read.
     Bytes(usize),
     /// No bytes have arrived yet.
@@ -165,7 +165,7 @@ pub struct Network(Rc<RefCell<World>>);
 impl Network {
     /// Creates a network of this many machines, whose links have no delay and no faults.
     #[must_use]
-    pub fn new(machines: usize, seed: u64) -> Self {
+    pub(crate) fn new(machines: usize, seed: u64) -> Self {
         Self(Rc::new(RefCell::new(World {
             now: 0,
             chance: Chance::named(seed, "network"),
@@ -185,20 +185,20 @@ impl Network {
     }
 
     /// Advances the time.
-    pub fn advance(&self, now: u64) {
+    pub(crate) fn advance(&self, now: u64) {
         let mut world = self.0.borrow_mut();
         assert!(now >= world.now, "time goes one way");
         world.now = now;
     }
 
     /// Moves pending wake-ups, with their times, to `wakes`.
-    pub fn take_wakes(&self, wakes: &mut Vec<(u64, Place)>) {
+    pub(crate) fn take_wakes(&self, wakes: &mut Vec<(u64, Place)>) {
         wakes.append(&mut self.0.borrow_mut().wakes);
     }
 
     /// Returns the traffic counters.
     #[must_use]
-    pub fn traffic(&self) -> Traffic {
+    pub(crate) fn traffic(&self) -> Traffic {
         self.0.borrow().traffic
     }
 
@@ -213,14 +213,14 @@ impl Network {
 
     /// Returns the behaviour of a directed link.
     #[must_use]
-    pub fn link(&self, from: Machine, to: Machine) -> Link {
+    pub(crate) fn link(&self, from: Machine, to: Machine) -> Link {
         let world = self.0.borrow();
         world.links[from * world.machines + to]
     }
 
     /// Changes the behaviour of a directed link. When a cut heals, the bytes that it held back are
     /// delivered.
-    pub fn change(&self, from: Machine, to: Machine, change: impl FnOnce(&mut Link)) {
+    pub(crate) fn change(&self, from: Machine, to: Machine, change: impl FnOnce(&mut Link)) {
         let mut world = self.0.borrow_mut();
         let at = from * world.machines + to;
         let was = world.links[at];
@@ -234,7 +234,7 @@ impl Network {
     }
 
     /// Breaks all streams between two machines; each end notices as soon as possible.
-    pub fn tear(&self, one: Machine, other: Machine) {
+    pub(crate) fn tear(&self, one: Machine, other: Machine) {
         let mut world = self.0.borrow_mut();
         let between =
             world.streams(|machines| machines == [one, other] || machines == [other, one]);
@@ -247,7 +247,7 @@ impl Network {
 
     /// Makes the streams between two machines half open. The first machine sees them as reset, and
     /// the other does not notice.
-    pub fn half_open(&self, one: Machine, other: Machine) {
+    pub(crate) fn half_open(&self, one: Machine, other: Machine) {
         let mut world = self.0.borrow_mut();
         let now = world.now;
         for wire in world.streams(|machines| machines == [one, other] || machines == [other, one]) {
@@ -265,7 +265,7 @@ impl Network {
     }
 
     /// Powers a machine off. Its streams end without any notice to the other ends.
-    pub fn power_off(&self, machine: Machine) {
+    pub(crate) fn power_off(&self, machine: Machine) {
         let mut world = self.0.borrow_mut();
         world.has_power[machine] = false;
         for wire in world.streams(|machines| machines.contains(&machine)) {
@@ -281,14 +281,14 @@ impl Network {
     }
 
     /// Powers a machine on. It answers writes to its former streams with a reset.
-    pub fn power_on(&self, machine: Machine) {
+    pub(crate) fn power_on(&self, machine: Machine) {
         self.0.borrow_mut().has_power[machine] = true;
     }
 
     // ---- Streams.
 
     /// Lets an endpoint listen at `address`.
-    pub fn listen(&self, address: SocketAddr, endpoint: Place, machine: Machine) {
+    pub(crate) fn listen(&self, address: SocketAddr, endpoint: Place, machine: Machine) {
         let mut world = self.0.borrow_mut();
         let listener = world.listeners.entry(address).or_insert(Listener {
             endpoint,
@@ -301,7 +301,7 @@ impl Network {
     }
 
     /// Stops listening at `address`, and resets the streams that were not accepted yet.
-    pub fn deafen(&self, address: SocketAddr) {
+    pub(crate) fn deafen(&self, address: SocketAddr) {
         let mut world = self.0.borrow_mut();
         let Some(listener) = world.listeners.get_mut(&address) else {
             return;
@@ -316,12 +316,17 @@ impl Network {
 
     /// Opens a stream. If something listens at `address`, it can accept after the one-way delay.
     /// Otherwise the stream is reset, or stays silent if the machine is unreachable.
-    pub fn dial(&self, endpoint: Place, machine: Machine, address: SocketAddr) -> Option<End> {
+    pub(crate) fn dial(
+        &self,
+        endpoint: Place,
+        machine: Machine,
+        address: SocketAddr,
+    ) -> Option<End> {
         self.0.borrow_mut().dial(endpoint, machine, address)
     }
 
     /// Returns the next stream that has arrived at `address`, and the machine that opened it.
-    pub fn accept(&self, address: SocketAddr) -> Option<(End, Machine)> {
+    pub(crate) fn accept(&self, address: SocketAddr) -> Option<(End, Machine)> {
         let mut world = self.0.borrow_mut();
         if world.arriving == 0 {
             return None;
@@ -345,12 +350,12 @@ impl Network {
     }
 
     /// Writes as many bytes as the window allows, and returns their number.
-    pub fn write(&self, end: End, bytes: &[u8]) -> usize {
+    pub(crate) fn write(&self, end: End, bytes: &[u8]) -> usize {
         self.0.borrow_mut().write(end, bytes)
     }
 
     /// Writes several slices in order, like [`Network::write`].
-    pub fn write_all(&self, end: End, slices: &[IoSlice<'_>]) -> usize {
+    pub(crate) fn write_all(&self, end: End, slices: &[IoSlice<'_>]) -> usize {
         let mut world = self.0.borrow_mut();
         if let [one] = slices {
             return world.write(end, one);
@@ -365,29 +370,29 @@ impl Network {
     }
 
     /// Reads bytes that have arrived, from at most one piece.
-    pub fn read(&self, end: End, space: &mut [u8]) -> Taken {
+    pub(crate) fn read(&self, end: End, space: &mut [u8]) -> Taken {
         self.0.borrow_mut().read(end, space)
     }
 
     /// Appends to `ready` those of `ends` at which a read has a result.
-    pub fn ready<K: Copy>(&self, ends: &[(K, End)], ready: &mut Vec<(K, End)>) {
+    pub(crate) fn ready<K: Copy>(&self, ends: &[(K, End)], ready: &mut Vec<(K, End)>) {
         let world = self.0.borrow();
         ready.extend(ends.iter().filter(|(_, end)| world.is_ready(*end)));
     }
 
     /// Returns whether a read at this end has a result.
-    pub fn is_ready(&self, end: End) -> bool {
+    pub(crate) fn is_ready(&self, end: End) -> bool {
         self.0.borrow().is_ready(end)
     }
 
     /// Shuts down the sending direction of this end.
-    pub fn shut(&self, end: End) {
+    pub(crate) fn shut(&self, end: End) {
         self.0.borrow_mut().shut(end);
     }
 
     /// Closes this end. The other end receives the bytes in flight and then the end of the stream,
     /// or a reset if `reset` is true.
-    pub fn close(&self, end: End, reset: bool) {
+    pub(crate) fn close(&self, end: End, reset: bool) {
         self.0.borrow_mut().let_go(end, reset);
     }
 }

@@ -130,7 +130,7 @@ pub struct Core {
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub(crate) enum Ending {
     /// The process is killed.
     Killed,
     /// The machine loses its power.
@@ -142,7 +142,7 @@ pub enum Ending {
 impl Node {
     /// Returns whether the process is running.
     #[must_use]
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         !self.cores.is_empty()
     }
 
@@ -158,7 +158,7 @@ impl Node {
 
     /// Returns the identity of one of the node's cores, for the checkers.
     #[must_use]
-    pub fn judged(&self, core: u16) -> Judged {
+    pub(crate) fn judged(&self, core: u16) -> Judged {
         Judged {
             node: self.number,
             cluster: self.cluster,
@@ -172,7 +172,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if a log cannot be opened.
-    pub fn start(
+    pub(crate) fn start(
         &mut self,
         plan: &Plan,
         network: &Network,
@@ -361,7 +361,7 @@ impl Node {
 
     /// Returns the shard that hosts a group, if the node is running.
     #[must_use]
-    pub fn shard_of(&self, group: u64) -> Option<&WorldShard> {
+    pub(crate) fn shard_of(&self, group: u64) -> Option<&WorldShard> {
         Some(&self.cores.get(self.core_of(group))?.shard)
     }
 
@@ -399,7 +399,7 @@ impl Node {
 
     /// Returns the bytes that the process holds in memory for entries, requests, envelopes,
     /// connections and state machines. The contents of the simulated disks do not count.
-    pub fn memory(&mut self) -> u64 {
+    pub(crate) fn memory(&mut self) -> u64 {
         let cores = self.cores.iter_mut().map(|core| {
             let machines = core.shard.replicas().iter();
             let machines: usize = machines.map(|replica| replica.machine.bytes()).sum();
@@ -409,7 +409,7 @@ impl Node {
     }
 
     /// Ends the process. The kind of ending determines which of the writes in flight survive.
-    pub fn end(&mut self, ending: Ending, network: &Network, chance: &mut Chance) {
+    pub(crate) fn end(&mut self, ending: Ending, network: &Network, chance: &mut Chance) {
         if ending == Ending::PowerLoss {
             network.power_off(self.number);
         }
@@ -430,7 +430,7 @@ impl Node {
     }
 
     /// Runs one turn of a core; returns when it needs the next one, in simulated time.
-    pub fn turn(&mut self, core: u16, now: u64) -> (NextTurn, u64) {
+    pub(crate) fn turn(&mut self, core: u16, now: u64) -> (NextTurn, u64) {
         let clock = self.clock;
         if let Some(object_store) = &self.object_store {
             object_store.set_now(now);
@@ -488,12 +488,12 @@ fn rule(ending: Ending, disk: &MemoryDisk, chance: &mut Chance) -> Crash {
 
 /// Returns the network endpoint of a core.
 #[must_use]
-pub fn place_of(node: usize, core: u16, cores: u16) -> Place {
+pub(crate) fn place_of(node: usize, core: u16, cores: u16) -> Place {
     node * usize::from(cores) + usize::from(core)
 }
 
 /// Returns the id that a cluster uses in handshakes and on disks, until it is restored from a backup.
 #[must_use]
-pub fn cluster_id(cluster: usize) -> u64 {
+pub(crate) fn cluster_id(cluster: usize) -> u64 {
     0xC1_0000 + cluster as u64
 }

@@ -67,7 +67,7 @@ const PAGE_SIZES: PageSizes = PageSizes::new(2, 2);
 const RETRY_POLL_NS: u64 = 50 * MILLISECOND;
 
 /// A group's manifest, and every file that it names.
-pub type ReadBack = (Manifest, Vec<(Segment, Vec<u8>)>);
+pub(crate) type ReadBack = (Manifest, Vec<(Segment, Vec<u8>)>);
 
 struct Inner {
     store: Memory,
@@ -152,7 +152,7 @@ impl SimObjectStore {
     }
 
     /// Advances the time.
-    pub fn set_now(&self, now: u64) {
+    pub(crate) fn set_now(&self, now: u64) {
         let mut inner = self.0.borrow_mut();
         inner.now = now;
         inner.store.now = (inner.epoch + now) / SECOND;
@@ -176,7 +176,7 @@ impl SimObjectStore {
     /// Returns the last index of the contiguous range of stored entries that contains `index`, as
     /// reported to the cores.
     #[must_use]
-    pub fn reach(&self, group: u64, index: u64) -> Option<u64> {
+    pub(crate) fn reach(&self, group: u64, index: u64) -> Option<u64> {
         let inner = self.0.borrow();
         let (_, end) = inner.reported.get(&group)?.holding(index)?;
         Some(end)
@@ -184,7 +184,7 @@ impl SimObjectStore {
 
     /// Returns the number of segments that were merged.
     #[must_use]
-    pub fn joined(&self) -> u64 {
+    pub(crate) fn joined(&self) -> u64 {
         self.0.borrow().joined
     }
 
@@ -201,7 +201,7 @@ impl SimObjectStore {
     }
 
     /// Starts a fault of this kind. The random number `roll` determines its severity.
-    pub fn strike(&self, kind: Kind, roll: u64) {
+    pub(crate) fn strike(&self, kind: Kind, roll: u64) {
         let mut inner = self.0.borrow_mut();
         let odds = [60, 130, 250][(roll % 3) as usize];
         let faults = &mut inner.faults;
@@ -217,7 +217,7 @@ impl SimObjectStore {
     }
 
     /// Ends the fault of this kind.
-    pub fn heal(&self, kind: Kind) {
+    pub(crate) fn heal(&self, kind: Kind) {
         let mut inner = self.0.borrow_mut();
         let faults = &mut inner.faults;
         match kind {
@@ -235,7 +235,7 @@ impl SimObjectStore {
     ///
     /// # Errors
     /// Returns a description of what could not be read.
-    pub fn read_back(&self, groups: u64) -> Result<Vec<ReadBack>, String> {
+    pub(crate) fn read_back(&self, groups: u64) -> Result<Vec<ReadBack>, String> {
         self.0.borrow_mut().store.set_faults(Faults::default());
         let mut tier = Tier::new(Way::new(self), false, BYTES_MAX);
         let mut all = Vec::new();
@@ -414,7 +414,7 @@ impl SimStoreClient {
     /// Creates the client of a core that has just started. `archived_log` gives the size and compression
     /// of merged files.
     #[must_use]
-    pub fn new(object_store: &SimObjectStore, archived_log: History, seed: u64) -> Self {
+    pub(crate) fn new(object_store: &SimObjectStore, archived_log: History, seed: u64) -> Self {
         let (is_secret, plan) = (object_store.is_encrypted(), maintenance_plan(archived_log));
         let tier = Tier::new(Way::new(object_store), is_secret, BYTES_MAX);
         Self(Rc::new(RefCell::new(OffloadWorker {
@@ -430,7 +430,7 @@ impl SimStoreClient {
 
     /// Advances the client's transfers even if the core does not poll it, as the production thread
     /// does.
-    pub fn drive(&self) {
+    pub(crate) fn drive(&self) {
         let worker = &mut *self.0.borrow_mut();
         let now = worker.object_store.0.borrow().now;
         let chance = &mut worker.chance;
@@ -445,7 +445,7 @@ impl SimStoreClient {
 
     /// Returns the simulated time of the next completion or retry, or `None` if the client is idle.
     #[must_use]
-    pub fn next_at(&self) -> Option<u64> {
+    pub(crate) fn next_at(&self) -> Option<u64> {
         let worker = &mut *self.0.borrow_mut();
         if worker.scheduler.is_idle() {
             return None;

@@ -40,7 +40,7 @@ pub struct ObjectWorkload {
 impl ObjectWorkload {
     /// Creates the workload for one client of a cluster.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         workload: Workload,
         (client, cluster): (usize, usize),
         groups: u64,
@@ -59,13 +59,13 @@ impl ObjectWorkload {
     }
 
     /// Returns the next request, for a random group.
-    pub fn next_request(&mut self) -> Request {
+    pub(crate) fn next_request(&mut self) -> Request {
         let group = self.chance.below(self.groups);
         self.next_for(group)
     }
 
     /// Returns the next request. It is for the given group, unless it repeats an earlier write.
-    pub fn next_for(&mut self, group: u64) -> Request {
+    pub(crate) fn next_for(&mut self, group: u64) -> Request {
         match self.chance.below(100) {
             0..=54 => self.read(group),
             55..=58 if !self.written.is_empty() => self.again(),
@@ -74,7 +74,7 @@ impl ObjectWorkload {
     }
 
     /// Returns a write to the given group that is retried until it is answered.
-    pub fn write_to(&mut self, group: u64) -> Request {
+    pub(crate) fn write_to(&mut self, group: u64) -> Request {
         let mut request = self.write(group);
         request.is_once = false;
         request
@@ -152,7 +152,7 @@ impl ObjectWorkload {
     }
 
     /// Updates the client's knowledge from an answer.
-    pub fn learn(&mut self, done: &Done) {
+    pub(crate) fn learn(&mut self, done: &Done) {
         let request = &done.request;
         if objects::is_write(request.operation) {
             let written = (

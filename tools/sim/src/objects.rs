@@ -17,25 +17,25 @@ use raft::state_machine::{Admission, Command, Refusal};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The operation that reads the numbers at a key.
-pub const READ: u8 = 200;
+pub(crate) const READ: u8 = 200;
 /// The operation that replaces the object by the value.
-pub const WRITE: u8 = 201;
+pub(crate) const WRITE: u8 = 201;
 /// The operation that replaces the object by the value if it currently equals `from`
 /// (compare-and-set).
-pub const CAS: u8 = 202;
+pub(crate) const CAS: u8 = 202;
 /// The operation that appends the value to a list.
-pub const APPEND: u8 = 203;
+pub(crate) const APPEND: u8 = 203;
 /// The operation that inserts the value into a sorted set.
-pub const ADD: u8 = 204;
+pub(crate) const ADD: u8 = 204;
 
 /// The value of `from` that marks a read as that of a register.
-pub const REGISTER: u64 = 1;
+pub(crate) const REGISTER: u64 = 1;
 
 const REQUEST_BYTES: usize = 32;
 
 /// The body of a request to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub(crate) struct Wish {
     /// The idempotency key.
     pub id: u64,
     /// The key of the object.
@@ -49,7 +49,7 @@ pub struct Wish {
 impl Wish {
     /// Encodes the request.
     #[must_use]
-    pub fn encode(self) -> [u8; REQUEST_BYTES] {
+    pub(crate) fn encode(self) -> [u8; REQUEST_BYTES] {
         let mut bytes = [0; REQUEST_BYTES];
         let numbers = [self.id, self.key, self.value, self.from];
         for (into, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
@@ -60,7 +60,7 @@ impl Wish {
 
     /// Decodes a request. Returns `None` if the length is wrong.
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let [id, key, value, from] = numbers(bytes)?.try_into().ok()?;
         Some(Self {
             id,
@@ -73,7 +73,7 @@ impl Wish {
 
 /// Decodes a list of 64-bit numbers. Returns `None` if the length is not a multiple of 8.
 #[must_use]
-pub fn numbers(bytes: &[u8]) -> Option<Vec<u64>> {
+pub(crate) fn numbers(bytes: &[u8]) -> Option<Vec<u64>> {
     let (numbers, rest) = bytes.as_chunks::<8>();
     rest.is_empty()
         .then(|| numbers.iter().copied().map(u64::from_le_bytes).collect())
@@ -81,7 +81,7 @@ pub fn numbers(bytes: &[u8]) -> Option<Vec<u64>> {
 
 /// Returns whether this operation goes through the log.
 #[must_use]
-pub const fn is_write(operation: u8) -> bool {
+pub(crate) const fn is_write(operation: u8) -> bool {
     matches!(operation, WRITE | CAS | APPEND | ADD)
 }
 
@@ -89,7 +89,7 @@ pub const fn is_write(operation: u8) -> bool {
 ///
 /// # Errors
 /// Fails if the operation is unknown or the body is malformed.
-pub fn admit(operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+pub(crate) fn admit(operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
     if Wish::decode(payload).is_none() {
         return Err(Refusal::MalformedBody);
     }
@@ -111,7 +111,7 @@ pub struct Objects {
 
 impl Objects {
     /// Applies one entry.
-    pub fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
+    pub(crate) fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         let Some(wish) = Wish::decode(command.payload) else {
             return;
         };
@@ -151,7 +151,7 @@ impl Objects {
     }
 
     /// Answers a read.
-    pub fn query(&self, payload: &[u8], reply: &mut Vec<u8>) {
+    pub(crate) fn query(&self, payload: &[u8], reply: &mut Vec<u8>) {
         let object = Wish::decode(payload).and_then(|wish| self.objects.get(&wish.key));
         for number in object.into_iter().flatten() {
             reply.extend_from_slice(&number.to_le_bytes());
@@ -160,14 +160,14 @@ impl Objects {
 
     /// Returns the size of the stored numbers and answers in bytes.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let numbers: usize = self.objects.values().map(|object| 8 * object.len()).sum();
         numbers + 16 * self.done.len()
     }
 
     /// Returns the state hash, which covers every command that was ever applied.
     #[must_use]
-    pub const fn digest(&self) -> u128 {
+    pub(crate) const fn digest(&self) -> u128 {
         self.digest
     }
 }

@@ -189,7 +189,7 @@ impl Plan {
 
     /// Returns whether clients pay through the production gateways and sessions.
     #[must_use]
-    pub fn has_stack(&self) -> bool {
+    pub(crate) fn has_stack(&self) -> bool {
         self.asked.workload == Workload::Chains
     }
 
@@ -225,7 +225,7 @@ impl Plan {
 
     /// Returns the kind of state machine that the replicas use.
     #[must_use]
-    pub fn model(&self) -> Model {
+    pub(crate) fn model(&self) -> Model {
         Model {
             workload: self.asked.workload,
             traits: self.asked.traits,

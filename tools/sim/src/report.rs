@@ -241,7 +241,7 @@ fn count_list(counts: &BTreeMap<&str, u64>) -> String {
 
 /// Returns the commit of the checkout, or "unknown".
 #[must_use]
-pub fn commit() -> String {
+pub(crate) fn commit() -> String {
     let output = std::process::Command::new("git")
         .args(["rev-parse", "--short=12", "HEAD"])
         .output();

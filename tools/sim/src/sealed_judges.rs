@@ -37,7 +37,7 @@ pub struct SealedJudges {
 
 impl SealedJudges {
     /// Forgets a node's sealed segments, because a fault has emptied its disks or rolled them back.
-    pub fn excuse(&mut self, node: usize) {
+    pub(crate) fn excuse(&mut self, node: usize) {
         self.files.retain(|(of, ..), _| *of != node);
         self.old_chapters.remove(&node);
     }
@@ -55,7 +55,7 @@ impl SealedJudges {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn look(&mut self, node: &Node, chronicle: &Chronicle) -> Result<(), Broken> {
+    pub(crate) fn look(&mut self, node: &Node, chronicle: &Chronicle) -> Result<(), Broken> {
         for group in 0..node.groups {
             let scope = Scope::new(node.cluster, group);
             let Some(sealed) = node
@@ -152,7 +152,7 @@ impl SealedJudges {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn stored(&mut self, nodes: &[&Node], chronicle: &Chronicle) -> Result<(), Broken> {
+    pub(crate) fn stored(&mut self, nodes: &[&Node], chronicle: &Chronicle) -> Result<(), Broken> {
         let Some((first, object_store)) = nodes
             .first()
             .and_then(|node| Some((node, node.object_store.as_ref()?)))
@@ -202,7 +202,7 @@ impl SealedJudges {
 ///
 /// # Errors
 /// Returns the first entry that is not available.
-pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
+pub(crate) fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
     let Some(first) = nodes.first() else {
         return Ok(());
     };

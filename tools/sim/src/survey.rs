@@ -18,7 +18,7 @@ const OFF_PERMILLE_MAX: u64 = 10;
 ///
 /// # Errors
 /// Returns the first pair of nodes that deviates too much.
-pub fn survey(world: &World) -> Result<(), Broken> {
+pub(crate) fn survey(world: &World) -> Result<(), Broken> {
     let topology = &world.plan.asked.topology;
     if topology.sites.len() < 2 {
         return Ok(());

@@ -28,12 +28,12 @@ pub struct Cluster {
 }
 
 /// Round trip between two machines of one site.
-pub const SITE_ROUND_TRIP_NS: u64 = 100_000;
+pub(crate) const SITE_ROUND_TRIP_NS: u64 = 100_000;
 
 impl Cluster {
     /// Returns the number of nodes that are initial voters of every group.
     #[must_use]
-    pub fn founders(&self) -> usize {
+    pub(crate) fn founders(&self) -> usize {
         self.sites.len() - self.spares
     }
 }
@@ -68,7 +68,7 @@ impl Topology {
 
     /// Returns the round-trip time between two sites.
     #[must_use]
-    pub fn round_trip_ns(&self, one: usize, other: usize) -> u64 {
+    pub(crate) fn round_trip_ns(&self, one: usize, other: usize) -> u64 {
         self.round_trips_ns[one * self.sites.len() + other]
     }
 
@@ -81,7 +81,7 @@ impl Topology {
 
     /// Returns the longest round-trip time within a cluster.
     #[must_use]
-    pub fn widest_ns(&self, cluster: &Cluster) -> u64 {
+    pub(crate) fn widest_ns(&self, cluster: &Cluster) -> u64 {
         let pairs = cluster
             .sites
             .iter()
@@ -95,7 +95,7 @@ impl Topology {
     /// Adds spare nodes at the sites of the founding nodes. A cluster gets one spare node if the
     /// topology has several sites, and otherwise one for each founder.
     #[must_use]
-    pub fn with_spares(mut self) -> Self {
+    pub(crate) fn with_spares(mut self) -> Self {
         let is_map = self.sites.len() > 1;
         for cluster in &mut self.clusters {
             cluster.spares = if is_map { 1 } else { cluster.sites.len() };

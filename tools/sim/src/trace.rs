@@ -69,7 +69,7 @@ thread_local! {
 }
 
 /// Registers the run that this thread executes, so that the panic hook can print it.
-pub fn watch(trace: &Trace) {
+pub(crate) fn watch(trace: &Trace) {
     WATCHED.set(Some(trace.clone()));
 }
 
@@ -99,7 +99,7 @@ pub struct Trace(Rc<RefCell<Inner>>);
 
 impl Trace {
     /// Notes an event.
-    pub fn note(&self, at: u64, who: Who, what: What) {
+    pub(crate) fn note(&self, at: u64, who: Who, what: What) {
         let mut inner = self.0.borrow_mut();
         let [a, b, c, d] = what.numbers();
         for number in [at, who.number(), a, b, c, d] {
@@ -114,26 +114,26 @@ impl Trace {
     }
 
     /// Mixes a number into the hash without recording an event.
-    pub fn mix(&self, number: u64) {
+    pub(crate) fn mix(&self, number: u64) {
         self.0.borrow_mut().mix(number);
     }
 
     /// Returns the hash of all events so far.
     #[must_use]
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.0.borrow().hash
     }
 
     /// Returns the number of events so far.
     #[must_use]
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.0.borrow().count
     }
 
     /// Returns the last events that match `concerns`, and the matching faults, starts and ends
     /// before them, oldest first. Returns nothing if a panic interrupted an update of the trace.
     #[must_use]
-    pub fn story(&self, concerns: impl Fn(&Event) -> bool) -> Vec<Event> {
+    pub(crate) fn story(&self, concerns: impl Fn(&Event) -> bool) -> Vec<Event> {
         let Ok(inner) = self.0.try_borrow() else {
             return Vec::new();
         };

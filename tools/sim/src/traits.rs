@@ -68,7 +68,7 @@ impl Traits {
 
     /// Returns whether the set contains a trait.
     #[must_use]
-    pub const fn has(self, one: Trait) -> bool {
+    pub(crate) const fn has(self, one: Trait) -> bool {
         self.0 >> one as u32 & 1 == 1
     }
 }

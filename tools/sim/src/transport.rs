@@ -40,7 +40,7 @@ pub struct SimTransport {
 
 /// Returns the simulated address of a machine's core.
 #[must_use]
-pub fn address(machine: Machine, core: u16) -> SocketAddr {
+pub(crate) fn address(machine: Machine, core: u16) -> SocketAddr {
     let [_, a, b, c] = u32::try_from(machine + 1)
         .expect("machines are few")
         .to_be_bytes();
@@ -56,7 +56,7 @@ impl SimTransport {
     ///
     /// # Errors
     /// Fails if the configuration is invalid.
-    pub fn open(
+    pub(crate) fn open(
         network: &Network,
         network_endpoint: Place,
         machine: Machine,
@@ -81,26 +81,26 @@ impl SimTransport {
     }
 
     /// Sets the time of the next turn, on the node's clock.
-    pub fn turn_at(&mut self, now: u64) {
+    pub(crate) fn turn_at(&mut self, now: u64) {
         self.now = now;
     }
 
     /// Returns the time by which the transport must be polled if nothing arrives, on the node's
     /// clock.
     #[must_use]
-    pub fn next_tick_at(&self) -> u64 {
+    pub(crate) fn next_tick_at(&self) -> u64 {
         self.endpoint.next_tick_at()
     }
 
     /// Returns whether the last turn produced events that need another poll.
     #[must_use]
-    pub fn owes_poll(&self) -> bool {
+    pub(crate) fn owes_poll(&self) -> bool {
         self.endpoint.has_events()
     }
 
     /// Returns the bytes of memory that the connections hold.
     #[must_use]
-    pub fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.endpoint.memory()
     }
 

@@ -563,7 +563,7 @@ pub enum Broken {
 impl Broken {
     /// Returns the group that the violation concerns, if it names one.
     #[must_use]
-    pub fn scope(&self) -> Option<Scope> {
+    pub(crate) fn scope(&self) -> Option<Scope> {
         match self {
             Self::Raft { scope, .. }
             | Self::Regress { scope, .. }

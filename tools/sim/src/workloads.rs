@@ -20,7 +20,7 @@ pub enum RequestSource {
 impl RequestSource {
     /// Creates the generator for one client of a cluster.
     #[must_use]
-    pub fn new(model: Model, client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
+    pub(crate) fn new(model: Model, client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
         match model.workload {
             Workload::Bank => {
                 let workload = BankWorkload::new(client, cluster, groups, seed, model.traits);
@@ -40,7 +40,7 @@ impl RequestSource {
     }
 
     /// Returns the next request.
-    pub fn next_request(&mut self) -> Request {
+    pub(crate) fn next_request(&mut self) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.next_request(),
             Self::ChainsWorkload(workload) => workload.next_request(),
@@ -49,7 +49,7 @@ impl RequestSource {
     }
 
     /// Returns the next request, for the given group if the workload allows it.
-    pub fn next_for(&mut self, group: u64) -> Request {
+    pub(crate) fn next_for(&mut self, group: u64) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.next_for(group),
             Self::ChainsWorkload(workload) => workload.write_to(group),
@@ -58,7 +58,7 @@ impl RequestSource {
     }
 
     /// Returns a write to the given group that is retried until it is answered.
-    pub fn write_to(&mut self, group: u64) -> Request {
+    pub(crate) fn write_to(&mut self, group: u64) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.write_to(group),
             Self::ChainsWorkload(workload) => workload.write_to(group),
@@ -67,7 +67,7 @@ impl RequestSource {
     }
 
     /// Updates the client's knowledge from an answer.
-    pub fn learn(&mut self, done: &Done) {
+    pub(crate) fn learn(&mut self, done: &Done) {
         match self {
             Self::BankWorkload(workload) => workload.learn(done),
             // No probe depends on an earlier one.

@@ -222,7 +222,7 @@ impl World {
 
     /// Returns the simulated time in nanoseconds since the start of the run.
     #[must_use]
-    pub fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.now
     }
 
@@ -717,7 +717,7 @@ impl World {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn judge_pasts(&mut self) -> Result<(), Broken> {
+    pub(crate) fn judge_pasts(&mut self) -> Result<(), Broken> {
         self.within_reach()?;
         let mut sealed_judges = std::mem::take(&mut self.sealed_judges);
         for node in &self.nodes {
@@ -805,7 +805,7 @@ impl World {
 
     /// Returns a description of each replica of a group.
     #[must_use]
-    pub fn describe(&self, scope: Scope) -> Vec<String> {
+    pub(crate) fn describe(&self, scope: Scope) -> Vec<String> {
         let members = self.nodes_of(scope.cluster).into_iter();
         let line = |node: &Node| {
             let Some(replica) = node.replica(scope) else {

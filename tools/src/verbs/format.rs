@@ -210,7 +210,7 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
     let location = arguments.data_dir.display().to_string();
     let layout = Layout::parse(&newest.founding)
         .map_err(|error| refusal::of_engine(&error.into(), &nodes.addresses_text()))?;
-    members::format_joining_with_origin(
+    members::format_joining(
         &arguments.data_dir,
         options(arguments, layout, node),
         address,

@@ -9,7 +9,7 @@ use ledger::transfer::Transfer;
 /// The type of a change of a credit limit.
 pub const CREDIT_LIMIT: &str = "credit_limit";
 /// The type of a change in which a refused transfer has used up its id.
-pub const ID_FAILED: &str = "id_failed";
+pub(crate) const ID_FAILED: &str = "id_failed";
 /// The names of all types. Those that move money are indexed by the number of their [`ChangeKind`].
 pub const TYPES: [&str; 7] = [
     "single_phase",

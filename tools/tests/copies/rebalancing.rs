@@ -13,12 +13,8 @@ const FULL_SPEED: Pace = (4_000, Duration::ZERO);
 const LEISURELY: Pace = (20, Duration::from_millis(10));
 
 /// Pays equally in both ledgers while `change` runs, and then checks the payees' balances.
-fn while_busy(
-    client: &LedgerClient,
-    ledgers: [u32; 2],
-    (count, pause): Pace,
-    change: impl FnOnce(),
-) {
+fn while_busy(client: &LedgerClient, ledgers: [u32; 2], pace: Pace, change: impl FnOnce()) {
+    let (count, pause) = pace;
     let payer_in = |ledger: u32| OTHER_IDS * u128::from(ledger);
     for ledger in ledgers {
         let accounts = [0, 1].map(|at| Account::new(payer_in(ledger) + at, ledger, 1));

@@ -117,7 +117,7 @@ impl MaintenanceState {
 type MaintenanceRun = (Workflow<Result<(), JobError>>, Shared<MaintenanceState>);
 
 /// The scheduler of store maintenance for all groups. There is one per store.
-pub struct Chores {
+pub(crate) struct Chores {
     state: MaintenanceState,
     waiting: VecDeque<u64>,
     /// The second at which each group was last queued. When `last` is full, the groups that are due
@@ -130,7 +130,7 @@ pub struct Chores {
 impl Chores {
     /// Creates the scheduler with these settings.
     #[must_use]
-    pub const fn new(plan: Plan) -> Self {
+    pub(crate) const fn new(plan: Plan) -> Self {
         Self {
             state: MaintenanceState::new(plan),
             waiting: VecDeque::new(),
@@ -141,7 +141,7 @@ impl Chores {
     }
 
     /// Queues a group's maintenance if it is due. The leader may call this as often as it likes.
-    pub fn tend(&mut self, group: u64, second: u64) {
+    pub(crate) fn tend(&mut self, group: u64, second: u64) {
         let (last, every) = (self.last.get(&group), self.state.plan.every);
         // A clock that has gone back must not suspend the maintenance.
         let is_due = last.is_none_or(|last| second.abs_diff(*last) >= every);
@@ -162,7 +162,7 @@ impl Chores {
     /// Limits the expiry of a group's segments to those that end at or below `upto`. The newest segment
     /// is then always kept, because a leader compares its own log with that segment. `None` removes
     /// this limit.
-    pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
+    pub(crate) fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
         match upto {
             Some(upto) => self.state.expiry_limits.insert(group, upto),
             None => self.state.expiry_limits.remove(&group),
@@ -211,13 +211,13 @@ impl Chores {
 
     /// Returns whether no maintenance is running or queued.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.running.is_none() && self.waiting.is_empty()
     }
 
     /// Returns the counters.
     #[must_use]
-    pub const fn counts(&self) -> ChoreCounts {
+    pub(crate) const fn counts(&self) -> ChoreCounts {
         self.state.counts
     }
 }

@@ -8,13 +8,13 @@ pub const SEGMENT_BYTES_MAX: u64 = 256 << 20;
 
 /// The size in bytes up to which an object is uploaded in one conditional request. Larger objects
 /// use a multipart upload.
-pub const PUT_BYTES_MAX: usize = 16 << 20;
+pub(crate) const PUT_BYTES_MAX: usize = 16 << 20;
 
 /// The size in bytes of a part of a multipart upload. Stores require equal parts of at least 5 MiB.
-pub const PART_BYTES: usize = 8 << 20;
+pub(crate) const PART_BYTES: usize = 8 << 20;
 
 /// The number of bytes that one request reads from an object.
-pub const GET_BYTES: u64 = 8 << 20;
+pub(crate) const GET_BYTES: u64 = 8 << 20;
 
 /// The maximum size in bytes of a wrapped data key.
 pub const WRAPPED_KEY_BYTES_MAX: usize = 512;
@@ -40,30 +40,30 @@ pub(crate) const GONE_PER_EDIT: usize = 1_024;
 pub(crate) const PASS_OBJECTS: u64 = 4_000;
 
 /// The maximum size in bytes of a manifest's edit, snapshot or page.
-pub const MANIFEST_BYTES_MAX: u64 = 32 << 20;
+pub(crate) const MANIFEST_BYTES_MAX: u64 = 32 << 20;
 
 /// The number of refused deletions after which a sweep stops. The remaining objects wait for the
 /// next sweep.
 pub const REFUSALS_MAX: usize = 256;
 
 /// The maximum number of lookups that are in progress or whose results have not been collected.
-pub const LOOKUPS_MAX: usize = 32;
+pub(crate) const LOOKUPS_MAX: usize = 32;
 
 /// The maximum number of groups that are queued for store maintenance.
-pub const CHORES_MAX: usize = 4_096;
+pub(crate) const CHORES_MAX: usize = 4_096;
 
 /// The maximum number of groups for which the time of the last maintenance is remembered. It equals
 /// the most groups that a node can have.
-pub const PACED_MAX: usize = 1 << 20;
+pub(crate) const PACED_MAX: usize = 1 << 20;
 
 /// The maximum number of unfinished multipart uploads that are remembered.
-pub const RESUMES_MAX: usize = 64;
+pub(crate) const RESUMES_MAX: usize = 64;
 
 /// The minimum number of small adjacent segments in one merge.
-pub const MERGE_MIN: usize = 8;
+pub(crate) const MERGE_MIN: usize = 8;
 
 /// The maximum number of small adjacent segments in one merge.
-pub const MERGE_MAX: usize = 64;
+pub(crate) const MERGE_MAX: usize = 64;
 
 /// The maximum number of merges in one run of a group's maintenance, after which other groups get
 /// their turn. That is enough for an hour of segments that are uploaded every two seconds, at any
@@ -71,7 +71,7 @@ pub const MERGE_MAX: usize = 64;
 pub(crate) const MERGES_PER_RUN: u32 = 256;
 
 /// The maximum difference, in seconds, between the retention ends of segments that are merged.
-pub const MERGE_STAY_SPREAD: u64 = 86_400;
+pub(crate) const MERGE_STAY_SPREAD: u64 = 86_400;
 
 /// The maximum number of tasks that are queued or in flight at the store. Further tasks are
 /// refused.

@@ -65,7 +65,7 @@ struct Downloads {
 }
 
 /// The lookups in progress, and the cache of downloaded files. There is one per store.
-pub struct Lookups {
+pub(crate) struct Lookups {
     downloads: Shared<Downloads>,
     /// The workflow of each lookup, with its token.
     running: Vec<(u64, Workflow<Result<Answer, JobError>>)>,
@@ -77,7 +77,7 @@ pub struct Lookups {
 impl Lookups {
     /// Creates the lookups with a cache of `cache_bytes`.
     #[must_use]
-    pub fn new(cache_bytes: u64) -> Self {
+    pub(crate) fn new(cache_bytes: u64) -> Self {
         let (reader, ended) = (Reader::new(cache_bytes), BTreeMap::new());
         Self {
             downloads: Shared::new(Downloads { reader, ended }),
@@ -91,7 +91,7 @@ impl Lookups {
     ///
     /// # Errors
     /// Returns the request if the maximum number of lookups is in progress.
-    pub fn ask(&mut self, request: Question) -> Result<(), Question> {
+    pub(crate) fn ask(&mut self, request: Question) -> Result<(), Question> {
         if self.running.len() + self.answered.len() >= LOOKUPS_MAX {
             return Err(request);
         }
@@ -132,19 +132,19 @@ impl Lookups {
     }
 
     /// Returns the token and the result of the next finished lookup.
-    pub fn next_answered(&mut self) -> Option<(u64, Result<Answer, JobError>)> {
+    pub(crate) fn next_answered(&mut self) -> Option<(u64, Result<Answer, JobError>)> {
         self.answered.pop_front()
     }
 
     /// Returns whether no lookup is in progress and all results have been collected.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.running.is_empty() && self.answered.is_empty()
     }
 
     /// Returns the cache's hits and misses, the prefetch counters, and the bytes in the cache.
     #[must_use]
-    pub fn counts(&self) -> (ReaderCounts, Guessed, u64) {
+    pub(crate) fn counts(&self) -> (ReaderCounts, Guessed, u64) {
         let reader = &self.downloads.lock().reader;
         (reader.counts(), reader.guessed(), reader.cached_bytes())
     }

@@ -37,7 +37,7 @@ const VERSION: u32 = 1;
 const CHECKPOINT_VERSION: u32 = 2;
 
 /// The number of edits between two snapshots.
-pub const SNAPSHOT_EVERY: u64 = 64;
+pub(crate) const SNAPSHOT_EVERY: u64 = 64;
 
 /// The time until which a stored segment is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -227,7 +227,7 @@ impl Manifest {
     /// Returns whether the manifest references this segment, or a larger one that contains its
     /// range.
     #[must_use]
-    pub fn covers(&self, segment: &Segment) -> bool {
+    pub(crate) fn covers(&self, segment: &Segment) -> bool {
         self.holding(segment.first).is_some_and(|stored| {
             let other = stored.segment;
             let is_wider = other.last - other.first > segment.last.saturating_sub(segment.first);
@@ -245,7 +245,7 @@ impl Manifest {
     /// Returns whether the manifest references the object with this name. If only a page that was
     /// not read could decide that, the object counts as referenced.
     #[must_use]
-    pub fn names_object(&self, object: &str) -> bool {
+    pub(crate) fn names_object(&self, object: &str) -> bool {
         name::range_of(self.group, object).is_some_and(|(first, _)| {
             let line = self.holding(first);
             line.is_some_and(|line| line.segment.object() == object)
@@ -255,7 +255,7 @@ impl Manifest {
 
     /// Returns whether the last sweep released the object with this name.
     #[must_use]
-    pub fn has_swept(&self, object: &str) -> bool {
+    pub(crate) fn has_swept(&self, object: &str) -> bool {
         self.swept.contains(object)
     }
 
@@ -266,7 +266,7 @@ impl Manifest {
     /// the copy number is derived from the manifest's number. No earlier writer can have used that
     /// name, and the job that adds the segment sees all later edits.
     #[must_use]
-    pub const fn free_name(&self, file: Segment, taken: Option<u64>) -> Segment {
+    pub(crate) const fn free_name(&self, file: Segment, taken: Option<u64>) -> Segment {
         let next = match taken {
             Some(copy) => copy.saturating_add(1),
             None => 0,
@@ -331,7 +331,7 @@ impl Manifest {
     /// Returns the next edit, which releases these unreferenced objects. They can never be
     /// referenced afterwards.
     #[must_use]
-    pub const fn sweep(&self, objects: BTreeSet<String>) -> Edit {
+    pub(crate) const fn sweep(&self, objects: BTreeSet<String>) -> Edit {
         Edit {
             group: self.group,
             number: self.number + 1,
@@ -346,7 +346,7 @@ impl Manifest {
     /// # Errors
     /// Fails if the edit does not have the next number or conflicts with the manifest. The manifest
     /// may then be partly changed.
-    pub fn apply(&mut self, edit: &Edit) -> Result<(), ManifestError> {
+    pub(crate) fn apply(&mut self, edit: &Edit) -> Result<(), ManifestError> {
         if (edit.group, edit.number) != (self.group, self.number + 1) {
             return Err(ManifestError::Misplaced {
                 group: edit.group,
@@ -499,7 +499,7 @@ impl Edit {
     ///
     /// # Errors
     /// Fails if it is damaged, has an unknown version, or states another group or number.
-    pub fn decode(bytes: &[u8], group: u64, number: u64) -> Result<Self, ManifestError> {
+    pub(crate) fn decode(bytes: &[u8], group: u64, number: u64) -> Result<Self, ManifestError> {
         Ok(Self::decode_with_root(bytes, group, number)?.0)
     }
 

@@ -123,7 +123,7 @@ impl Segment {
 
     /// Returns whether both segments are the same file, regardless of their copy numbers.
     #[must_use]
-    pub fn is_same_file(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_file(&self, other: &Self) -> bool {
         let copy = self.copy;
         *self == Self { copy, ..*other }
     }
@@ -131,7 +131,7 @@ impl Segment {
 
 /// Returns the name prefix of a group's segments, edits and snapshots.
 #[must_use]
-pub fn all_of(group: u64) -> String {
+pub(crate) fn all_of(group: u64) -> String {
     format!("v1/{group:016x}/")
 }
 
@@ -188,7 +188,7 @@ pub fn number_of_edit(group: u64, name: &str) -> Option<u64> {
 
 /// Returns the name prefix of all snapshots of a group's manifest.
 #[must_use]
-pub fn snapshots_of(group: u64) -> String {
+pub(crate) fn snapshots_of(group: u64) -> String {
     Kind::ManifestSnapshot.prefix(group)
 }
 

@@ -40,7 +40,7 @@ const CRC_BYTES: usize = 4;
 const TAG_BYTES: usize = 16;
 
 /// The size in bytes of an object's header, without the wrapped key.
-pub const HEAD_BYTES: usize = size_of::<Head>();
+pub(crate) const HEAD_BYTES: usize = size_of::<Head>();
 const SIGNED_BYTES: usize = HEAD_BYTES - CRC_BYTES;
 const _: () = assert!(HEAD_BYTES == 84);
 
@@ -311,7 +311,7 @@ impl Decoder {
     /// Creates a decoder that verifies without a key. For an encrypted object, it checks only the
     /// length and the checksums.
     #[must_use]
-    pub fn without_key(headed: Headed, start: &[u8]) -> Self {
+    pub(crate) fn without_key(headed: Headed, start: &[u8]) -> Self {
         Self::of(headed, start, None, false)
     }
 

@@ -42,7 +42,7 @@ const RACES_MAX: u32 = 8;
 pub const GRACE: u64 = 86_400;
 
 /// The maximum number of uploads in progress.
-pub const UPLOADS_MAX: usize = 16;
+pub(crate) const UPLOADS_MAX: usize = 16;
 
 /// The retention policy for uploaded segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub enum Policy {
 impl Policy {
     /// Returns the retention of a segment that is stored at the Unix time `now`.
     #[must_use]
-    pub const fn from(self, now: u64) -> Retention {
+    pub(crate) const fn from(self, now: u64) -> Retention {
         match self {
             Self::Keep => Retention::Keep,
             Self::Expire(seconds) => Retention::Until(now.saturating_add(seconds)),
@@ -138,7 +138,7 @@ impl<S: ObjectStore> Offloads<S> {
     /// Replaces the default [`GRACE`], in seconds. A multipart upload that nobody continues for
     /// this long is aborted.
     #[must_use]
-    pub const fn with_grace(mut self, grace: u64) -> Self {
+    pub(crate) const fn with_grace(mut self, grace: u64) -> Self {
         self.grace = grace;
         self
     }
@@ -158,7 +158,7 @@ impl<S: ObjectStore> Offloads<S> {
 
     /// Returns the number of abandoned multipart uploads that this process has aborted.
     #[must_use]
-    pub const fn uploads_given_up(&self) -> u64 {
+    pub(crate) const fn uploads_given_up(&self) -> u64 {
         self.known.unfinished.given_up()
     }
 
@@ -257,12 +257,6 @@ impl<S: ObjectStore> Offloads<S> {
         });
     }
 
-    /// Returns whether an upload of this group is in progress.
-    #[must_use]
-    pub fn is_moving(&self, group: u64) -> bool {
-        self.running.iter().any(|one| one.group == group)
-    }
-
     /// Returns the group's cached manifest. It may be out of date, and may lack the segments that are
     /// listed in pages which were not read.
     #[must_use]
@@ -270,13 +264,8 @@ impl<S: ObjectStore> Offloads<S> {
         self.known.manifests.get(&group)
     }
 
-    /// Drops the group's cached manifest, so that the next use reads it again.
-    pub fn forget(&mut self, group: u64) {
-        self.known.manifests.remove(&group);
-    }
-
     /// Returns the next finished job that another user of the tier started.
-    pub fn next_other(&mut self) -> Option<crate::tier::Ending> {
+    pub(crate) fn next_other(&mut self) -> Option<crate::tier::Ending> {
         self.others.pop_front()
     }
 
@@ -292,7 +281,7 @@ impl<S: ObjectStore> Offloads<S> {
 
     /// Returns whether nothing is in progress and all results have been collected.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let nothing_moves = self.running.is_empty() && self.known.unfinished.is_idle();
         nothing_moves && self.ended.is_empty() && self.others.is_empty()
     }

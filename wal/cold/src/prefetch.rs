@@ -13,7 +13,7 @@ use crate::manifest::Manifest;
 use crate::name::Segment;
 
 /// The number of hours in a week.
-pub const HOURS: usize = 168;
+pub(crate) const HOURS: usize = 168;
 /// The maximum number of segments that are prefetched ahead of a sequential read.
 const AHEAD_MAX: u32 = 8;
 /// The maximum number of groups whose sequential reads are tracked.
@@ -55,7 +55,7 @@ pub struct Guessed {
 
 /// The predictor that chooses segments to prefetch.
 #[derive(Debug, Default)]
-pub struct Prefetch {
+pub(crate) struct Prefetch {
     runs: BTreeMap<u64, SequentialRead>,
     habits: BTreeMap<Segment, WeeklyReads>,
     guessed: Guessed,
@@ -67,13 +67,18 @@ pub struct Prefetch {
 impl Prefetch {
     /// Creates a predictor that has recorded no reads.
     #[must_use]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// Records that a segment was read in `hour`, counted from the Unix epoch. Returns the segments
     /// to prefetch, in order.
-    pub fn read(&mut self, manifest: &Manifest, segment: &Segment, hour: u64) -> Vec<Segment> {
+    pub(crate) fn read(
+        &mut self,
+        manifest: &Manifest,
+        segment: &Segment,
+        hour: u64,
+    ) -> Vec<Segment> {
         self.reads += 1;
         self.remember(segment, hour);
         let run = self.runs.entry(segment.group).or_insert(SequentialRead {
@@ -124,7 +129,7 @@ impl Prefetch {
 
     /// Returns at most `most` segments that were read in the same hour of earlier weeks. `hour` is
     /// counted from the Unix epoch. Call this shortly before that hour starts.
-    pub fn due(&mut self, hour: u64, most: usize) -> Vec<Segment> {
+    pub(crate) fn due(&mut self, hour: u64, most: usize) -> Vec<Segment> {
         if !self.may_guess() {
             return Vec::new();
         }
@@ -142,7 +147,7 @@ impl Prefetch {
 
     /// Returns whether prefetching is allowed, which requires that little was wasted recently.
     #[must_use]
-    pub const fn may_guess(&self) -> bool {
+    pub(crate) const fn may_guess(&self) -> bool {
         self.recent.fetched < WARM_UP_BYTES || self.recent.wasted * 10 <= self.recent.fetched
     }
 
@@ -164,30 +169,30 @@ impl Prefetch {
     }
 
     /// Records that a prefetch of this size was started.
-    pub fn fetched(&mut self, bytes: u64) {
+    pub(crate) fn fetched(&mut self, bytes: u64) {
         self.count(|guessed| guessed.fetched += bytes);
     }
 
     /// Records that a prefetched segment of this size was read.
-    pub fn used(&mut self, bytes: u64) {
+    pub(crate) fn used(&mut self, bytes: u64) {
         self.count(|guessed| guessed.used += bytes);
     }
 
     /// Records that prefetched segments of this size were dropped unread.
-    pub fn wasted(&mut self, bytes: u64) {
+    pub(crate) fn wasted(&mut self, bytes: u64) {
         self.count(|guessed| guessed.wasted += bytes);
     }
 
     /// Records a cache miss. Each miss reduces the recent waste, so that paused prefetching
     /// eventually resumes.
-    pub const fn missed(&mut self, bytes: u64) {
+    pub(crate) const fn missed(&mut self, bytes: u64) {
         let forgiven = bytes / 20;
         self.recent.wasted = self.recent.wasted.saturating_sub(forgiven);
     }
 
     /// Returns the counters since the predictor was created.
     #[must_use]
-    pub const fn guessed(&self) -> Guessed {
+    pub(crate) const fn guessed(&self) -> Guessed {
         self.guessed
     }
 }

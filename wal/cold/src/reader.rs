@@ -151,7 +151,7 @@ impl Reader {
 
     /// Prefetches at most `most` segments that were read, in earlier weeks, in the hour that is about
     /// to start.
-    pub fn prepare<S: ObjectStore>(&mut self, tier: &mut Tier<S>, hour: u64, most: usize) {
+    pub(crate) fn prepare<S: ObjectStore>(&mut self, tier: &mut Tier<S>, hour: u64, most: usize) {
         for segment in self.prefetch.due(hour, most) {
             self.bring(&mut tier.jobs, segment);
         }
@@ -202,7 +202,7 @@ impl Reader {
     }
 
     /// Takes the file that the last finished download produced.
-    pub const fn take_arrived(&mut self) -> Option<(Segment, Bytes)> {
+    pub(crate) const fn take_arrived(&mut self) -> Option<(Segment, Bytes)> {
         self.arrived.take()
     }
 

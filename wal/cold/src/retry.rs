@@ -11,7 +11,7 @@ pub const ATTEMPTS_MAX: u32 = 10;
 /// Returns the delay in nanoseconds after `failures` consecutive failures. The maximum delay doubles
 /// with each failure, and `random` picks a value between half and all of that maximum.
 #[must_use]
-pub fn wait(failures: u32, random: u64) -> u64 {
+pub(crate) fn wait(failures: u32, random: u64) -> u64 {
     let span = FIRST
         .saturating_mul(1 << failures.saturating_sub(1).min(20))
         .min(LONGEST);

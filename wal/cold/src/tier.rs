@@ -282,14 +282,8 @@ impl<S: ObjectStore> Tier<S> {
 
     /// Returns the state of a job's multipart upload, with which another process can continue it.
     #[must_use]
-    pub fn resume_of(&self, id: JobId) -> Option<(Segment, Resume)> {
+    pub(crate) fn resume_of(&self, id: JobId) -> Option<(Segment, Resume)> {
         self.jobs.resume_of(id)
-    }
-
-    /// Returns whether no job is running and all results have been collected.
-    #[must_use]
-    pub fn is_idle(&self) -> bool {
-        self.jobs.is_idle()
     }
 
     /// Returns whether a job can continue without a result from the store, so that the owner should

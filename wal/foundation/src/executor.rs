@@ -13,9 +13,8 @@
 //! deterministic. A procedure is cancelled by dropping it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
@@ -194,38 +193,11 @@ impl Clock {
         })
         .await;
     }
-
-    /// Runs a future for at most this many nanoseconds, and returns `None` if it has not ended.
-    pub async fn timeout<F: Future>(&self, nanoseconds: u64, future: F) -> Option<F::Output> {
-        let expiry = async {
-            self.sleep(nanoseconds).await;
-            None
-        };
-        race(async { Some(future.await) }, expiry).await
-    }
 }
 
 /// Waits until `check`, which is called at every poll, returns something.
 pub async fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
     poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
-}
-
-/// Runs two futures until one ends, and drops the other. If both can end, the first one does.
-pub async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
-    let (mut first, mut second) = (pin!(first), pin!(second));
-    poll_fn(|context| match first.as_mut().poll(context) {
-        Poll::Pending => second.as_mut().poll(context),
-        ended @ Poll::Ready(_) => ended,
-    })
-    .await
-}
-
-/// Runs the futures concurrently, and returns their results in order.
-pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let infallible = |future: F| async { Ok::<_, Infallible>(future.await) };
-    let futures = Vec::from_iter(futures.into_iter().map(infallible));
-    let Ok(results) = try_join_all(futures).await;
-    results
 }
 
 /// Runs the futures concurrently, and returns their results in order.
@@ -254,28 +226,35 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use super::*;
 
     #[test]
     fn answers_reach_their_requests_in_any_order() {
         let port = Port::<char, u8>::default();
-        let mut both = pin!(join_all(vec![port.send('a'), port.send('b')]));
+        let send = async |request| Ok::<_, ()>(port.send(request).await);
+        let mut both = pin!(try_join_all(vec![send('a'), send('b')]));
+        assert_eq!(poll(both.as_mut()), Poll::Pending);
         assert_eq!(port.take_requests(), [(1, 'a'), (2, 'b')]);
         port.answer(2, 20);
         assert_eq!(poll(both.as_mut()), Poll::Pending);
         port.answer(1, 10);
-        assert_eq!(poll(both), Poll::Ready(vec![10, 20]));
+        assert_eq!(poll(both), Poll::Ready(Ok(vec![10, 20])));
     }
 
     #[test]
-    fn a_timeout_wakes_its_owner_and_abandons_the_request() {
+    fn a_sleep_wakes_its_owner_and_a_dropped_request_is_abandoned() {
         let (port, clock) = (Port::<char, u8>::default(), Clock::default());
-        let mut procedure = pin!(clock.timeout(5, port.send('a')));
+        let mut procedure = pin!(async {
+            let _request = port.send('a');
+            clock.sleep(5).await;
+        });
         for now in [100, 104] {
             assert_eq!(clock.poll(procedure.as_mut(), now), Poll::Pending);
             assert_eq!(clock.wake_at(), Some(105));
         }
-        assert_eq!(clock.poll(procedure, 105), Poll::Ready(None));
+        assert_eq!(clock.poll(procedure, 105), Poll::Ready(()));
         assert_eq!((clock.wake_at(), port.next_request()), (None, None));
     }
 }

@@ -43,11 +43,6 @@ impl TokenBucket {
         Self::new(rate, rate / 4, now_ns)
     }
 
-    /// Returns the rate.
-    pub const fn per_second(&self) -> u64 {
-        self.per_second
-    }
-
     /// Changes the capacity, which applies from the next refill on.
     pub const fn set_capacity(&mut self, capacity: u64) {
         self.capacity = capacity;

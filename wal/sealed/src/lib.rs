@@ -50,7 +50,7 @@ pub mod damage;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod kind;
-pub mod limits;
+mod limits;
 pub mod merkle;
 pub mod segment;
 

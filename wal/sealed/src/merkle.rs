@@ -9,7 +9,7 @@ pub type Hash = [u8; 32];
 
 /// Returns the hash of a leaf whose content is the concatenation of `parts`.
 #[must_use]
-pub fn leaf(parts: &[&[u8]]) -> Hash {
+pub(crate) fn leaf(parts: &[&[u8]]) -> Hash {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&[0]);
     for part in parts {
@@ -32,7 +32,7 @@ const fn split(leaves: usize) -> usize {
 
 /// Returns the root hash over these leaves. For no leaves, it is the hash of the empty input.
 #[must_use]
-pub fn root(leaves: &[Hash]) -> Hash {
+pub(crate) fn root(leaves: &[Hash]) -> Hash {
     match leaves {
         [] => *blake3::hash(&[]).as_bytes(),
         [only] => *only,

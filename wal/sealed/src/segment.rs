@@ -37,13 +37,13 @@ pub(crate) mod record;
 pub(crate) mod write;
 
 /// The format that this version writes, and the newest that it reads.
-pub const SEGMENT_VERSION: u32 = 1;
+pub(crate) const SEGMENT_VERSION: u32 = 1;
 
 /// Bytes of the file's header.
-pub const SEGMENT_HEADER_BYTES: usize = 64;
+pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
 
 /// The size in bytes of the envelope, the fixed trailer that follows the footer.
-pub const SEGMENT_ENVELOPE_BYTES: usize = 64;
+pub(crate) const SEGMENT_ENVELOPE_BYTES: usize = 64;
 
 pub(crate) const HEADER_MAGIC: [u8; 8] = *b"QUORSEG\0";
 pub(crate) const ENVELOPE_MAGIC: [u8; 8] = *b"QSEGFOOT";

@@ -316,19 +316,8 @@ impl std::fmt::Debug for FolderArchive {
 }
 
 impl FolderArchive {
-    /// Opens or creates the folder. The I/O thread calls `wake` when an operation has ended.
-    ///
-    /// # Errors
-    /// Fails if the folder cannot be created.
-    pub fn open(
-        path: &Path,
-        archive_thread: ArchiveThread,
-        wake: Option<Waker>,
-    ) -> Result<Self, ArchiveError> {
-        Self::open_with_keys(path, archive_thread, wake, None)
-    }
-
-    /// Opens the folder like `open`. If `keys` are given, all files in the folder are encrypted.
+    /// Opens or creates the folder. The I/O thread calls `wake` when an operation has ended. If `keys` are
+    /// given, all files in the folder are encrypted.
     ///
     /// # Errors
     /// Fails if the folder cannot be created.
@@ -1001,8 +990,12 @@ mod tests {
             let _ = sender.send(());
         });
         let archive_thread = ArchiveThread::start(|| ()).expect("a thread");
-        let archive =
-            FolderArchive::open(&folder.path().join("archive"), archive_thread, Some(wake));
+        let archive = FolderArchive::open_with_keys(
+            &folder.path().join("archive"),
+            archive_thread,
+            Some(wake),
+            None,
+        );
         Bench {
             archive: archive.expect("a folder"),
             folder,

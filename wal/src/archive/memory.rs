@@ -242,16 +242,6 @@ impl MemoryStore {
         inner.retired.iter().filter_map(with_length).collect()
     }
 
-    /// Returns the total size of the finished files in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.lock()
-            .files
-            .values()
-            .map(|file| file.len() as u64)
-            .sum()
-    }
-
     /// Lets `change` modify a finished file. Returns false if the file does not exist.
     pub fn edit(&self, name: Name, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut inner = self.lock();

@@ -74,7 +74,7 @@ impl Buffer {
     /// # Panics
     /// Panics if the total size overflows the address space.
     #[must_use]
-    pub fn row(count: usize, bytes: usize) -> Vec<Self> {
+    pub(crate) fn row(count: usize, bytes: usize) -> Vec<Self> {
         let bytes = bytes.max(1).next_multiple_of(ALIGNMENT);
         let needed = count * bytes;
         let large = needed.next_multiple_of(LARGE_PAGE_BYTES);

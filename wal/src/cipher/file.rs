@@ -89,7 +89,7 @@ fn damaged() -> io::Error {
 /// Returns the plaintext length of a file with this stored length, or `None` if the stored length
 /// is impossible.
 #[must_use]
-pub fn clear_bytes(stored: u64) -> Option<u64> {
+pub(crate) fn clear_bytes(stored: u64) -> Option<u64> {
     let (body, chunk) = (
         stored.checked_sub(HEADER_BYTES as u64)?,
         STORED_CHUNK_BYTES as u64,

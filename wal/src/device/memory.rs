@@ -23,7 +23,7 @@ use crate::marks::MarkStore;
 use crate::shortage::Shortage;
 
 /// The size in bytes of a sector, the unit that a disk writes atomically.
-pub const SECTOR_BYTES: usize = 512;
+pub(crate) const SECTOR_BYTES: usize = 512;
 
 const EIO: i32 = 5;
 

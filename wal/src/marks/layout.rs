@@ -17,7 +17,7 @@ pub(super) const PEERS_AT: usize = 4096;
 pub(super) const GROUPS_AT: usize = 12_288;
 /// The number of other nodes' reports about their logs that are stored before the watermarks of the
 /// groups.
-pub const PEER_MARKS_MAX: usize = (GROUPS_AT - PEERS_AT) / WATERMARK_BYTES;
+pub(crate) const PEER_MARKS_MAX: usize = (GROUPS_AT - PEERS_AT) / WATERMARK_BYTES;
 pub(super) const MAGIC: [u8; 8] = *b"QMRK\x01\0\0\0";
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]

@@ -42,7 +42,7 @@ pub struct Atlas {
 
 impl Atlas {
     /// Returns twenty countries with five cities each, and the modelled times between them.
-    pub fn built_in() -> Self {
+    pub(crate) fn built_in() -> Self {
         let countries = BANK20X5_COUNTRIES.iter().flat_map(|country| [country; 5]);
         let all = || {
             BANK20X5
@@ -153,7 +153,7 @@ impl Atlas {
     }
 
     /// Returns the number of countries that have a site.
-    pub fn countries(&self) -> usize {
+    pub(crate) fn countries(&self) -> usize {
         self.sites
             .iter()
             .map(|(_, country)| country)
@@ -168,14 +168,14 @@ impl Atlas {
 
     /// Returns the round-trip time between two sites in milliseconds. It falls back to the
     /// measurement in the other direction, and then to 0.
-    pub fn round_trip_ms(&self, from: usize, to: usize) -> f64 {
+    pub(crate) fn round_trip_ms(&self, from: usize, to: usize) -> f64 {
         let known = |ends| self.round_trips.get(&ends).copied();
         known((from, to)).or(known((to, from))).unwrap_or(0.0)
     }
 
     /// Chooses `count` sites of a country, so that the others are as close as possible to the
     /// first. Returns `None` if the country has too few sites.
-    pub fn of_country(&self, country: &str, count: usize) -> Option<Vec<usize>> {
+    pub(crate) fn of_country(&self, country: &str, count: usize) -> Option<Vec<usize>> {
         let all = (0..self.sites.len()).filter(|site| self.sites[*site].1 == country);
         let all: Vec<usize> = all.collect();
         let around = |&site: &usize| self.nearest(site, &all, count);
@@ -189,7 +189,7 @@ impl Atlas {
 
     /// Chooses `count` sites in different countries for a decision cluster. The first one minimises
     /// the longest round trip to any of `ends`, and the others are the nearest to it.
-    pub fn between(&self, ends: &[usize], count: usize) -> Vec<usize> {
+    pub(crate) fn between(&self, ends: &[usize], count: usize) -> Vec<usize> {
         let far = |site: usize| {
             let round_trips = ends.iter().map(|end| self.round_trip_ms(site, *end));
             round_trips.fold(0.0, f64::max)

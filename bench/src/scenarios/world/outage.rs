@@ -51,7 +51,7 @@ impl Fates {
     }
 
     /// Returns the total number of payments.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.in_time + self.late + self.refused
     }
 }

@@ -56,7 +56,7 @@ pub async fn thin_group(store: &Store, group: u64, policy: Policy) -> Result<u64
 ///
 /// # Errors
 /// Fails if the store fails. It can be repeated at any time.
-pub async fn thin_group_with_grace(
+pub(crate) async fn thin_group_with_grace(
     store: &Store,
     group: u64,
     policy: Policy,

@@ -69,7 +69,7 @@ use crate::tables::waiters::Waiter;
 pub(crate) const MAGIC: [u8; 8] = *b"QLEDGIMG";
 
 /// The format version of a snapshot without credit limits.
-pub const SNAPSHOT_VERSION: u32 = 1;
+pub(crate) const SNAPSHOT_VERSION: u32 = 1;
 
 /// The format version of a snapshot with credit limits.
 pub(crate) const LIMITS_VERSION: u32 = 2;

@@ -30,7 +30,7 @@ pub struct Sum {
 
 impl Sum {
     /// Adds an amount.
-    pub fn add(&mut self, amount: u128) {
+    pub(crate) fn add(&mut self, amount: u128) {
         let (low, wrapped) = self.low.overflowing_add(amount);
         self.low = low;
         self.carry += u64::from(wrapped);
@@ -60,7 +60,7 @@ impl LedgerTotals {
 
     /// Returns whether debits equal credits, for both pending and posted amounts.
     #[must_use]
-    pub fn balanced(&self) -> bool {
+    pub(crate) fn balanced(&self) -> bool {
         self.debits_pending == self.credits_pending && self.debits_posted == self.credits_posted
     }
 }

@@ -94,7 +94,7 @@ impl Amendment {
 
     /// Returns what the amendment does and the name in it, or `None` if it is malformed.
     #[must_use]
-    pub fn parse(&self) -> Option<(Subject, &str)> {
+    pub(crate) fn parse(&self) -> Option<(Subject, &str)> {
         let subject = *KINDS.get((self.kind.get() as usize).checked_sub(1)?)?;
         let name = self.name.as_str();
         (self.reserved == 0 && rules::flaws::is_name(name)).then_some((subject, name))

@@ -14,7 +14,7 @@ use crate::records::pieces::Subject;
 use crate::records::value_dates::Spread;
 
 /// The most keys in one request, whose results fit into one reply.
-pub const DETAIL_KEYS_MAX: usize = 2_000;
+pub(crate) const DETAIL_KEYS_MAX: usize = 2_000;
 /// The bytes of an attachment that one result holds.
 pub(crate) const PART_BYTES: usize = 300;
 

@@ -171,7 +171,7 @@ impl LedgerDefinition {
 
     /// Returns the number, the scale, the lengths of the currency and of the name, and those two texts.
     #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let sizes = [self.scale, self.currency.len() as u8, self.name.len() as u8];
         [
             &self.ledger.to_le_bytes()[..],

@@ -359,7 +359,7 @@ impl Directory {
     /// Decodes the tag and the directory that [`Self::encode`] has written, unless the bytes are
     /// malformed.
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<(u8, Self)> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(u8, Self)> {
         let (tag, archive) = bytes.split_first()?;
         let (founding_groups, all) =
             rkyv::from_bytes::<(u64, Vec<Reassignment>), Failure>(archive).ok()?;

@@ -31,17 +31,17 @@ const _: () = assert!(CHANGE_EVENTS_MAX * 384 <= 1_048_320 && CHANGES_MAX * 400 
 pub const MOMENTS_MAX: usize = 256;
 
 /// The maximum number of transactions, of 32 bytes each, in one reply to `get_open_transactions`.
-pub const OPEN_TRANSACTIONS_MAX: usize = EVENTS_MAX * 128 / 32;
+pub(crate) const OPEN_TRANSACTIONS_MAX: usize = EVENTS_MAX * 128 / 32;
 
 /// The maximum number of sets of limits in one `raise_limits` request.
-pub const RAISES_MAX: usize = 1;
+pub(crate) const RAISES_MAX: usize = 1;
 
 /// The maximum number of an account's rows that one `get_account_sums` request reads.
-pub const SUMS_VISITS_MAX: usize = 65_536;
+pub(crate) const SUMS_VISITS_MAX: usize = 65_536;
 
 /// The maximum number of changes that one `get_credit_limits` request examines, starting with the
 /// newest.
-pub const LIMIT_VISITS_MAX: usize = 65_536;
+pub(crate) const LIMIT_VISITS_MAX: usize = 65_536;
 
 /// The maximum number of pending transfers that expire at the start of one command. The rest expire
 /// in later commands, so that a mass expiry delays no request for long.
@@ -64,7 +64,7 @@ pub const TRANSFERS_MAX: usize = 1 << 40;
 
 /// The maximum number of transfers in a group from [`HORIZON_LEVEL`] on, which last nine years at a
 /// million a second. At that level, a transfer limit of [`TRANSFERS_MAX`] is raised to this value.
-pub const TRANSFERS_MAX_WITH_HORIZON: usize = 1 << 48;
+pub(crate) const TRANSFERS_MAX_WITH_HORIZON: usize = 1 << 48;
 
 /// The maximum number of rows of all kinds. It is twice the number of transfers, because each
 /// transfer may also have an expiry row.
@@ -72,7 +72,7 @@ pub(crate) const EVENT_ROWS_MAX: u64 = 2 * TRANSFERS_MAX_WITH_HORIZON as u64;
 
 /// The value of `transfers_max` in a cluster that was formatted without an explicit limit. From
 /// [`PACKING_LEVEL`] on it is treated as [`ROWS_MAX`], because transfers are then stored on disk.
-pub const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
+pub(crate) const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
 
 /// The base-2 logarithm of the fan-out, which is the number of chapters (immutable files of history)
 /// that are indexed by one chapter of the next tier.
@@ -155,7 +155,7 @@ impl Limits {
     /// # Errors
     /// Fails if a table's limit is above [`ROWS_MAX`], if `chapter_rows` is invalid, or if
     /// `unshelved_max` is smaller than two chapters.
-    pub fn check(&self) -> Result<(), LimitsError> {
+    pub(crate) fn check(&self) -> Result<(), LimitsError> {
         for requested in [self.accounts_max, self.transfers_max, self.pendings_max] {
             if requested > ROWS_MAX {
                 return Err(LimitsError::TooManyRows { asked: requested });

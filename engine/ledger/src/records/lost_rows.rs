@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// The maximum number of records in one `accept_loss` (235) request, which is also the most that a
 /// group can accept in total.
-pub const LOSSES_MAX: usize = 4_096;
+pub(crate) const LOSSES_MAX: usize = 4_096;
 
 /// A range of consecutive chapters (immutable files of history) that are lost. The body of
 /// `accept_loss` (235) is an array of these.

@@ -30,8 +30,6 @@ pub enum Mutant {
     ExpiryForgotten,
     /// Another transfer may take an id that an open cross-group transaction holds.
     PromiseForgotten,
-    /// The reservations of a cross-group transaction expire.
-    PromiseExpires,
     /// A group does not record that it refused a transaction, so a retry can succeed.
     RefusalForgotten,
     /// Voiding an unknown transaction leaves no record, so a delayed request can still reserve it.

@@ -177,7 +177,7 @@ pub(crate) fn are_valid(pieces: &[Transfer], owner: &Transfer) -> bool {
 }
 
 /// Splits events into runs. Each run consists of the pieces of one event, if it has any, followed by that event.
-pub fn runs(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
+pub(crate) fn runs(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
     events.split_inclusive(|event| !is_piece(event))
 }
 

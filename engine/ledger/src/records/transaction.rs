@@ -528,7 +528,7 @@ pub const NUMBER_TAKEN: u32 = 1102;
 pub const RESTARTED: u32 = 1103;
 
 /// The status of a [`State::Busy`] answer if an earlier part must wait; see [`Context::FOLLOWS`].
-pub const QUEUED: u32 = 1104;
+pub(crate) const QUEUED: u32 = 1104;
 
 /// The status that replaces the real cause of a failure if another region must not learn that cause. It
 /// occurs in a void or in the state of a transaction. The group whose event has failed recognises that

@@ -131,7 +131,7 @@ impl Transacting<'_> {
                 id: id(number, Part::Reservation, index).into(),
                 pending_id: event.id,
                 flags: flags.with(linked).0.into(),
-                timeout: u32::from(is_planted(Mutant::PromiseExpires)).into(),
+                timeout: 0.into(),
                 ..*event
             }
         };

@@ -19,12 +19,12 @@ use crate::volumes::losses::Losses;
 use crate::volumes::reader::Reader;
 
 /// The operation of an entry that moves the horizon. `docs/internals/formats-ledger.md` has its payload.
-pub const MOVE_HORIZON: u8 = 226;
+pub(crate) const MOVE_HORIZON: u8 = 226;
 
 /// The operation of an entry with rows from below the horizon, which the next command may need.
 /// Its payload is one byte, which is 1 if the rows add to those of the previous entry, and an array
 /// of rows.
-pub const RECALL: u8 = 227;
+pub(crate) const RECALL: u8 = 227;
 
 /// The operation of an entry that records in which cluster the group's history (its timeline)
 /// began. Its payload is the cluster's number.

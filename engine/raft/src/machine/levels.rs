@@ -11,9 +11,9 @@
 /// The first level at which log entries and chapters store their rows packed.
 pub const PACKING_LEVEL: u8 = 1;
 /// The first level at which a group takes part in cross-group transactions.
-pub const TRANSACTIONS_LEVEL: u8 = 1;
+pub(crate) const TRANSACTIONS_LEVEL: u8 = 1;
 /// The first level at which accounts may have credit limits.
-pub const CREDIT_LIMITS_LEVEL: u8 = 1;
+pub(crate) const CREDIT_LIMITS_LEVEL: u8 = 1;
 
 /// The first level at which row numbers have 64 bits, limits can be raised, and top-tier indexes
 /// are written in parts.
@@ -33,7 +33,7 @@ pub const SAFE_RETRIES_LEVEL: u8 = 5;
 /// is uploaded at once.
 pub const BACKUP_LEVEL: u8 = 5;
 /// The first level at which a ledger client's session is bound to the client's certificate.
-pub const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
+pub(crate) const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
 
 /// The first level at which a group has a horizon, below which its history is not memory-mapped.
 pub const HORIZON_LEVEL: u8 = 5;

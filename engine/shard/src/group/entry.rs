@@ -150,7 +150,7 @@ impl EntryHead {
 
     /// Clears the packing flag and the format level, for older readers that understand neither.
     #[must_use]
-    pub const fn plain(mut self) -> Self {
+    pub(crate) const fn plain(mut self) -> Self {
         self.packing = 0;
         self.at_level(0)
     }
@@ -218,7 +218,7 @@ impl EntryHead {
 /// Prepares a received payload for being kept in memory. A small payload is copied, so that it does
 /// not pin a large receive buffer. A large one keeps sharing the buffer.
 #[must_use]
-pub fn keep(bytes: Bytes) -> Bytes {
+pub(crate) fn keep(bytes: Bytes) -> Bytes {
     if bytes.len() <= limits::PAYLOAD_COPY_MAX {
         Bytes::copy_from_slice(&bytes)
     } else {

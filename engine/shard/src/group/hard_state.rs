@@ -28,9 +28,9 @@ use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// The size in bytes of an encoded hard state that names no snapshot as its base.
-pub const HARD_STATE_BYTES: usize = size_of::<Fixed>();
+pub(crate) const HARD_STATE_BYTES: usize = size_of::<Fixed>();
 /// The size in bytes of an encoded hard state that names a snapshot as its base.
-pub const HARD_STATE_BYTES_MAX: usize = HARD_STATE_BYTES + size_of::<WireBase>();
+pub(crate) const HARD_STATE_BYTES_MAX: usize = HARD_STATE_BYTES + size_of::<WireBase>();
 
 /// The index in the record header of a vacant replica's hard state.
 pub(crate) const VACANT: Index = Index(1);

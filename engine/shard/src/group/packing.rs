@@ -105,7 +105,7 @@ impl<'a> Packed<'a> {
 
     /// Returns the checksum that the client computed over the original payload.
     #[must_use]
-    pub const fn crc(&self) -> u32 {
+    pub(crate) const fn crc(&self) -> u32 {
         self.crc
     }
 
@@ -145,7 +145,7 @@ impl Entry {
 
     /// Returns a view of the payload if it is packed.
     #[must_use]
-    pub fn packed(&self) -> Option<Packed<'_>> {
+    pub(crate) fn packed(&self) -> Option<Packed<'_>> {
         let packed = self
             .head
             .is_packed()
@@ -155,7 +155,7 @@ impl Entry {
 
     /// Returns the length of the payload as the client sent it.
     #[must_use]
-    pub fn plain_bytes(&self) -> usize {
+    pub(crate) fn plain_bytes(&self) -> usize {
         self.packed()
             .map_or(self.payload.len(), |packed| packed.bytes)
     }

@@ -221,7 +221,7 @@ impl<M: StateMachine> Replica<M> {
     /// the limit falls to a quarter as the log approaches `snapshot_bytes`, where the next snapshot
     /// is taken.
     #[must_use]
-    pub fn backlog(&self, snapshot_bytes: u64) -> (u64, u64) {
+    pub(crate) fn backlog(&self, snapshot_bytes: u64) -> (u64, u64) {
         let (waits, most) = self.machine.backlog();
         let half = (snapshot_bytes / 2).max(1);
         let late = self.files.log_bytes.saturating_sub(half).min(half);
@@ -240,7 +240,7 @@ impl<M: StateMachine> Replica<M> {
     /// Returns whether new writes must wait (backpressure), because the unwritten state in memory has
     /// reached its limit and a chapter file is ready to be written.
     #[must_use]
-    pub fn is_crowded(&self, snapshot_bytes: u64) -> bool {
+    pub(crate) fn is_crowded(&self, snapshot_bytes: u64) -> bool {
         let (waits, most) = self.backlog(snapshot_bytes);
         most > 0 && waits >= most && self.machine.due_chapter().is_some()
     }
@@ -273,7 +273,13 @@ impl<M> Replica<M> {
     /// Creates a replica that has applied all entries up to `applied`. `window` must hold the rest
     /// of its log.
     #[must_use]
-    pub fn new(group: GroupId, raft: Raft, machine: M, window: Window, applied: Index) -> Self {
+    pub(crate) fn new(
+        group: GroupId,
+        raft: Raft,
+        machine: M,
+        window: Window,
+        applied: Index,
+    ) -> Self {
         Self {
             group,
             durable: raft.last_index(),
@@ -350,7 +356,7 @@ impl<M> Replica<M> {
     }
 
     /// Records that the group's format level is at least `level`.
-    pub fn reach(&mut self, level: u8) {
+    pub(crate) fn reach(&mut self, level: u8) {
         self.writes = self.writes.max(level);
     }
 
@@ -361,13 +367,13 @@ impl<M> Replica<M> {
 
     /// Returns the newest configuration that is known to be committed.
     #[must_use]
-    pub fn committed_membership(&self) -> &Membership {
+    pub(crate) fn committed_membership(&self) -> &Membership {
         self.raft.membership_at(self.raft.commit())
     }
 
     /// Returns the hard state record that would be written to the log now.
     #[must_use]
-    pub fn hard_state(&self) -> HardStateRecord {
+    pub(crate) fn hard_state(&self) -> HardStateRecord {
         HardStateRecord {
             state: self.recorded,
             // Recovery applies the entries that precede a hard state up to its commit index. So
@@ -393,7 +399,7 @@ impl<M> Replica<M> {
 
     /// Writes this replica's term, vote, log position and losses to the watermarks, which are kept
     /// beside the log so that a restart can detect missing records.
-    pub fn mark<D: Device>(&self, slot: u32, wal: &mut Wal<D>) {
+    pub(crate) fn mark<D: Device>(&self, slot: u32, wal: &mut Wal<D>) {
         let raft = &self.raft;
         let (remembers, index) = (raft.knows_lost_end(), raft.durable());
         let durable = raft.term_at(index).map(|term| EntryId { term, index });
@@ -423,12 +429,12 @@ impl<M> Replica<M> {
     /// Returns whether the replica has a valid state and has lost no data, so that it may serve
     /// local reads.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         !self.is_void && self.raft.damage() == Damage::None
     }
 
     /// Adds the replica to the list of replicas that received input, unless it is already there.
-    pub fn touch(&mut self, slot: u32, touched: &mut Vec<u32>) {
+    pub(crate) fn touch(&mut self, slot: u32, touched: &mut Vec<u32>) {
         if !self.is_touched {
             self.is_touched = true;
             touched.push(slot);
@@ -436,14 +442,14 @@ impl<M> Replica<M> {
     }
 
     /// Records that the entries from `first` on were superseded and no longer count as durable.
-    pub fn cut(&mut self, first: Index) {
+    pub(crate) fn cut(&mut self, first: Index) {
         self.cuts += 1;
         self.durable = self.durable.min(Index(first.0 - 1));
     }
 
     /// Records that the entries up to `last` are durable. `cuts` is the value of `self.cuts` when
     /// the write began, and the write is ignored if entries were superseded since.
-    pub fn written(&mut self, last: Index, cuts: u64) {
+    pub(crate) fn written(&mut self, last: Index, cuts: u64) {
         self.is_base_unwritten = false;
         if cuts == self.cuts || is_planted(Mutant::CutForgotten) {
             self.durable = self.durable.max(last);
@@ -451,7 +457,7 @@ impl<M> Replica<M> {
     }
 
     /// Sets the `durable` timestamp of the proposed requests up to the index `upto`.
-    pub fn stamp_durable(&mut self, upto: Index, now: Time) {
+    pub(crate) fn stamp_durable(&mut self, upto: Index, now: Time) {
         while let Some(proposed) = self.asked.get_mut(self.asked_durable) {
             if proposed.index > upto {
                 break;
@@ -462,7 +468,7 @@ impl<M> Replica<M> {
     }
 
     /// Sets the `committed` timestamp of the proposed requests up to the index `upto`.
-    pub fn stamp_committed(&mut self, upto: Index, now: Time) {
+    pub(crate) fn stamp_committed(&mut self, upto: Index, now: Time) {
         self.stamp_durable(upto, now);
         while let Some(proposed) = self.asked.get_mut(self.asked_committed) {
             if proposed.index > upto {
@@ -475,7 +481,7 @@ impl<M> Replica<M> {
 
     /// Removes and returns the request that proposed the entry at `index`, if it waits on this
     /// node.
-    pub fn take_asked(&mut self, index: Index) -> Option<Asked> {
+    pub(crate) fn take_asked(&mut self, index: Index) -> Option<Asked> {
         if self.asked.front()?.index != index {
             return None;
         }
@@ -486,7 +492,9 @@ impl<M> Replica<M> {
 
     /// Removes all unanswered writes after a loss of leadership. The flag is true for requests that
     /// were already proposed, whose outcome this node cannot know.
-    pub fn abandon(&mut self) -> impl Iterator<Item = (ConnectionId, RequestHead, bool)> + use<M> {
+    pub(crate) fn abandon(
+        &mut self,
+    ) -> impl Iterator<Item = (ConnectionId, RequestHead, bool)> + use<M> {
         self.asked_durable = 0;
         self.asked_committed = 0;
         let proposed = std::mem::take(&mut self.asked);

@@ -76,7 +76,11 @@ impl SealedSegment {
     /// # Errors
     /// Returns the damage if the header, footer or envelope is invalid, and `None` if the segment
     /// belongs to another cluster or group.
-    pub fn open(cluster: u128, group: u64, contents: Contents) -> Result<Self, Option<Damage>> {
+    pub(crate) fn open(
+        cluster: u128,
+        group: u64,
+        contents: Contents,
+    ) -> Result<Self, Option<Damage>> {
         let segment = SegmentReader::open(Lent(contents.clone())).map_err(Some)?;
         if (segment.spec().cluster, segment.spec().group) != (cluster, group) {
             return Err(None);
@@ -330,7 +334,7 @@ pub struct SealCounts {
 
 /// Returns the file name of the group's sealed segment that begins with the entry `first`.
 #[must_use]
-pub const fn sealed_segment_name(group: u64, first: u64) -> Name {
+pub(crate) const fn sealed_segment_name(group: u64, first: u64) -> Name {
     Name {
         group,
         kind: FileKind::Sealed,

@@ -26,7 +26,7 @@ pub struct Window {
 impl Window {
     /// Creates an empty window whose first entry will have the index `first`.
     #[must_use]
-    pub fn starting_at(first: Index) -> Self {
+    pub(crate) fn starting_at(first: Index) -> Self {
         Self {
             first,
             entries: VecDeque::new(),
@@ -63,7 +63,7 @@ impl Window {
     ///
     /// # Panics
     /// If the entry's index does not directly follow the newest one.
-    pub fn push(&mut self, entry: Entry) {
+    pub(crate) fn push(&mut self, entry: Entry) {
         if self.entries.is_empty() && entry.index > self.first {
             self.first = entry.index;
         }
@@ -77,7 +77,7 @@ impl Window {
     }
 
     /// Removes the entry at `index` and all later ones.
-    pub fn cut(&mut self, index: Index) {
+    pub(crate) fn cut(&mut self, index: Index) {
         while self.last() >= index {
             let Some(entry) = self.entries.pop_back() else {
                 self.first = index;
@@ -89,7 +89,7 @@ impl Window {
 
     /// Evicts the oldest entries, but none after `upto`, until at most `keep_bytes` remain. Returns
     /// the number of bytes freed.
-    pub fn trim(&mut self, upto: Index, keep_bytes: usize) -> usize {
+    pub(crate) fn trim(&mut self, upto: Index, keep_bytes: usize) -> usize {
         let before = self.bytes;
         while self.bytes > keep_bytes && self.first <= upto {
             let Some(entry) = self.entries.pop_front() else {

@@ -130,7 +130,7 @@ pub enum Notice {
 impl Notice {
     /// Returns the notice that says what a replica has lost, or that it is complete again.
     #[must_use]
-    pub fn of_damage<M>(replica: &Replica<M>) -> Self {
+    pub(crate) fn of_damage<M>(replica: &Replica<M>) -> Self {
         let (group, lost) = (replica.group, replica.raft.damage());
         let lacks = replica.missing_entries();
         match lost {
@@ -212,7 +212,7 @@ fn subject_of(ended: &Ended) -> u64 {
 
 /// One shard's bounded queue of notices that the driver has not taken yet.
 #[derive(Debug)]
-pub struct Notices {
+pub(crate) struct Notices {
     queue: Vec<Notice>,
     left_out: u64,
 }
@@ -229,14 +229,14 @@ impl Default for Notices {
 impl Notices {
     /// Creates a queue with a notice for each damaged file that was found at startup.
     #[must_use]
-    pub fn of_faults(faults: &[Fault]) -> Self {
+    pub(crate) fn of_faults(faults: &[Fault]) -> Self {
         let mut notices = Self::default();
         (faults.iter()).for_each(|fault| notices.tell(Notice::FileDamaged(*fault)));
         notices
     }
 
     /// Queues a notice, or only counts it if the queue is full.
-    pub fn tell(&mut self, notice: Notice) {
+    pub(crate) fn tell(&mut self, notice: Notice) {
         if self.queue.len() < limits::NOTICES_MAX {
             self.queue.push(notice);
         } else {
@@ -246,7 +246,7 @@ impl Notices {
 
     /// Passes all queued notices to `taken` in order, followed by a count of those that were
     /// dropped.
-    pub fn take(&mut self, taken: &mut impl FnMut(Notice)) {
+    pub(crate) fn take(&mut self, taken: &mut impl FnMut(Notice)) {
         self.queue.drain(..).for_each(&mut *taken);
         let left_out = std::mem::take(&mut self.left_out);
         if left_out > 0 {

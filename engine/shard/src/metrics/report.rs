@@ -4,9 +4,8 @@
 use std::net::SocketAddr;
 
 use raft::state_machine::TableFill;
-use serde::Serialize;
 
-pub use crate::limits::TABLES_MAX;
+pub(crate) use crate::limits::TABLES_MAX;
 use crate::metrics::counts::{Counts, MaintenanceCounts};
 use crate::metrics::load::{CoreLoad, LoadMeter};
 use crate::metrics::stopwatch::{Buckets, STAGES};

@@ -186,13 +186,13 @@ impl Stopwatch {
 
     /// Returns the coarse histograms, in the order of [`STAGES`].
     #[must_use]
-    pub const fn buckets(&self) -> &[Buckets; STAGES.len()] {
+    pub(crate) const fn buckets(&self) -> &[Buckets; STAGES.len()] {
         &self.buckets
     }
 
     /// Returns the precise histogram of one stage.
     #[must_use]
-    pub fn histogram(&self, stage: Stage) -> &Histogram<u32> {
+    pub(crate) fn histogram(&self, stage: Stage) -> &Histogram<u32> {
         &self.stages[stage as usize]
     }
 }

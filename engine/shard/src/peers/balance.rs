@@ -47,7 +47,7 @@ const RETRY_UNWELL_NS: u64 = 2_000_000_000;
 
 /// The facts about this node that decide whether it should lead.
 #[derive(Clone, Copy, Debug)]
-pub struct Standing {
+pub(crate) struct Standing {
     /// True if this node's log is full.
     pub is_full: bool,
     /// True if some peer is so much healthier that it should lead instead.
@@ -75,7 +75,7 @@ struct Move {
 
 /// The state of one shard's leadership balancer.
 #[derive(Debug, Default)]
-pub struct Balance {
+pub(crate) struct Balance {
     /// The requested transfers whose outcome is not known yet.
     moving: Vec<Move>,
     /// For each slot, the earliest time at which the group may be moved again.
@@ -91,7 +91,7 @@ pub struct Balance {
 impl Balance {
     /// Returns the leadership transfers to request, each as the group's slot and the new leader.
     /// Call it at every heartbeat.
-    pub fn wanted<M>(
+    pub(crate) fn wanted<M>(
         &mut self,
         replicas: &[Replica<M>],
         peers: &Peers,

@@ -15,7 +15,7 @@ use crate::limits;
 
 /// One shard's append messages that wait for their entries to be read from the log.
 #[derive(Debug, Default)]
-pub struct CatchUp {
+pub(crate) struct CatchUp {
     next_token: u64,
     waiting: FxHashMap<u64, Waiting>,
     /// For each follower and slot with a read in progress, the appends that must be sent after it.
@@ -26,7 +26,7 @@ pub struct CatchUp {
 
 /// An append message that waits for its entries to be read from the log.
 #[derive(Debug)]
-pub struct Waiting {
+pub(crate) struct Waiting {
     /// The receiving node.
     pub to: NodeId,
     /// The slot of the group to which the message belongs.
@@ -73,19 +73,19 @@ impl CatchUp {
 
     /// Returns whether no message waits for a log read or for the chance to start one.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.given_back.is_empty()
     }
 
     /// Returns whether another log read may be started.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.waiting.len() < limits::CATCH_UP_READS_MAX
     }
 
     /// Stores a message until its entries are read. The caller must start the log read with the
     /// returned token.
-    pub fn wait(&mut self, waiting: Waiting) -> u64 {
+    pub(crate) fn wait(&mut self, waiting: Waiting) -> u64 {
         self.next_token += 1;
         if let Body::Append(append) = &waiting.message.body {
             self.behind
@@ -99,7 +99,7 @@ impl CatchUp {
 
     /// Records that a message was returned to Raft unsent, so that Raft can be notified when it may
     /// retry.
-    pub fn gave_back(&mut self, to: NodeId, slot: u32) {
+    pub(crate) fn gave_back(&mut self, to: NodeId, slot: u32) {
         if !self.given_back.contains(&(to, slot)) {
             self.given_back.push((to, slot));
         }
@@ -107,14 +107,14 @@ impl CatchUp {
 
     /// Returns the followers and slots for which Raft may retry a returned message, at most as many
     /// as reads can be started.
-    pub fn may_ask_again(&mut self) -> Vec<(NodeId, u32)> {
+    pub(crate) fn may_ask_again(&mut self) -> Vec<(NodeId, u32)> {
         let room = limits::CATCH_UP_READS_MAX.saturating_sub(self.waiting.len());
         let count = room.min(self.given_back.len());
         self.given_back.drain(..count).collect()
     }
 
     /// Removes and returns the message whose log read has finished.
-    pub fn done(&mut self, token: u64) -> Option<Waiting> {
+    pub(crate) fn done(&mut self, token: u64) -> Option<Waiting> {
         self.finish(token).map(|(waiting, _)| waiting)
     }
 }

@@ -15,7 +15,7 @@ use wal::Lost;
 
 /// The lost records of one core's log that cannot be attributed to a group.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Losses {
+pub(crate) struct Losses {
     /// The number of damaged regions in which the record headers were lost too.
     unnamed: u64,
     /// The number of records in those regions, as far as it is known.
@@ -28,7 +28,7 @@ pub struct Losses {
 
 /// The records that one group has lost.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct GroupLosses {
+pub(crate) struct GroupLosses {
     /// The index of the first lost entry. Later entries are ignored until this one is found again.
     first: Option<Index>,
     /// True if the group's newest hard state may have been lost.
@@ -39,7 +39,7 @@ pub struct GroupLosses {
 
 /// The decision about an entry that was just read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// The entry is used.
     Take,
     /// The entry is ignored, because it follows a lost entry.
@@ -51,7 +51,7 @@ pub enum Verdict {
 impl Losses {
     /// Records the loss of a region whose record headers are unreadable. `records` is the number of
     /// records in it, if that is known.
-    pub fn unnamed(&mut self, records: Option<u64>) {
+    pub(crate) fn unnamed(&mut self, records: Option<u64>) {
         self.unnamed += 1;
         match records {
             Some(records) => self.records += records,
@@ -69,7 +69,7 @@ impl Losses {
 impl GroupLosses {
     /// Decides whether the entry at `index` can be used, given that the last usable entry is at
     /// `last`.
-    pub fn judge(&mut self, index: Index, last: Index, all: &mut Losses) -> Verdict {
+    pub(crate) fn judge(&mut self, index: Index, last: Index, all: &mut Losses) -> Verdict {
         self.unnamed_seen = all.unnamed;
         if self.first.is_some_and(|first| index > first) {
             return Verdict::Leave;
@@ -86,42 +86,42 @@ impl GroupLosses {
     }
 
     /// Records that the entry at `index` is lost, which also makes the entries after it unusable.
-    pub fn lose(&mut self, index: Index) {
+    pub(crate) fn lose(&mut self, index: Index) {
         self.first = Some(self.first.map_or(index, |first| first.min(index)));
     }
 
     /// Returns the index of the first lost entry that was not written again later.
     #[must_use]
-    pub fn first(&self) -> Option<Index> {
+    pub(crate) fn first(&self) -> Option<Index> {
         self.first
     }
 
     /// Records that a hard state of the group may have been lost.
-    pub fn lose_hard_state(&mut self) {
+    pub(crate) fn lose_hard_state(&mut self) {
         self.hard_state = true;
     }
 
     /// Returns whether the newest hard state that was read may be outdated.
     #[must_use]
-    pub fn may_lack_hard_state(&self) -> bool {
+    pub(crate) fn may_lack_hard_state(&self) -> bool {
         self.hard_state
     }
 
     /// Records that a hard state was read, which makes the loss of older ones harmless.
-    pub fn found_hard_state(&mut self) {
+    pub(crate) fn found_hard_state(&mut self) {
         self.hard_state = false;
     }
 
     /// Returns whether records that were lost after the group's last entry may have belonged to
     /// this group.
     #[must_use]
-    pub fn may_lack_its_end(&self, all: &Losses) -> bool {
+    pub(crate) fn may_lack_its_end(&self, all: &Losses) -> bool {
         self.unnamed_seen < all.unnamed && !all.is_explained()
     }
 
     /// Returns the kind of data that the group has lost. Call it after the entire log was read.
     #[must_use]
-    pub fn damage(&self, all: &Losses) -> Damage {
+    pub(crate) fn damage(&self, all: &Losses) -> Damage {
         if self.hard_state {
             Damage::Votes
         } else if self.first.is_some() || self.may_lack_its_end(all) {
@@ -138,7 +138,7 @@ impl GroupLosses {
 /// - whether the group's hard state may be lost;
 /// - whether a lost entry may have superseded entries that were read earlier.
 #[must_use]
-pub fn concerns(lost: Lost, group: u64) -> (Option<Index>, bool, bool) {
+pub(crate) fn concerns(lost: Lost, group: u64) -> (Option<Index>, bool, bool) {
     match lost {
         Lost::Entry { group: of, index } => ((of == group).then_some(Index(index)), false, false),
         Lost::Metadata { group: of } => (None, of == group, false),

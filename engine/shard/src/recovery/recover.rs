@@ -36,7 +36,7 @@ use crate::recovery::losses::{GroupLosses, Losses};
 
 /// The state of one group during and after the replay of the log.
 #[derive(Debug)]
-pub struct Recovering<M> {
+pub(crate) struct Recovering<M> {
     /// The group's state machine, to which all entries up to `applied` have been applied.
     pub machine: M,
     /// The highest format level that was passed to the state machine.
@@ -107,7 +107,7 @@ pub struct Recovering<M> {
 /// The entries of a group that are still in the log but must be discarded, because a snapshot has
 /// superseded them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overtaken {
+pub(crate) enum Overtaken {
     /// The entries up to and including this index.
     Upto(Index),
     /// All entries of the group.
@@ -116,7 +116,7 @@ pub enum Overtaken {
 
 /// The state of all groups of a core during the replay of its log.
 #[derive(Debug)]
-pub struct Recovery<M> {
+pub(crate) struct Recovery<M> {
     groups: BTreeMap<GroupId, Recovering<M>>,
     losses: Losses,
     error: Option<RecoverError>,
@@ -146,7 +146,9 @@ impl<M: StateMachine> Recovery<M> {
     /// Prepares the replay for these groups. Each state machine is either empty or holds the
     /// snapshot of the given manifest.
     #[must_use]
-    pub fn new<'a>(groups: impl Iterator<Item = (GroupId, M, Option<&'a Manifest>)>) -> Self {
+    pub(crate) fn new<'a>(
+        groups: impl Iterator<Item = (GroupId, M, Option<&'a Manifest>)>,
+    ) -> Self {
         let groups = groups
             .map(|(group, machine, manifest)| (group, Recovering::begin(machine, manifest)))
             .collect();
@@ -161,7 +163,7 @@ impl<M: StateMachine> Recovery<M> {
     /// Returns whether the end of the log is lost, so that only the watermarks beside the log
     /// record the last position.
     #[must_use]
-    pub fn lacks_end(&self) -> bool {
+    pub(crate) fn lacks_end(&self) -> bool {
         self.lacks_end
     }
 
@@ -185,7 +187,7 @@ impl<M: StateMachine> Recovery<M> {
 
     /// Processes the next record of the log. After the first error, further records are ignored and
     /// `finish` returns that error.
-    pub fn take(&mut self, record: &Record<'_>) {
+    pub(crate) fn take(&mut self, record: &Record<'_>) {
         if self.error.is_none() {
             self.error = self.try_take(record).err();
         }
@@ -201,7 +203,7 @@ impl<M: StateMachine> Recovery<M> {
     }
 
     /// Ends the replay, determines each group's damage, and returns the recovered groups by id.
-    pub fn finish(mut self) -> Result<BTreeMap<GroupId, Recovering<M>>, RecoverError> {
+    pub(crate) fn finish(mut self) -> Result<BTreeMap<GroupId, Recovering<M>>, RecoverError> {
         if let Some(error) = self.error {
             return Err(error);
         }

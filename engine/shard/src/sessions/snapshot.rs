@@ -110,7 +110,7 @@ struct Begun {
 
 /// An incremental parser that restores a session table from the pieces of a snapshot.
 #[derive(Debug, Default)]
-pub struct Restoring {
+pub(crate) struct Restoring {
     held: Vec<u8>,
     offset: u64,
     begun: Option<Begun>,
@@ -122,7 +122,7 @@ pub struct Restoring {
 impl Restoring {
     /// Returns whether the entire table has been read.
     #[must_use]
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.done
     }
 

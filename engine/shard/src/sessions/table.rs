@@ -23,7 +23,7 @@ use crate::sessions::Outcome;
 
 /// The result of looking up a request in the session table.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Found<'a> {
+pub(crate) enum Found<'a> {
     /// The request is new and must be executed in the session with this number.
     New(u32),
     /// The request was already executed, and this was its reply.
@@ -34,7 +34,7 @@ pub enum Found<'a> {
 
 /// The identity of a request within a session.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked {
+pub(crate) struct Asked {
     /// The client's id.
     pub client: u128,
     /// The number of the client's session, as the client states it.
@@ -64,7 +64,7 @@ pub(crate) struct Entry {
 
 /// All sessions of a group.
 #[derive(Debug)]
-pub struct Table {
+pub(crate) struct Table {
     /// The client id of each element of `entries`. The ids are stored separately so that a linear
     /// search touches little memory.
     clients: Vec<u128>,
@@ -88,7 +88,7 @@ impl Table {
     /// Creates an empty table for at most `entries_max` sessions. `registers` says whether this
     /// group assigns session numbers.
     #[must_use]
-    pub fn new(entries_max: usize, registers: bool) -> Self {
+    pub(crate) fn new(entries_max: usize, registers: bool) -> Self {
         assert!(entries_max > 0);
         Self {
             clients: Vec::with_capacity(entries_max),
@@ -105,26 +105,20 @@ impl Table {
 
     /// Returns the number of sessions in the table.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
-    }
-
-    /// Returns whether the table has no sessions.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
     }
 
     /// Returns a client's session number, the number of its last request, and its client identity.
     #[must_use]
-    pub fn session_of(&self, client: u128) -> Option<[u32; 3]> {
+    pub(crate) fn session_of(&self, client: u128) -> Option<[u32; 3]> {
         let entry = &self.entries[self.position_of(client)?];
         Some([entry.session, entry.request, entry.origin])
     }
 
     /// Registers a session for a client with this identity. `index` is the log index of the
     /// registration.
-    pub fn register(&mut self, client: u128, origin: u32, index: u64) -> Found<'_> {
+    pub(crate) fn register(&mut self, client: u128, origin: u32, index: u64) -> Found<'_> {
         if !self.registers || client == 0 {
             return Found::Refused(Outcome::NoSession);
         }
@@ -148,7 +142,7 @@ impl Table {
 
     /// Looks up the request at the log index `index`. If the result is `New`, the caller must
     /// execute the request and pass its reply to `keep`.
-    pub fn find(&mut self, request_id: &Asked, index: u64) -> Found<'_> {
+    pub(crate) fn find(&mut self, request_id: &Asked, index: u64) -> Found<'_> {
         let Asked {
             client,
             session,
@@ -200,7 +194,7 @@ impl Table {
     }
 
     /// Stores a client's last request and the reply to it.
-    pub fn keep(&mut self, client: u128, request: u32, index: u64, reply: &[u8]) {
+    pub(crate) fn keep(&mut self, client: u128, request: u32, index: u64, reply: &[u8]) {
         assert!(
             reply.len() <= SESSION_REPLY_MAX,
             "a reply longer than a session keeps"
@@ -218,7 +212,7 @@ impl Table {
 
     /// Combines the table's digest with the digest `inner` of the wrapped state machine.
     #[must_use]
-    pub fn digest(&self, inner: u128) -> u128 {
+    pub(crate) fn digest(&self, inner: u128) -> u128 {
         let nothing = self.entries.is_empty() && self.floors.is_empty();
         if nothing && self.given == 0 && self.floor == 0 {
             return inner;

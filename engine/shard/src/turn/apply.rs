@@ -30,7 +30,7 @@ const SPARE_BYTES: usize = 16 * 1024;
 
 /// The number of entries and bytes that one turn may still apply.
 #[derive(Debug)]
-pub struct Budget {
+pub(crate) struct Budget {
     entries: usize,
     bytes: usize,
     spare_bytes: usize,
@@ -215,7 +215,7 @@ pub(crate) fn take_reads<M>(replica: &mut Replica<M>) -> Vec<Request> {
 
 /// Evicts applied and durable entries from the replica's in-memory window of the log until at most
 /// `keep_bytes` remain. Returns the number of bytes freed.
-pub fn trim<M>(replica: &mut Replica<M>, keep_bytes: usize) -> usize {
+pub(crate) fn trim<M>(replica: &mut Replica<M>, keep_bytes: usize) -> usize {
     if is_planted(Mutant::NothingTrimmed) {
         return 0;
     }

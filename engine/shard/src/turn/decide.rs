@@ -24,7 +24,13 @@ use crate::turn::persist::WriteQueue;
 use crate::turn::reply::{Replies, Status};
 
 /// Proposes as many of the replica's waiting requests as Raft accepts, and refuses the others.
-pub fn propose<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time, wall: u64) {
+pub(crate) fn propose<M>(
+    replica: &mut Replica<M>,
+    slot: u32,
+    turn: &mut Turn,
+    now: Time,
+    wall: u64,
+) {
     let bytes = replica
         .waiting
         .iter()
@@ -54,7 +60,7 @@ pub fn propose<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Tim
 
 /// Proposes a receipt, which is an entry that records an upload to the object store. Returns false if
 /// this replica is not the leader, or its group cannot take more entries.
-pub fn propose_receipt<M>(
+pub(crate) fn propose_receipt<M>(
     replica: &mut Replica<M>,
     slot: u32,
     payload: Bytes,
@@ -140,7 +146,7 @@ fn proposed<M>(
 
 /// Proposes the operation that the group's state machine has scheduled, such as an expiry. No
 /// client waits for it. If Raft does not accept it now, it stays due.
-pub fn propose_due<M: StateMachine>(
+pub(crate) fn propose_due<M: StateMachine>(
     replica: &mut Replica<M>,
     slot: u32,
     operation: u8,
@@ -153,7 +159,7 @@ pub fn propose_due<M: StateMachine>(
 }
 
 /// Requests one read index from Raft for all linearizable reads that wait in the replica.
-pub fn confirm_reads<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
+pub(crate) fn confirm_reads<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
     let requests = std::mem::take(&mut replica.waiting_reads);
     match replica.raft.read(now) {
         Ok(id) => replica.reads.push((id, requests)),
@@ -183,7 +189,7 @@ fn status(error: ProposeError) -> Status {
 }
 
 /// Refuses all of the replica's requests that wait to be proposed.
-pub fn refuse<M>(replica: &mut Replica<M>, replies: &mut Replies, status: Status) {
+pub(crate) fn refuse<M>(replica: &mut Replica<M>, replies: &mut Replies, status: Status) {
     let leader = replica.raft.leader();
     for request in replica.waiting.drain(..) {
         replies.refuse(request.connection, &request.head, status, leader);
@@ -192,7 +198,7 @@ pub fn refuse<M>(replica: &mut Replica<M>, replies: &mut Replies, status: Status
 
 /// Drains the effects of the replica's Raft instance and queues the work that they call for. Call
 /// it after every change of Raft's state.
-pub fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
+pub(crate) fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
     replica.touch(slot, &mut turn.touched);
     turn.effects.clear();
     replica.raft.drain(&mut turn.effects);

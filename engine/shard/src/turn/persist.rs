@@ -25,11 +25,11 @@ use crate::mutants::{Mutant, is_planted};
 
 /// The sequence number of a write that the shard makes on its own, and that is not reported to
 /// Raft.
-pub const UNASKED: PersistSeq = PersistSeq(0);
+pub(crate) const UNASKED: PersistSeq = PersistSeq(0);
 
 /// One shard's writes that wait to be appended to the log or to become durable.
 #[derive(Debug, Default)]
-pub struct WriteQueue {
+pub(crate) struct WriteQueue {
     jobs: VecDeque<Job>,
     written: VecDeque<Written>,
     /// The groups whose hard state must be rewritten for another reason than a new term or vote,
@@ -58,7 +58,7 @@ struct Job {
 
 /// A group's write that was appended to the log and is reported to the group once it is durable.
 #[derive(Clone, Copy, Debug)]
-pub struct Written {
+pub(crate) struct Written {
     /// The slot of the group.
     pub slot: u32,
     /// The sequence number that Raft gave the write.
@@ -75,7 +75,7 @@ pub struct Written {
 
 /// The outcome of passing the queued writes to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Persisted {
+pub(crate) enum Persisted {
     /// The log has accepted all writes.
     All,
     /// The log's write buffers are full, so the remaining writes wait.
@@ -90,7 +90,7 @@ impl WriteQueue {
     /// Creates an empty queue that schedules a snapshot whenever a group's log has grown by
     /// `snapshot_bytes`. The value 0 turns that off.
     #[must_use]
-    pub fn new(snapshot_bytes: u64) -> Self {
+    pub(crate) fn new(snapshot_bytes: u64) -> Self {
         Self {
             snapshot_bytes,
             ..Self::default()
@@ -98,7 +98,7 @@ impl WriteQueue {
     }
 
     /// Queues a write that a group's Raft instance has requested.
-    pub fn push(&mut self, slot: u32, persist: Persist) {
+    pub(crate) fn push(&mut self, slot: u32, persist: Persist) {
         if let Some(append) = &persist.append {
             self.clip(slot, append.first);
         }
@@ -116,7 +116,7 @@ impl WriteQueue {
 
     /// Schedules a rewrite of the group's hard state ahead of all other writes, because its base
     /// snapshot changed or the last record may be corrupt.
-    pub fn note(&mut self, slot: u32) {
+    pub(crate) fn note(&mut self, slot: u32) {
         if !self.notes.contains(&slot) {
             self.notes.push_back(slot);
         }
@@ -124,7 +124,7 @@ impl WriteQueue {
 
     /// Returns the next group whose rewritten hard state is durable up to `watermark`, with the
     /// index of its base snapshot.
-    pub fn noted(&mut self, watermark: Lsn) -> Option<(u32, Index)> {
+    pub(crate) fn noted(&mut self, watermark: Lsn) -> Option<(u32, Index)> {
         if self.noted.front()?.0 > watermark {
             return None;
         }
@@ -133,7 +133,7 @@ impl WriteQueue {
 
     /// Queues a rewrite of a group's hard state in order with its other writes, after the replica's
     /// `Damage` state has changed.
-    pub fn mark(&mut self, slot: u32, hard_state: HardState) {
+    pub(crate) fn mark(&mut self, slot: u32, hard_state: HardState) {
         self.push(
             slot,
             Persist {
@@ -146,7 +146,7 @@ impl WriteQueue {
 
     /// Removes the group's superseded entries, from the index `first` on, from the writes that are
     /// still queued.
-    pub fn clip(&mut self, slot: u32, first: Index) {
+    pub(crate) fn clip(&mut self, slot: u32, first: Index) {
         for job in self.jobs.iter_mut().filter(|job| job.slot == slot) {
             if let Some(append) = &mut job.persist.append
                 && append.last >= first
@@ -159,7 +159,7 @@ impl WriteQueue {
     /// Returns whether the group's entries in the log up to `last` are durable, and no pending
     /// write changes them.
     #[must_use]
-    pub fn has_settled(&self, slot: u32, last: Index) -> bool {
+    pub(crate) fn has_settled(&self, slot: u32, last: Index) -> bool {
         let goes_on = |job: &Job| job.persist.append.is_none() || job.next > last;
         let mut jobs = self.jobs.iter().filter(|job| job.slot == slot);
         jobs.all(goes_on) && self.written.iter().all(|written| written.slot != slot)
@@ -175,13 +175,13 @@ impl WriteQueue {
 
     /// Returns whether no queued job waits to be appended to the log.
     #[must_use]
-    pub fn is_clear(&self) -> bool {
+    pub(crate) fn is_clear(&self) -> bool {
         self.jobs.is_empty()
     }
 
     /// Returns whether no write waits to be appended or to become durable.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.jobs.is_empty()
             && self.written.is_empty()
             && self.notes.is_empty()
@@ -189,7 +189,7 @@ impl WriteQueue {
     }
 
     /// Appends the queued writes to the log until it accepts no more.
-    pub fn write<D: Device, M>(
+    pub(crate) fn write<D: Device, M>(
         &mut self,
         wal: &mut Wal<D>,
         replicas: &mut [Replica<M>],
@@ -260,7 +260,7 @@ impl WriteQueue {
     }
 
     /// Removes and returns the oldest write if the log is durable up to its position.
-    pub fn durable(&mut self, watermark: Lsn) -> Option<Written> {
+    pub(crate) fn durable(&mut self, watermark: Lsn) -> Option<Written> {
         let is_durable = self.written.front()?.lsn <= watermark;
         if !is_durable && !is_planted(Mutant::PersistedBeforeDurable) {
             return None;

@@ -25,7 +25,7 @@ use crate::turn::reply::{Replies, Status};
 
 /// The totals of the write requests that wait to be proposed on this core.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Waiting {
+pub(crate) struct Waiting {
     /// The number of waiting requests.
     pub requests: usize,
     /// The bytes of the waiting requests' bodies.
@@ -37,7 +37,7 @@ pub struct Waiting {
 
 impl Waiting {
     /// Subtracts these requests from the totals, because they no longer wait.
-    pub fn forget(&mut self, requests: &VecDeque<Request>) {
+    pub(crate) fn forget(&mut self, requests: &VecDeque<Request>) {
         self.requests -= requests.len();
         self.bytes -= requests
             .iter()
@@ -48,7 +48,7 @@ impl Waiting {
 
 /// The outcome of receiving a request.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Received {
+pub(crate) enum Received {
     /// The request was answered or refused.
     Done,
     /// The request is a write that waits in its replica to be proposed.
@@ -59,7 +59,7 @@ pub enum Received {
 
 /// Parses the head of a request. Returns `None` if it is malformed.
 #[must_use]
-pub fn parse(frame: &Frame) -> Option<RequestHead> {
+pub(crate) fn parse(frame: &Frame) -> Option<RequestHead> {
     RequestHead::decode(RequestHead::split_name(&frame.head).0).ok()
 }
 

@@ -19,7 +19,7 @@ use crate::turn::unsent::Unsent;
 
 /// One shard's replies that have not been sent yet.
 #[derive(Debug, Default)]
-pub struct Replies {
+pub(crate) struct Replies {
     queue: Vec<(ConnectionId, Outgoing)>,
     pub(crate) held: Vec<HeldReply>,
     /// The number of unanswered requests on each connection.
@@ -61,7 +61,7 @@ pub struct ReplyCounts {
 
 /// The point in a group's log at which a reply was produced.
 #[derive(Clone, Copy, Debug)]
-pub struct Position {
+pub(crate) struct Position {
     /// The index of the entry for a write, or the applied index for a read.
     pub index: Index,
     /// The replica's term.
@@ -84,7 +84,7 @@ impl Position {
 impl Replies {
     /// Creates an empty reply queue for the core with this number.
     #[must_use]
-    pub fn of_core(core: u16) -> Self {
+    pub(crate) fn of_core(core: u16) -> Self {
         Self {
             core,
             ..Self::default()
@@ -92,7 +92,7 @@ impl Replies {
     }
 
     /// Queues a successful reply to a request.
-    pub fn answer(
+    pub(crate) fn answer(
         &mut self,
         connection: ConnectionId,
         head: &RequestHead,
@@ -164,7 +164,7 @@ impl Replies {
     }
 
     /// Queues the refusal of a request, which names the leader if it is known.
-    pub fn refuse(
+    pub(crate) fn refuse(
         &mut self,
         connection: ConnectionId,
         head: &RequestHead,
@@ -190,7 +190,7 @@ impl Replies {
     }
 
     /// Refuses a request that belongs to another core of this node.
-    pub fn redirect(&mut self, connection: ConnectionId, head: &RequestHead, core: u16) {
+    pub(crate) fn redirect(&mut self, connection: ConnectionId, head: &RequestHead, core: u16) {
         let mut reply = self.head(head, Status::WrongCore);
         reply.core = core;
         self.queue_refusal(connection, reply, Status::WrongCore);
@@ -213,7 +213,7 @@ impl Replies {
     }
 
     /// Queues a frame that is not the reply to a request, such as a status report.
-    pub fn other(&mut self, connection: ConnectionId, outgoing: Outgoing) {
+    pub(crate) fn other(&mut self, connection: ConnectionId, outgoing: Outgoing) {
         self.queue.push((connection, outgoing));
     }
 
@@ -260,7 +260,7 @@ impl Replies {
     }
 
     /// Forgets the unanswered requests and the timestamps of a connection that was closed.
-    pub fn closed(&mut self, connection: ConnectionId) {
+    pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.open.remove(&connection);
         self.unsent.closed(connection);
         for (slot, way) in self.leaving.iter_mut().enumerate() {
@@ -273,13 +273,13 @@ impl Replies {
 
     /// Returns whether no reply waits to be handed to the transport.
     #[must_use]
-    pub fn is_clear(&self) -> bool {
+    pub(crate) fn is_clear(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// Hands all queued replies to the transport, and closes the connections whose send queue is
     /// full.
-    pub fn send<T: Transport>(&mut self, transport: &mut T) {
+    pub(crate) fn send<T: Transport>(&mut self, transport: &mut T) {
         let mut queue = std::mem::take(&mut self.queue);
         for (connection, outgoing) in queue.drain(..) {
             if outgoing.kind == Kind::REPLY
@@ -299,12 +299,6 @@ impl Replies {
             self.untrack(token);
         }
         self.queue = queue;
-    }
-
-    /// Records the latencies of a request after the last byte of its reply was handed to the
-    /// kernel.
-    pub fn left(&mut self, token: u64, at: Time, watch: &mut Stopwatch) {
-        self.measure(token, at, watch);
     }
 
     /// Acts as [`Self::left`], and returns the request if its latency is measured.

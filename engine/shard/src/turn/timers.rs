@@ -11,7 +11,7 @@ use raft::ids::Time;
 
 /// The Raft timers of one shard, by slot.
 #[derive(Debug, Default)]
-pub struct Timers {
+pub(crate) struct Timers {
     heap: BinaryHeap<Reverse<(Time, u32)>>,
     wanted: Vec<Option<Time>>,
 }
@@ -19,7 +19,7 @@ pub struct Timers {
 impl Timers {
     /// Creates the timers for `slots` groups, none of which has a deadline.
     #[must_use]
-    pub fn new(slots: usize) -> Self {
+    pub(crate) fn new(slots: usize) -> Self {
         Self {
             heap: BinaryHeap::new(),
             wanted: vec![None; slots],
@@ -31,7 +31,7 @@ impl Timers {
     }
 
     /// Replaces the slot's deadline, or removes it if `at` is `None`.
-    pub fn set(&mut self, slot: u32, at: Option<Time>) {
+    pub(crate) fn set(&mut self, slot: u32, at: Option<Time>) {
         let wanted = &mut self.wanted[slot as usize];
         if *wanted == at {
             return;
@@ -43,7 +43,7 @@ impl Timers {
     }
 
     /// Returns the earliest deadline of any group.
-    pub fn earliest(&mut self) -> Option<Time> {
+    pub(crate) fn earliest(&mut self) -> Option<Time> {
         while let Some(Reverse((at, slot))) = self.heap.peek() {
             if self.wanted[*slot as usize] == Some(*at) {
                 return Some(*at);
@@ -54,7 +54,7 @@ impl Timers {
     }
 
     /// Removes and returns one slot whose deadline has passed.
-    pub fn expired(&mut self, now: Time) -> Option<u32> {
+    pub(crate) fn expired(&mut self, now: Time) -> Option<u32> {
         let at = self.earliest()?;
         if at > now {
             return None;

@@ -19,7 +19,7 @@ pub struct Wake {
 
 impl Wake {
     /// Creates a handle that wakes the core by calling `pull`.
-    pub fn new(pull: Arc<dyn Fn() + Send + Sync>) -> Self {
+    pub(crate) fn new(pull: Arc<dyn Fn() + Send + Sync>) -> Self {
         Self { pull, socket: None }
     }
 
@@ -53,7 +53,7 @@ impl Wake {
     }
 
     /// Wakes the core. At least one turn begins after this call.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         (self.pull)();
     }
 

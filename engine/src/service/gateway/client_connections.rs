@@ -61,7 +61,7 @@ struct ClientConnection {
 
 /// The table of a gateway's client connections.
 #[derive(Debug)]
-pub struct ClientConnections {
+pub(crate) struct ClientConnections {
     slots: Vec<Option<ClientConnection>>,
     turn: u64,
     base: usize,
@@ -85,7 +85,7 @@ pub struct ClientConnections {
 impl ClientConnections {
     /// Creates an empty table whose poll tokens begin at `base`.
     #[must_use]
-    pub fn new(base: usize, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(base: usize, counters: Arc<Counters>) -> Self {
         Self {
             slots: (0..limits::CLIENT_CONNECTIONS_MAX).map(|_| None).collect(),
             turn: 0,
@@ -107,7 +107,7 @@ impl ClientConnections {
 
     /// Returns true if there are no connections.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.open == 0
     }
 
@@ -117,27 +117,12 @@ impl ClientConnections {
 
     /// Returns the connection that is registered under this poll token.
     #[must_use]
-    pub fn by_token(&self, token: Token) -> Option<ClientConnectionId> {
+    pub(crate) fn by_token(&self, token: Token) -> Option<ClientConnectionId> {
         let slot = token.0.checked_sub(self.base)?;
         Some(self.slots.get(slot)?.as_ref()?.id)
     }
 
-    /// Adds an accepted connection from `address`. If the table is full, either another connection
-    /// or the new one is closed.
-    ///
-    /// # Errors
-    /// Fails if the socket cannot be configured or registered for polling.
-    pub fn accept(
-        &mut self,
-        stream: TcpStream,
-        address: IpAddr,
-        registry: &Registry,
-        now: Time,
-    ) -> io::Result<()> {
-        self.admit(stream, address, None, registry, now)
-    }
-
-    /// Acts as [`Self::accept`] for a connection whose `user` may have been checked. A user who is
+    /// Accepts a connection whose `user` may have been checked. A user who is
     /// not allowed needs a certificate.
     pub(crate) fn admit(
         &mut self,
@@ -253,7 +238,7 @@ impl ClientConnections {
     }
 
     /// Ends a connection.
-    pub fn close(&mut self, id: ClientConnectionId) {
+    pub(crate) fn close(&mut self, id: ClientConnectionId) {
         if let Some(id) = self.get(id).map(|connection| connection.id) {
             self.slots[id.place as usize] = None;
             self.gone.push(id);
@@ -262,7 +247,7 @@ impl ClientConnections {
     }
 
     /// Closes a connection that violated the protocol.
-    pub fn close_malformed(&mut self, id: ClientConnectionId) {
+    pub(crate) fn close_malformed(&mut self, id: ClientConnectionId) {
         self.counters.malformed.add(1);
         self.close(id);
     }
@@ -275,7 +260,13 @@ impl ClientConnections {
     }
 
     /// Handles the kernel's report that the connection is readable or writable.
-    pub fn woken(&mut self, id: ClientConnectionId, readable: bool, writable: bool, now: Time) {
+    pub(crate) fn woken(
+        &mut self,
+        id: ClientConnectionId,
+        readable: bool,
+        writable: bool,
+        now: Time,
+    ) {
         if readable && let Some(connection) = self.get(id) {
             connection.readable = true;
             if !self.ready.contains(&id) {
@@ -289,7 +280,7 @@ impl ClientConnections {
 
     /// Reads from a connection, up to its quota for one turn, and appends the complete messages to
     /// `frames`.
-    pub fn read(&mut self, id: ClientConnectionId, now: Time, frames: &mut Vec<Frame>) {
+    pub(crate) fn read(&mut self, id: ClientConnectionId, now: Time, frames: &mut Vec<Frame>) {
         let slot = self.slots[id.place as usize].as_mut();
         let Some(connection) = slot.filter(|connection| connection.id.turn == id.turn) else {
             return;
@@ -344,7 +335,13 @@ impl ClientConnections {
     }
 
     /// Sends a message to a connection.
-    pub fn say(&mut self, id: ClientConnectionId, header: &[u8; 256], body: Bytes, now: Time) {
+    pub(crate) fn say(
+        &mut self,
+        id: ClientConnectionId,
+        header: &[u8; 256],
+        body: Bytes,
+        now: Time,
+    ) {
         let Some(connection) = self.get(id) else {
             return;
         };
@@ -373,7 +370,7 @@ impl ClientConnections {
     }
 
     /// Closes the connections that have exceeded a timeout for sending or for reading.
-    pub fn sweep(&mut self, now: Time) {
+    pub(crate) fn sweep(&mut self, now: Time) {
         let is_over = |since: Option<Time>, most| since.is_some_and(|at| now.since(at) > most);
         let slow: Vec<ClientConnectionId> = self
             .slots

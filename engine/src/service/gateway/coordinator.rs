@@ -198,7 +198,7 @@ impl Coordinator {
 
     /// Lets a gateway's reads miss the writes of other clients from the last `bound_ms` milliseconds.
     #[must_use]
-    pub fn with_stale_reads(mut self, bound_ms: Option<u32>) -> Self {
+    pub(crate) fn with_stale_reads(mut self, bound_ms: Option<u32>) -> Self {
         self.stale_reads.bound_ms = bound_ms;
         self
     }
@@ -238,7 +238,7 @@ impl Coordinator {
     }
 
     /// Sets the caller to whom the following messages and requests are attributed.
-    pub const fn act_for(&mut self, caller: Option<Caller>) {
+    pub(crate) const fn act_for(&mut self, caller: Option<Caller>) {
         self.requests.has_callers |= caller.is_some();
         self.requests.next_caller = caller;
     }
@@ -281,7 +281,7 @@ impl Coordinator {
     /// Returns whether the requests in flight are below their memory limit, so that more may be
     /// read.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.requests.bytes < limits::REQUEST_BYTES_MAX
     }
 

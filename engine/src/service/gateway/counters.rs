@@ -17,13 +17,8 @@ pub struct Count(AtomicU64);
 
 impl Count {
     /// Adds `more` to the value.
-    pub fn add(&self, more: u64) {
+    pub(crate) fn add(&self, more: u64) {
         self.0.fetch_add(more, Ordering::Relaxed);
-    }
-
-    /// Sets the value.
-    pub fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
     }
 
     /// Changes one thread's `part` of a gauge to `value`. The gauge is the sum of all parts.
@@ -33,7 +28,7 @@ impl Count {
 
     /// Returns the value.
     #[must_use]
-    pub fn get(&self) -> u64 {
+    pub(crate) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -107,7 +102,7 @@ impl Counters {
     }
 
     /// Logs details that counters cannot show: see [`Notices::say`].
-    pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
+    pub(crate) fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
         if let Some(notices) = self.notices.get() {
             notices.say(severity, kind, subject, text);
         }

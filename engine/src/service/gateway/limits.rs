@@ -14,18 +14,18 @@ const SECOND: u64 = 1000 * MILLISECOND;
 /// valid message, or else the longest idle one of the client identity with the most connections.
 pub const CLIENT_CONNECTIONS_MAX: usize = 256;
 /// Bytes read from one connection before the others get their turn.
-pub const READ_PER_TURN: usize = 2 * MESSAGE_BYTES_MAX;
+pub(crate) const READ_PER_TURN: usize = 2 * MESSAGE_BYTES_MAX;
 /// The maximum bytes of replies that may be queued for one client before it is disconnected.
-pub const UNREAD_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
+pub(crate) const UNREAD_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 /// The time within which a new connection must send its first valid message.
-pub const FIRST_MESSAGE_NS: u64 = 10 * SECOND;
+pub(crate) const FIRST_MESSAGE_NS: u64 = 10 * SECOND;
 /// How long the rest of a message may take once it has begun.
-pub const HALF_MESSAGE_NS: u64 = 10 * SECOND;
+pub(crate) const HALF_MESSAGE_NS: u64 = 10 * SECOND;
 /// The time after which a client that reads none of its queued replies is disconnected.
-pub const STALL_NS: u64 = 30 * SECOND;
+pub(crate) const STALL_NS: u64 = 30 * SECOND;
 /// The maximum number of unanswered requests per connection. A session has at most one, but
 /// sessions may share a connection.
-pub const REQUESTS_PER_CONNECTION: usize = 64;
+pub(crate) const REQUESTS_PER_CONNECTION: usize = 64;
 /// The maximum number of a ledger client's requests without a session that are in flight, and their bytes.
 pub(crate) const SESSIONLESS_MAX: usize = 16_384;
 pub(crate) const SESSIONLESS_BYTES_MAX: usize = REQUESTS_PER_CONNECTION * MESSAGE_BYTES_MAX;
@@ -40,22 +40,22 @@ pub const REGISTERS_PER_CONNECTION: u32 = 64;
 /// table, since more would only evict earlier sessions.
 pub const REGISTERS_PER_ORIGIN: u64 = 2 * SESSIONS_MAX as u64;
 /// Time after which a client identity may register one session more.
-pub const REGISTER_EVERY_NS: u64 = 50 * MILLISECOND;
+pub(crate) const REGISTER_EVERY_NS: u64 = 50 * MILLISECOND;
 /// The maximum number of client identities that the registration rate limit tracks. While the table
 /// is full, further client identities cannot register.
-pub const ORIGINS_MAX: usize = 4096;
+pub(crate) const ORIGINS_MAX: usize = 4096;
 /// The maximum total bytes of requests in flight. Above it, the gateway stops reading from clients
 /// (backpressure).
-pub const REQUEST_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
+pub(crate) const REQUEST_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
 /// The maximum number of sub-requests into which one request may be split. A request that needs
 /// more is invalid.
-pub const PARTS_MAX: usize = 65_536;
+pub(crate) const PARTS_MAX: usize = 65_536;
 /// The maximum number of unanswered sub-requests per core. Further ones wait in the gateway.
-pub const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
+pub(crate) const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
 /// The maximum bytes of unanswered requests that all threads together may have at one core of this
 /// node. Each thread may always have one request, whatever its size. Further requests wait in the
 /// gateway, so that the core does not refuse them as busy.
-pub const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
+pub(crate) const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
 /// The maximum number of one read's sub-requests that are in flight.
 pub(crate) const READ_WINDOW: usize = 128;
 /// The maximum bytes that the answers to one read's sub-requests in flight can have.
@@ -77,17 +77,17 @@ pub(crate) const PROBE_NS: u64 = PATIENCE_NS / 4;
 /// The size of the buffer pool for large client requests, which covers those in flight and those
 /// that a core still holds as log entries. When the pool is exhausted, a request allocates its own
 /// buffer.
-pub const CLIENT_POOL_BYTES: usize = REQUEST_BYTES_MAX;
+pub(crate) const CLIENT_POOL_BYTES: usize = REQUEST_BYTES_MAX;
 /// The size of the buffer pool for answers from cores. A buffer is held until the client has read
 /// its content.
-pub const UPSTREAM_POOL_BYTES: usize = 256 * MESSAGE_BYTES_MAX;
+pub(crate) const UPSTREAM_POOL_BYTES: usize = 256 * MESSAGE_BYTES_MAX;
 /// The maximum number of sessions that the gateway caches, to avoid checking each request with
 /// group 0.
-pub const KNOWN_MAX: usize = 4096;
+pub(crate) const KNOWN_MAX: usize = 4096;
 /// The time for which a cached session is trusted before group 0 is queried again.
 pub const KNOWN_NS: u64 = SECOND;
 /// The time that a sub-request waits for an answer before it is sent to another node.
-pub const PATIENCE_NS: u64 = 2 * SECOND;
+pub(crate) const PATIENCE_NS: u64 = 2 * SECOND;
 /// The time after which a sub-request is also sent to another peering port of its region, until it has
 /// tried them all. An answer from the first still counts.
 pub(crate) const NEXT_PORT_NS: u64 = 500 * MILLISECOND;
@@ -95,24 +95,24 @@ pub(crate) const NEXT_PORT_NS: u64 = 500 * MILLISECOND;
 /// node.
 pub(crate) const WELCOME_NS: u64 = 200 * MILLISECOND;
 /// The initial pause before a refused sub-request is retried. The pause doubles with each retry.
-pub const PAUSE_NS_MIN: u64 = 2 * MILLISECOND;
+pub(crate) const PAUSE_NS_MIN: u64 = 2 * MILLISECOND;
 /// The longest pause before a sub-request is retried.
-pub const PAUSE_NS_MAX: u64 = 100 * MILLISECOND;
+pub(crate) const PAUSE_NS_MAX: u64 = 100 * MILLISECOND;
 /// The interval at which the gateway polls for the leader of group 0 while clients are connected.
-pub const LOOK_NS: u64 = 50 * MILLISECOND;
+pub(crate) const LOOK_NS: u64 = 50 * MILLISECOND;
 /// A follower's gateway serves a request if it arrives again at least this long after its first
 /// copy.
-pub const SECOND_TIME_NS: u64 = 50 * MILLISECOND;
+pub(crate) const SECOND_TIME_NS: u64 = 50 * MILLISECOND;
 /// How often the cores are queried for the cluster's nodes, while requests flow.
 pub(crate) const NODES_NS: u64 = SECOND;
 /// The maximum number of nodes that a coordinator remembers, including removed ones.
 pub(crate) const NODES_KNOWN_MAX: usize = 1024;
 /// Pause before a broken connection to a core is made again.
-pub const REDIAL_NS: u64 = 20 * MILLISECOND;
+pub(crate) const REDIAL_NS: u64 = 20 * MILLISECOND;
 /// The time without an answer after which the connection to a remote region is opened again.
-pub const SILENT_NS: u64 = 3 * SECOND;
+pub(crate) const SILENT_NS: u64 = 3 * SECOND;
 /// How long a closing gateway waits for answers of other nodes to its clients' requests.
-pub const DRAIN_NS: u64 = 250 * MILLISECOND;
+pub(crate) const DRAIN_NS: u64 = 250 * MILLISECOND;
 /// The interval at which connections and sub-requests are checked for timeouts.
 pub const SWEEP_NS: u64 = 100 * MILLISECOND;
 

@@ -3,22 +3,16 @@
 //!
 //! Each variant takes a multi-batch body, and is executed once per session and request number.
 
-use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
+use ledger::instruction::operation::CREATE_ACCOUNTS;
 use ledger::operations::{Body, OPERATIONS};
 use shard::operations::RESERVED;
 use shard::sessions::Once;
 
 /// `create_accounts`, once per request number.
 pub const CREATE_ACCOUNTS_ONCE: u8 = once(CREATE_ACCOUNTS).expect("it has a row").operation;
-/// `create_transfers`, once per request number.
-pub const CREATE_TRANSFERS_ONCE: u8 = once(CREATE_TRANSFERS).expect("it has a row").operation;
-
 /// Like `CREATE_ACCOUNTS_ONCE`, with the session's client identity appended to the body. Groups
 /// other than group 0 learn the client identity this way.
 pub const CREATE_ACCOUNTS_TOLD: u8 = once(CREATE_ACCOUNTS).expect("it has a row").told;
-/// The counterpart of [`CREATE_ACCOUNTS_TOLD`] for transfers.
-pub const CREATE_TRANSFERS_TOLD: u8 = once(CREATE_TRANSFERS).expect("it has a row").told;
-
 /// The exactly-once operations with which a ledger's sessions are configured.
 pub const LEDGER_ONCE: &[Once] = COLLECTED.0.split_at(COLLECTED.1).0;
 

@@ -24,7 +24,7 @@ pub type Origin = u32;
 
 /// Returns the identity of a client with this address. The result is never 0.
 #[must_use]
-pub fn origin_of(address: IpAddr) -> Origin {
+pub(crate) fn origin_of(address: IpAddr) -> Origin {
     let folded = match address.to_canonical() {
         IpAddr::V4(address) => address.to_bits(),
         IpAddr::V6(address) => {
@@ -44,13 +44,13 @@ pub(super) fn origin_of_name(name: &impl Display) -> Origin {
 
 /// The registration rate limiter of one gateway.
 #[derive(Debug, Default)]
-pub struct Allowances {
+pub(crate) struct Allowances {
     buckets: FxHashMap<Origin, TokenBucket>,
 }
 
 impl Allowances {
     /// Returns whether the client identity may register one more session, and counts the registration if so.
-    pub fn take(&mut self, origin: Origin, now: Time) -> bool {
+    pub(crate) fn take(&mut self, origin: Origin, now: Time) -> bool {
         if self.buckets.len() >= ORIGINS_MAX {
             self.buckets.retain(|_, bucket| !bucket.is_full(now.0));
         }

@@ -33,7 +33,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::service::gateway::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
 use crate::service::gateway::route::crossing::Refusal;
-pub use crate::service::gateway::route::join::{
+pub(crate) use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,
 };
 pub(crate) use crate::service::gateway::route::join::{join_duplicates, trim_filter};
@@ -43,7 +43,7 @@ pub(crate) use crate::service::gateway::route::ledgers::{Chains, Ledgers};
 /// allowed, since no group can close such a chain. The chain's first event in another group gets this
 /// status, and its other events get `linked_event_failed`. The status has to be one of TigerBeetle's,
 /// because TigerBeetle's clients abort on unknown ones.
-pub const CHAIN_ACROSS_GROUPS: u32 = 2;
+pub(crate) const CHAIN_ACROSS_GROUPS: u32 = 2;
 /// Statuses from here on are Quorate's own, unknown to clients of the protocol.
 const OURS: u32 = 1000;
 const RESULT_BYTES: usize = size_of::<CreateResult>();
@@ -150,7 +150,7 @@ const fn is_remote(group: u64) -> bool {
 
 /// A write request that has been split over groups.
 #[derive(Debug)]
-pub struct Spread {
+pub(crate) struct Spread {
     /// The part of each group concerned. Every part has as many batches as the request.
     pub parts: Vec<Part>,
     /// The source of each event's result, in the order of the request.
@@ -169,7 +169,7 @@ pub struct Spread {
 
 /// A group's part of a request.
 #[derive(Debug)]
-pub struct Part {
+pub(crate) struct Part {
     /// The group that executes this part.
     pub group: u64,
     /// The group's events, encoded as a multi-batch body.
@@ -189,7 +189,7 @@ enum Source {
 /// Returns the ids of the pending transfers that must be looked up, because an event posts or voids
 /// them without naming the ledger.
 #[must_use]
-pub fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
+pub(crate) fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
     let transfers = view::<Transfer>(batches.elements());
     let unknown = transfers
         .iter()
@@ -498,7 +498,7 @@ impl Spread {
 
     /// Makes one answer of the parts' answers; `None` if they are not answers to these parts.
     #[must_use]
-    pub fn join(&self, answers: &[Bytes]) -> Option<Bytes> {
+    pub(crate) fn join(&self, answers: &[Bytes]) -> Option<Bytes> {
         self.join_all(answers, &[])
     }
 
@@ -555,7 +555,7 @@ impl Spread {
 /// Returns true if a reply contains a status that TigerBeetle clients do not know, which means that
 /// a table of the ledger is full.
 #[must_use]
-pub fn is_full(body: &[u8]) -> bool {
+pub(crate) fn is_full(body: &[u8]) -> bool {
     let Ok(results) = Batches::parse(body, RESULT_BYTES) else {
         return false;
     };

@@ -44,7 +44,7 @@ const NOT_SECURED: SessionError = SessionError::ToldOff(Refusal::NotAllowed(0));
 
 /// An encoded request to a core.
 #[derive(Debug)]
-pub struct Question {
+pub(crate) struct Question {
     /// The request's header.
     pub head: RequestHead,
     /// The request's body.
@@ -84,7 +84,7 @@ struct Connection {
 
 /// The link to one core of one node, or to one peering port.
 #[derive(Debug)]
-pub struct Upstream {
+pub(crate) struct Upstream {
     /// The node's index in the layout.
     pub place: usize,
     /// The core's number.
@@ -118,7 +118,7 @@ pub struct Upstream {
 
 /// All upstreams of a gateway or a ledger client.
 #[derive(Debug)]
-pub struct Upstreams {
+pub(crate) struct Upstreams {
     upstreams: Vec<Upstream>,
     cluster: u64,
     /// A node is assumed to have this many cores until `cores` has an entry for its index.
@@ -140,14 +140,14 @@ impl Upstreams {
     /// Creates an unconnected upstream for each core of each node. Their poll tokens begin at
     /// `base`.
     #[must_use]
-    pub fn new(layout: &Layout, base: usize) -> Self {
+    pub(crate) fn new(layout: &Layout, base: usize) -> Self {
         Self::with_channels(layout, base, 0, &[])
     }
 
     /// Creates the upstreams of a gateway in the node at index `here`. `channels` has one channel
     /// per core of that node, in order.
     #[must_use]
-    pub fn with_channels(
+    pub(crate) fn with_channels(
         layout: &Layout,
         base: usize,
         here: usize,
@@ -263,14 +263,8 @@ impl Upstreams {
         self.reception = Some(reception);
     }
 
-    /// Returns the number of upstreams, which is also the number of poll tokens in use.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.upstreams.len()
-    }
-
     /// Sets the address of a node's core 0 for future connections.
-    pub fn moved(&mut self, node: NodeId, address: SocketAddr) {
+    pub(crate) fn moved(&mut self, node: NodeId, address: SocketAddr) {
         for upstream in self
             .upstreams
             .iter_mut()
@@ -335,22 +329,16 @@ impl Upstreams {
         }
     }
 
-    /// Returns true if there are no upstreams.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.upstreams.is_empty()
-    }
-
     /// Returns the index of the upstream with this poll token.
     #[must_use]
-    pub fn by_token(&self, token: Token) -> Option<usize> {
+    pub(crate) fn by_token(&self, token: Token) -> Option<usize> {
         let at = token.0.checked_sub(self.base)?;
         (at < self.upstreams.len()).then_some(at)
     }
 
     /// Returns the index of the upstream to a core of the node at index `node_index`.
     #[must_use]
-    pub fn of(&self, node_index: usize, core: u16) -> usize {
+    pub(crate) fn of(&self, node_index: usize, core: u16) -> usize {
         let found = self
             .upstreams
             .iter()
@@ -373,7 +361,7 @@ impl Upstreams {
 
     /// Returns the node index and the core to which an upstream leads.
     #[must_use]
-    pub fn end_of(&self, at: usize) -> (usize, u16) {
+    pub(crate) fn end_of(&self, at: usize) -> (usize, u16) {
         (self.upstreams[at].place, self.upstreams[at].core)
     }
 
@@ -385,17 +373,12 @@ impl Upstreams {
     }
 
     /// Upstreams that must be read again without an event from the kernel.
-    pub fn starved(&self) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn starved(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.upstreams.len()).filter(|&at| self.upstreams[at].starved)
     }
 
     /// Queues a request on an upstream, connecting first if necessary. Returns false if there is no
-    /// connection and none can be opened yet.
-    pub fn ask(&mut self, at: usize, request: Question, registry: &Registry, now: Time) -> bool {
-        self.queue_for(None, at, request, registry, now)
-    }
-
-    /// Acts as [`Self::ask`] on behalf of a caller, whose name is never sent to another region.
+    /// connection and none can be opened yet. The name of the caller is never sent to another region.
     pub(crate) fn queue_for(
         &mut self,
         caller: Option<Caller>,
@@ -438,12 +421,12 @@ impl Upstreams {
     }
 
     /// Sends as many queued requests as the limits allow. Returns false if the connection is lost.
-    pub fn write(&mut self, at: usize, now: Time) -> bool {
+    pub(crate) fn write(&mut self, at: usize, now: Time) -> bool {
         self.upstreams[at].write(now)
     }
 
     /// Appends the answers from this node's cores to `answers`.
-    pub fn hear(&mut self, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) {
+    pub(crate) fn hear(&mut self, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) {
         for upstream in &mut self.upstreams {
             upstream.hear(answers);
             upstream.hand_over(now);
@@ -466,7 +449,7 @@ impl Upstreams {
 
     /// Returns true if no channel has an answer queued. The next answer then wakes the gateway.
     #[must_use]
-    pub fn may_sleep(&self) -> bool {
+    pub(crate) fn may_sleep(&self) -> bool {
         let mut channels = self
             .upstreams
             .iter()
@@ -476,7 +459,12 @@ impl Upstreams {
 
     /// Reads from an upstream's connection and appends the answers to `answers`. Returns false if
     /// the connection is lost.
-    pub fn read(&mut self, at: usize, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) -> bool {
+    pub(crate) fn read(
+        &mut self,
+        at: usize,
+        now: Time,
+        answers: &mut Vec<(ReplyHead, Bytes)>,
+    ) -> bool {
         let upstream = &mut self.upstreams[at];
         let before = answers.len();
         let takes_plain = (self.reception.as_ref()).is_some_and(|reception| reception.takes_plain);
@@ -539,7 +527,7 @@ impl Upstreams {
     }
 
     /// Drops a lost connection and its queued requests.
-    pub fn lose(&mut self, at: usize, now: Time) {
+    pub(crate) fn lose(&mut self, at: usize, now: Time) {
         self.doubt_cores(at, now);
         let upstream = &mut self.upstreams[at];
         upstream.connection = None;
@@ -781,7 +769,13 @@ fn questions_do_not_wait_for_a_node_that_only_listens() {
         mio::Poll::new().expect("a file"),
     );
     let (head, body) = (RequestHead::default(), Bytes::new());
-    assert!(upstreams.ask(0, Question { head, body, crc: 0 }, poll.registry(), Time(0)));
+    assert!(upstreams.queue_for(
+        None,
+        0,
+        Question { head, body, crc: 0 },
+        poll.registry(),
+        Time(0)
+    ));
     let taken = [1, 2, 3].map(|times| upstreams.take_unsent(Time(times * limits::WELCOME_NS)));
     assert_eq!(taken, [vec![], vec![head.id], vec![]]);
     let late = Time(2 * limits::SILENT_NS);

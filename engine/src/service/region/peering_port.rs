@@ -69,7 +69,7 @@ fn allows(holder: &Holder, operation: u8) -> bool {
 
 /// A peering port that is open. Dropping it closes it.
 #[derive(Debug)]
-pub struct PeeringPort {
+pub(crate) struct PeeringPort {
     pub(crate) thread: ServiceThread,
     address: SocketAddr,
 }
@@ -81,7 +81,7 @@ impl PeeringPort {
     /// # Errors
     /// Returns `Region` if the map has no entry for the node, and `Listen` if the port or its
     /// thread cannot be started.
-    pub fn open(
+    pub(crate) fn open(
         region: &Region,
         layout: &Layout,
         node: NodeId,
@@ -125,7 +125,7 @@ impl PeeringPort {
 
     /// Returns the address on which the port listens.
     #[must_use]
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }

@@ -117,22 +117,6 @@ impl World {
         }
     }
 
-    /// Returns when the next piece arrives on any link that is not cut.
-    pub(super) fn next_arrival_at(&self) -> Option<u64> {
-        let ends = self.wires.values().flat_map(|wire| [(wire, 0), (wire, 1)]);
-        ends.filter_map(|(wire, side)| {
-            let is_cut = self
-                .link(wire.addresses[1 - side], wire.addresses[side])
-                .is_cut;
-            wire.pipes[side]
-                .pieces
-                .front()
-                .filter(|_| !is_cut)
-                .map(|piece| piece.arrives_at)
-        })
-        .min()
-    }
-
     pub(super) fn link(&self, from: SocketAddr, to: SocketAddr) -> Link {
         self.links.get(&(from, to)).copied().unwrap_or(self.link)
     }

@@ -66,7 +66,13 @@ pub struct Watched {
 impl Watched {
     /// Creates an empty state machine for a group on a node.
     #[must_use]
-    pub fn new(model: Model, chronicle: &Chronicle, scope: Scope, node: usize, flaw: Flaw) -> Self {
+    pub(crate) fn new(
+        model: Model,
+        chronicle: &Chronicle,
+        scope: Scope,
+        node: usize,
+        flaw: Flaw,
+    ) -> Self {
         Self {
             machine: Machine::new(model, scope.group),
             model,
@@ -84,13 +90,13 @@ impl Watched {
 
     /// Returns the size of the state in memory, in bytes.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.machine.bytes() + self.kept.len()
     }
 
     /// Returns the wrapped state machine.
     #[must_use]
-    pub fn machine(&self) -> &Machine {
+    pub(crate) fn machine(&self) -> &Machine {
         &self.machine
     }
 }

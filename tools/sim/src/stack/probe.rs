@@ -21,7 +21,7 @@ pub struct ChainsWorkload {
 impl ChainsWorkload {
     /// Creates the workload for one client of a cluster.
     #[must_use]
-    pub fn new(client: usize, cluster: usize, groups: u64) -> Self {
+    pub(crate) fn new(client: usize, cluster: usize, groups: u64) -> Self {
         Self {
             client,
             cluster,
@@ -31,12 +31,12 @@ impl ChainsWorkload {
     }
 
     /// Returns a probe of the next group in turn.
-    pub fn next_request(&mut self) -> Request {
+    pub(crate) fn next_request(&mut self) -> Request {
         self.write_to(self.requests % self.groups)
     }
 
     /// Returns a request to the given group that is certain to be a write.
-    pub fn write_to(&mut self, group: u64) -> Request {
+    pub(crate) fn write_to(&mut self, group: u64) -> Request {
         self.requests += 1;
         Request {
             number: (self.client as u64 + 1) << 32 | self.requests,

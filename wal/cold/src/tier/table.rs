@@ -269,10 +269,6 @@ impl JobTable {
         }
     }
 
-    pub(super) fn is_idle(&self) -> bool {
-        self.running.is_empty() && self.finished.is_empty()
-    }
-
     pub(super) fn is_ready(&self) -> bool {
         self.running.values().any(|job| job.is_ready)
     }

@@ -150,8 +150,4 @@ impl FooterArchive {
         // owned and never changed afterwards, and the type's alignment is 1.
         unsafe { rkyv::access_unchecked::<ArchivedFooter>(&self.0) }
     }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.0.len()
-    }
 }

@@ -98,22 +98,10 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         self.footer().payload_bytes.to_native()
     }
 
-    /// Returns the total size of all blocks in bytes, before compression.
-    #[must_use]
-    pub fn decoded_bytes(&self) -> u64 {
-        self.footer().decoded_bytes.to_native()
-    }
-
     /// Returns the size of the file in bytes.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.bytes.as_ref().len() as u64
-    }
-
-    /// Returns the bytes of memory that the reader's copy of the footer occupies.
-    #[must_use]
-    pub fn memory_bytes(&self) -> usize {
-        self.footer.bytes()
     }
 
     /// Returns the first index of each term, in order.

@@ -25,7 +25,7 @@ impl IndexRanges {
     }
 
     /// Removes the indexes `first..=last` from the set.
-    pub fn remove(&mut self, first: u64, last: u64) {
+    pub(crate) fn remove(&mut self, first: u64, last: u64) {
         let parts = self.0.iter().flat_map(|&(begin, end)| {
             let before = (begin, end.min(first.saturating_sub(1)));
             let after = (begin.max(last.saturating_add(1)), end);
@@ -55,14 +55,14 @@ impl IndexRanges {
 
     /// Returns the number of indexes in the set.
     #[must_use]
-    pub fn entries(&self) -> u64 {
+    pub(crate) fn entries(&self) -> u64 {
         self.0.iter().map(|(begin, end)| end - begin + 1).sum()
     }
 
     /// Trims the indexes that are in the set from both ends of `first..=last`, and returns the
     /// remaining range. Returns `None` if nothing remains.
     #[must_use]
-    pub fn rest_of(&self, first: u64, last: u64) -> Option<(u64, u64)> {
+    pub(crate) fn rest_of(&self, first: u64, last: u64) -> Option<(u64, u64)> {
         let first = self
             .holding(first)
             .map_or(first, |(_, end)| end.saturating_add(1));

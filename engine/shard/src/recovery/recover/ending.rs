@@ -15,7 +15,7 @@ use wal::marks::{GroupLoss, GroupMark};
 impl<M: StateMachine> Recovering<M> {
     /// Returns the index of the first lost entry, from which on the group's entries are unusable.
     #[must_use]
-    pub fn first_lost(&self) -> Option<Index> {
+    pub(crate) fn first_lost(&self) -> Option<Index> {
         self.losses.first()
     }
 
@@ -23,7 +23,7 @@ impl<M: StateMachine> Recovering<M> {
     /// determine what was lost. The watermark covers every vote and acknowledgement that this
     /// replica sent, so it settles what the damaged log leaves open. `lacks_end` says that the end
     /// of the log is lost.
-    pub fn compare(&mut self, watermark: Option<&GroupMark>, lacks_end: bool) {
+    pub(crate) fn compare(&mut self, watermark: Option<&GroupMark>, lacks_end: bool) {
         if is_planted(Mutant::EndNotMissed) {
             return;
         }
@@ -146,7 +146,7 @@ impl<M: StateMachine> Recovering<M> {
 
     /// Returns the last entry of the log before it was damaged, if that is known.
     #[must_use]
-    pub fn lost_end(&self) -> Option<EntryId> {
+    pub(crate) fn lost_end(&self) -> Option<EntryId> {
         self.lost_end
     }
 
@@ -156,7 +156,7 @@ impl<M: StateMachine> Recovering<M> {
     /// `is_accepted` takes effect without checking whether other replicas still have the lost entries.
     /// A shard therefore passes false, and accepts a loss only after it has compared its log with
     /// theirs.
-    pub fn is_told(&mut self, is_rejoining: bool, is_accepted: bool) {
+    pub(crate) fn is_told(&mut self, is_rejoining: bool, is_accepted: bool) {
         if is_rejoining {
             self.damage = Damage::Votes;
         }
@@ -172,21 +172,21 @@ impl<M: StateMachine> Recovering<M> {
 
     /// Returns whether the hard state is newer than the one in the log, and must be written there.
     #[must_use]
-    pub fn is_restated(&self) -> bool {
+    pub(crate) fn is_restated(&self) -> bool {
         self.is_restated || self.is_base_unwritten
     }
 
     /// Returns whether the log must be replayed a second time from the snapshot, because entries
     /// that were already applied appeared in it again.
     #[must_use]
-    pub fn is_doubtful(&self) -> bool {
+    pub(crate) fn is_doubtful(&self) -> bool {
         self.is_doubtful
     }
 
     /// Returns the index up to which the log's entries must be discarded, because a snapshot has
     /// superseded them.
     #[must_use]
-    pub fn overtaken_upto(&self) -> Option<Index> {
+    pub(crate) fn overtaken_upto(&self) -> Option<Index> {
         self.overtaken
     }
 
@@ -226,7 +226,7 @@ impl<M: StateMachine> Recovering<M> {
     /// Returns the group's entries that must be discarded from the log because a snapshot has
     /// superseded them. Call it after the entire log was read.
     #[must_use]
-    pub fn overtaken(&mut self) -> Option<Overtaken> {
+    pub(crate) fn overtaken(&mut self) -> Option<Overtaken> {
         self.reach();
         let upto = self.overtaken?;
         Some(if self.log.last_index() > upto {
@@ -239,7 +239,7 @@ impl<M: StateMachine> Recovering<M> {
     /// Returns the state from which the group's Raft instance starts. Call it after the entire log
     /// was read. `initial` is the configuration of a new group, and `held` is the first entry that
     /// can be read from the log, if any.
-    pub fn restored(&mut self, initial: &Membership, held: Option<Index>) -> Restored {
+    pub(crate) fn restored(&mut self, initial: &Membership, held: Option<Index>) -> Restored {
         self.reach();
         // Only the configuration as of the snapshot is known, so Raft's log must begin after the
         // last change that precedes the snapshot.
@@ -297,7 +297,7 @@ impl<M: StateMachine> Recovering<M> {
 
     /// Returns the last entry that was applied.
     #[must_use]
-    pub fn applied(&self) -> EntryId {
+    pub(crate) fn applied(&self) -> EntryId {
         self.applied
     }
 }

@@ -346,7 +346,7 @@ impl<M: StateMachine> Recovering<M> {
     ///
     /// # Errors
     /// If this node cannot have written the record.
-    pub fn take(
+    pub(crate) fn take(
         &mut self,
         group: GroupId,
         record: &Record<'_>,

@@ -87,7 +87,8 @@ fn id_of(event: &Event) -> u128 {
 #[test]
 fn an_interrupted_reader_gets_every_event_once_and_each_account_before_its_transfers() {
     for seed in 0..40 {
-        let (mut random, mut bank, mut seen) = (SplitMix64::new(seed), Bank::new(), BTreeSet::new());
+        let (mut random, mut bank, mut seen) =
+            (SplitMix64::new(seed), Bank::new(), BTreeSet::new());
         let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("it is the start");
         for round in (0..30).rev() {
             let (group, is_account) = (random.below(GROUPS) as usize, random.below(2) == 0);

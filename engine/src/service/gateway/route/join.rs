@@ -10,14 +10,14 @@ use net::tigerbeetle::operation::{BODY_BYTES_MAX, Shape};
 /// Returns true if a row answers this element of a lookup, which is the case if both begin with the
 /// same id.
 #[must_use]
-pub fn has_id(element: &[u8], row: &[u8]) -> bool {
+pub(crate) fn has_id(element: &[u8], row: &[u8]) -> bool {
     row.get(..16) == element.get(..16)
 }
 
 /// Returns true if a balance row answers this element of a lookup. The timestamps must match as
 /// well as the ids, because one account may be requested at several times.
 #[must_use]
-pub fn has_moment(element: &[u8], row: &[u8]) -> bool {
+pub(crate) fn has_moment(element: &[u8], row: &[u8]) -> bool {
     const QUERY_TIME_AT: usize = offset_of!(Moment, timestamp);
     const ROW_TIME_AT: usize = offset_of!(BalanceAt, timestamp);
     has_id(element, row)
@@ -29,7 +29,7 @@ pub fn has_moment(element: &[u8], row: &[u8]) -> bool {
 ///
 /// Returns `None` if an answer contains an id that was not requested.
 #[must_use]
-pub fn join_lookup(
+pub(crate) fn join_lookup(
     batches: &Batches<'_>,
     shape: Shape,
     answers: &[Bytes],
@@ -90,7 +90,7 @@ fn join_rows(
 
 /// The fields of a filter that merging needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Filter {
+pub(crate) struct Filter {
     /// The ledger that the filter names; 0 for all.
     pub ledger: u32,
     /// The maximum number of results.
@@ -142,7 +142,7 @@ pub(crate) fn trim_filter(
 ///
 /// `None` if an answer is no array of results.
 #[must_use]
-pub fn join_filter(
+pub(crate) fn join_filter(
     filter: &Filter,
     result_bytes: usize,
     time_at: usize,
