@@ -450,7 +450,7 @@ impl Layout {
     }
 
     /// Returns a hash of everything that nodes must agree on: the cluster number, groups, cores,
-    /// node ids, limits and [`RULES`]. Addresses and segment sizes are left out, because they may
+    /// node ids, limits and `RULES`. Addresses and segment sizes are left out, because they may
     /// differ between nodes.
     #[must_use]
     pub fn layout_digest(&self) -> u64 {

@@ -54,7 +54,7 @@ pub enum ConfigError {
         /// The number of cores of the node.
         cores: u16,
     },
-    /// The limits and the peers together need more than [`CONNECTIONS_MAX`] connections.
+    /// The limits and the peers together need more than `CONNECTIONS_MAX` connections.
     #[error("the limits allow {0} connections, more than the 65536 that a core supports")]
     TooManyConnections(usize),
 }

@@ -17,10 +17,10 @@ pub struct Counters {
     pub clients_opened: u64,
     /// The number of open connections that ended, for any reason.
     pub closed: u64,
-    /// The number of connections that this side refused or closed, by [`Refusal::code`].
+    /// The number of connections that this side refused or closed, by `Refusal::code`.
     pub refused: [u64; Refusal::CODES],
     /// The number of connections that the other side refused or closed with a reason, by
-    /// [`Refusal::code`].
+    /// `Refusal::code`.
     pub told: [u64; Refusal::CODES],
     /// The number of connections that were closed because of an invalid frame, by
     /// [`FrameError::number`].

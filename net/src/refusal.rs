@@ -56,7 +56,7 @@ pub enum Refusal {
     #[error("a node dialled itself")]
     SelfConnection,
     /// (8) The endpoint has reached its connection limit, which is the detail.
-    /// [`Refusal::duplicate`] uses this code, too.
+    /// `Refusal::duplicate` uses this code, too.
     #[error("{}", too_many(*.0))]
     TooManyConnections(u64),
     /// (9) The received bytes are not a valid frame, or the frame is not allowed here. The detail
@@ -81,7 +81,7 @@ pub enum Refusal {
     /// else.
     #[error("the certificate shown is not that of node {0}")]
     NotThatNode(u32),
-    /// (15) The certificate does not allow the request; see [`rights_of`].
+    /// (15) The certificate does not allow the request; see `rights_of`.
     #[error("not allowed: {}", rights_of(*.0))]
     NotAllowed(u64),
     /// (16) The refusing side accepts only TLS connections.
@@ -117,7 +117,7 @@ impl Refusal {
         Refusal::TooManyConnections(DUPLICATE | node as u64)
     }
 
-    /// Returns the node id that two processes use, if [`Refusal::duplicate`] made this refusal.
+    /// Returns the node id that two processes use, if `Refusal::duplicate` made this refusal.
     #[must_use]
     pub const fn duplicate_node(self) -> Option<u32> {
         match self {

@@ -12,10 +12,10 @@
 //!
 //! | stage | in -> out |
 //! |---|---|
-//! | [`turn::receive`] | frames -> valid requests and messages |
-//! | [`turn::decide`] | requests and messages -> Raft's effects |
-//! | [`turn::persist`] | effects of all groups -> one log |
-//! | [`turn::replicate`] | effects of all groups -> one envelope per peer |
+//! | `turn::receive` | frames -> valid requests and messages |
+//! | `turn::decide` | requests and messages -> Raft's effects |
+//! | `turn::persist` | effects of all groups -> one log |
+//! | `turn::replicate` | effects of all groups -> one envelope per peer |
 //! | [`turn::apply`] | committed entries -> results |
 //! | [`turn::reply`] | results -> clients, timestamps -> histograms |
 //!

@@ -55,7 +55,7 @@ pub(crate) fn placed_progress(
     send_change(core, body.unwrap_or_default().into(), timeout)
 }
 
-/// Acts as [`placed_progress`] for a change that [`order_body`] or [`assignment_body`] has encoded.
+/// Acts as `placed_progress` for a change that [`order_body`] or [`assignment_body`] has encoded.
 ///
 /// # Errors
 /// Fails like [`progress`].

@@ -4,7 +4,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::CLUSTER_MAX;
 
-/// Returns the cluster number that nodes use internally. Numbers up to [`CLUSTER_MAX`] are
+/// Returns the cluster number that nodes use internally. Numbers up to `CLUSTER_MAX` are
 /// unchanged, and larger ones are hashed to 63 bits. Random numbers, which TigerBeetle recommends,
 /// therefore stay distinct.
 #[must_use]

@@ -146,7 +146,7 @@ pub(crate) fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: O
     change_with(out, group, event, None, cursor);
 }
 
-/// Acts as [`change`], and adds these details to the event's account or transfer.
+/// Acts as `change`, and adds these details to the event's account or transfer.
 pub fn change_with(
     out: &mut Vec<u8>,
     group: GroupId,

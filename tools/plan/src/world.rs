@@ -29,7 +29,7 @@ pub struct Site {
 pub enum Loss {
     /// Nothing has to be survived.
     Nothing,
-    /// One site fails, with all sites that can be reached from it in hops shorter than [`TOGETHER_KM`].
+    /// One site fails, with all sites that can be reached from it in hops shorter than `TOGETHER_KM`.
     #[default]
     Site,
     /// All sites of one country fail.

@@ -8,7 +8,7 @@
 //!   therefore never share a name, and an object is never overwritten with other content.
 //! - A name that garbage collection has released for deletion is never used again, because the deletion
 //!   may happen much later. If the file is needed again, it is stored under a new copy number
-//!   ([`crate::manifest::Manifest::free_name`]).
+//!   (`crate::manifest::Manifest::free_name`).
 
 use std::fmt;
 

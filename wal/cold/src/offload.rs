@@ -119,7 +119,7 @@ pub struct Offloads<S> {
 }
 
 impl<S: ObjectStore> Offloads<S> {
-    /// Creates the offloader on this tier. [`Offloads::next_other`] returns the results of jobs
+    /// Creates the offloader on this tier. `Offloads::next_other` returns the results of jobs
     /// that others start on the tier.
     #[must_use]
     pub fn new(tier: Tier<S>, policy: Policy) -> Self {

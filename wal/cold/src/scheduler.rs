@@ -60,7 +60,7 @@ impl<S: ObjectStore> Scheduler<S> {
         self.offloads.offer(segment_upload)
     }
 
-    /// Starts a lookup. See [`Lookups::ask`].
+    /// Starts a lookup. See `Lookups::ask`.
     ///
     /// # Errors
     /// Returns the request if too many lookups are in progress.
@@ -68,12 +68,12 @@ impl<S: ObjectStore> Scheduler<S> {
         self.lookups.ask(request)
     }
 
-    /// Queues a group's store maintenance if it is due. See [`Chores::tend`].
+    /// Queues a group's store maintenance if it is due. See `Chores::tend`.
     pub fn tend(&mut self, group: u64, second: u64) {
         self.maintenance.tend(group, second);
     }
 
-    /// Limits the expiry of a group's segments. See [`Chores::limit_expiry`].
+    /// Limits the expiry of a group's segments. See `Chores::limit_expiry`.
     pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
         self.maintenance.limit_expiry(group, upto);
     }

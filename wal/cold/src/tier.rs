@@ -182,7 +182,7 @@ impl<S: ObjectStore> Tier<S> {
     /// manifest, or [`Manifest::empty`].
     ///
     /// A segment that is added must have been uploaded after `known` was read, under the name that
-    /// [`Manifest::free_name`] returned. The result lists all segments, so the job reads every page
+    /// `Manifest::free_name` returned. The result lists all segments, so the job reads every page
     /// of the manifest.
     ///
     /// # Errors

@@ -9,7 +9,7 @@
 //! 4. It waits for an answer, or until [`Clock::wake_at`].
 //!
 //! Nothing records which future an answer is for, so every poll must reach all futures that wait.
-//! [`join_all`], [`try_join_all`] and [`race`] poll theirs in a fixed order, which makes a run
+//! [`try_join_all`] polls its futures in a fixed order, which makes a run
 //! deterministic. A procedure is cancelled by dropping it.
 
 use std::collections::{BTreeMap, VecDeque};

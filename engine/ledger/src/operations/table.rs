@@ -19,8 +19,6 @@
 //!   compile time that no number of the two lists is used twice.
 
 /// Invokes a macro with the table of operations, after any further tokens that are given.
-///
-/// The table's columns may change between versions. Other programs use [`operations!`].
 #[macro_export]
 macro_rules! operation_table {
     ($to:path $(, $first:tt)?) => {

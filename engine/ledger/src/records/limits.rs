@@ -110,7 +110,7 @@ pub struct Limits {
     /// The maximum number of accounts. Each takes 128 bytes, plus about 20 for the indexes.
     pub accounts_max: usize,
     /// The maximum number of transfers plus spent ids, such as those of permanently failed
-    /// transfers. From `PACKING_LEVEL` on, the value [`TRANSFERS_MAX_UNSAID`] stands for the
+    /// transfers. From `PACKING_LEVEL` on, the value `TRANSFERS_MAX_UNSAID` stands for the
     /// largest possible limit.
     pub transfers_max: usize,
     /// The maximum number of open pending transfers. Each takes 170 to 190 bytes.

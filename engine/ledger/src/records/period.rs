@@ -2,7 +2,7 @@
 //! and its sums per period.
 //!
 //! - They work for any account, with or without the `history` flag, back to its creation.
-//! - A request for sums reads at most [`crate::limits::SUMS_VISITS_MAX`] rows, and the reply says
+//! - A request for sums reads at most `crate::limits::SUMS_VISITS_MAX` rows, and the reply says
 //!   where to continue.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};

@@ -36,7 +36,7 @@ pub(crate) const JOINED_NS: u64 = 30 * SECOND;
 /// Sessions that one connection may register.
 pub const REGISTERS_PER_CONNECTION: u32 = 64;
 /// The burst of sessions that one client identity may register at all threads together. One more is
-/// allowed after each [`REGISTER_EVERY_NS`]. The burst is twice the size of a group's session
+/// allowed after each `REGISTER_EVERY_NS`. The burst is twice the size of a group's session
 /// table, since more would only evict earlier sessions.
 pub const REGISTERS_PER_ORIGIN: u64 = 2 * SESSIONS_MAX as u64;
 /// Time after which a client identity may register one session more.

@@ -4,7 +4,7 @@
 //!   to a remote region.
 //! - Each group gets its events in the order of the request, and the joined results are in that
 //!   order too.
-//! - Chains that span groups run as transactions (see [`crossing`]), after each group has executed its
+//! - Chains that span groups run as transactions (see `crossing`), after each group has executed its
 //!   ordinary part of the request. All later events of those groups run as transactions too, to keep
 //!   the order.
 //! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.

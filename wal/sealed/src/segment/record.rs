@@ -25,9 +25,9 @@ pub struct Entry<'a> {
     /// The time at which the entry was proposed, in a unit that the caller chooses, or 0 if it is
     /// unknown.
     pub time: u64,
-    /// The small opaque part, at most [`ENTRY_HEAD_MAX`] bytes.
+    /// The small opaque part, at most `ENTRY_HEAD_MAX` bytes.
     pub head: &'a [u8],
-    /// The large opaque part, at most [`ENTRY_PAYLOAD_MAX`] bytes.
+    /// The large opaque part, at most `ENTRY_PAYLOAD_MAX` bytes.
     pub payload: &'a [u8],
     /// CRC-32 (IEEE) of `payload`, computed by its author.
     pub payload_crc: u32,
