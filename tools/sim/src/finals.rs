@@ -283,14 +283,7 @@ pub(crate) fn books(
             match rows {
                 [] if !exists => {}
                 [row] if exists => {
-                    // A post or void inherits the reservation's fields.
-                    let is_alike = sent.pending_id.get() != 0
-                        || row.user_data_64 == sent.user_data_64
-                            && row.amount == sent.amount
-                            && row.debit_account_id == sent.debit_account_id
-                            && row.credit_account_id == sent.credit_account_id;
-                    let is_same =
-                        is_alike && row.timestamp == result.timestamp && row.flags == sent.flags;
+                    let is_same = is_alike(row, sent) && row.timestamp == result.timestamp;
                     if !is_same {
                         return lost("a transfer stands in the books otherwise");
                     }
@@ -302,4 +295,14 @@ pub(crate) fn books(
         }
     }
     Ok(())
+}
+
+fn is_alike(row: &Transfer, sent: &Transfer) -> bool {
+    // A post or void inherits the reservation's fields.
+    let has_fields = sent.pending_id.get() != 0
+        || row.user_data_64 == sent.user_data_64
+            && row.amount == sent.amount
+            && row.debit_account_id == sent.debit_account_id
+            && row.credit_account_id == sent.credit_account_id;
+    has_fields && row.flags == sent.flags
 }

@@ -182,7 +182,8 @@ impl Judges {
         judged: Judged,
         replicas: impl Iterator<Item = &'a Replica<M>>,
         now: u64,
-        (trace, coverage): (&Trace, &mut Coverage),
+        trace: &Trace,
+        coverage: &mut Coverage,
     ) -> Result<(), Broken> {
         for replica in replicas {
             let GroupId(group) = replica.group;

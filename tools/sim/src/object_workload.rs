@@ -42,7 +42,8 @@ impl ObjectWorkload {
     #[must_use]
     pub(crate) fn new(
         workload: Workload,
-        (client, cluster): (usize, usize),
+        client: usize,
+        cluster: usize,
         groups: u64,
         seed: u64,
     ) -> Self {

@@ -31,10 +31,7 @@ impl RequestSource {
                 Self::ChainsWorkload(Box::new(workload))
             }
             workload => Self::ObjectWorkload(Box::new(ObjectWorkload::new(
-                workload,
-                (client, cluster),
-                groups,
-                seed,
+                workload, client, cluster, groups, seed,
             ))),
         }
     }

@@ -493,7 +493,8 @@ impl World {
                 judged,
                 touched.map(|slot| &replicas[*slot as usize]),
                 now,
-                (&self.trace, &mut self.coverage),
+                &self.trace,
+                &mut self.coverage,
             )?;
         }
         if let Some(broken) = self.chronicle.take_broken() {
@@ -677,9 +678,9 @@ impl World {
                 shard.take_touched(&mut self.touched);
                 self.touched.sort_unstable();
                 let (replicas, touched) = (shard.replicas(), self.touched.iter());
-                let notes = (&self.trace, &mut self.coverage);
                 let touched = touched.map(|slot| &replicas[*slot as usize]);
-                self.judges.turned(judged, touched, self.now, notes)?;
+                self.judges
+                    .turned(judged, touched, self.now, &self.trace, &mut self.coverage)?;
                 self.judges.at_rest(judged, replicas)?;
             }
         }

@@ -103,7 +103,7 @@ entries! {
             credits_must_not_exceed_debits have a credit limit, and those flags are set when an account is created." }
     LIMITS_FIXED { code: "E4018", title: "the group cannot report or raise its limits", exit: Failed,
         fix: ["give the addresses of a cluster that runs the ledger"],
-        explanation: "Only the built-in ledger has these limits, and this group runs another state machine. Nothing was changed in \
+        explanation: "Only the built-in ledger has limits on its accounts and transfers, and this group runs another state machine. Nothing was changed in \
             this group." }
     ORDER_REFUSED { code: "E4040", title: "the members cannot be changed in this way", exit: Failed,
         fix: ["show the members and the state of the latest change:  quorate cluster members"],

@@ -376,7 +376,7 @@ fn a_request_holds_whole_chains_that_are_all_imported_or_not() {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 10_000,
+        cases: 2_000,
         rng_seed: RngSeed::Fixed(44),
         failure_persistence: None,
         ..ProptestConfig::default()

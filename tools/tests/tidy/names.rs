@@ -30,7 +30,13 @@ pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
             }
         }
     }
-    for source in tree.rust() {
+    // Parsing is slow, and only a module that has no file of its own needs it.
+    let opens_module =
+        |line: &str| line.contains("mod ") && line.contains('{') && line != "mod tests {";
+    for source in tree
+        .rust()
+        .filter(|source| source.text.lines().any(opens_module))
+    {
         if let Ok(file) = syn::parse_file(&source.text) {
             let mut modules = Modules::default();
             modules.visit_file(&file);

@@ -54,7 +54,7 @@ impl Signatures {
             syn::FnArg::Typed(typed) => matches!(*typed.pat, syn::Pat::Tuple(_)),
             syn::FnArg::Receiver(_) => false,
         };
-        // A public function may have been released with such a parameter.
+        // Other programs may call a public function, so its parameters are not changed for tidiness.
         let is_public = matches!(visibility, syn::Visibility::Public(_));
         if !is_public && signature.inputs.iter().any(is_tuple) {
             let line = signature.fn_token.span.start().line;

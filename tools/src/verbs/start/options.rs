@@ -152,12 +152,12 @@ pub(crate) fn driver(requested: Option<Io>) -> engine::config::Io {
 }
 
 #[test]
-fn the_flags_of_the_first_release_give_the_options_that_they_gave() {
+fn each_flag_sets_its_option() {
     use clap::{Args, Command, FromArgMatches};
     use engine::ByteSize;
 
     let line = "start --data-dir d --io threads --cpus 0,1 --connections-max 9 --log-max 16GiB --snapshot-after 3GiB --log-keep 7GiB \
-        --fetch-rate 1MiB --scrub-rate 0 --awake-us 77 --keep-history 1GiB --tigerbeetle 0.0.0.0:3000 --tigerbeetle-anywhere --cluster 7";
+        --fetch-rate 1MiB --scrub-rate 0 --awake-us 77 --log-archive-max 1GiB --tigerbeetle 0.0.0.0:3000 --tigerbeetle-anywhere --cluster 7";
     let matches =
         Arguments::augment_args(Command::new("start")).get_matches_from(line.split_whitespace());
     let arguments = Arguments::from_arg_matches(&matches).expect("the flags are valid");
