@@ -55,13 +55,13 @@ def differences(cluster: Cluster, lake: Path) -> int:
 
 def export(cluster: Cluster, name: str, source: list[str]) -> None:
     lake, began = cluster.folder / name, time.monotonic()
-    wrote = quorate("export", "--to", lake, *source).split(" to ")[0]
+    wrote = quorate("export", "--out", lake, *source).split(" to ")[0]
     seconds, size = time.monotonic() - began, sum(path.stat().st_size for path in lake.rglob("*.parquet"))
     # The backup is a few seconds behind the node.
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while wrong := differences(cluster, lake):
         assert name == "store" and time.monotonic() < deadline, f"{wrong} balances differ"
-        quorate("export", "--to", lake, *source)
+        quorate("export", "--out", lake, *source)
     print(f"from the {name}: {wrote} in {seconds:.1f} s, {size / 1e6:,.0f} MB; every balance equals its sum")
 
 
@@ -75,7 +75,7 @@ def main(transfers: int) -> None:
         last = {"id": 7, "debit_account_id": 2, "credit_account_id": 4, "amount": 1, "ledger": 1, "code": 1}
         cluster.create("/v1/transfers", [last])
         export(cluster, "node", cluster.contact)
-        export(cluster, "store", [f"--from=file://{cluster.folder}/store"])
+        export(cluster, "store", [f"--store=file://{cluster.folder}/store"])
 
 
 parser = argparse.ArgumentParser(description=__doc__)

@@ -73,7 +73,8 @@ def restore_on_one_node(cluster: Cluster) -> None:
         cluster.kill(node)
         shutil.rmtree(cluster.folder / str(node))
     identity = [f"--data-dir={cluster.folder}/0", "--node=1", f"--nodes=1={cluster.addresses[0]}"]
-    quorate("restore", f"--from=file://{cluster.folder}/store", "--cluster=8", *identity)
+    store = f"--store=file://{cluster.folder}/store"
+    quorate("backup", "restore", store, "--cluster=8", *identity)
     cluster.flags = []
     cluster.start(0)
 

@@ -122,7 +122,7 @@ impl Cluster {
             .collect();
         let mut command = Command::new(&cluster.plan.quorate);
         command
-            .args(["proxy", "--to", &gateways.join(",")])
+            .args(["proxy", "--gateways", &gateways.join(",")])
             .args(["--listen", &format!("127.0.0.1:{port}"), "--tls"])
             .arg(cluster.certificate("client-payments"))
             .stdin(Stdio::null())
@@ -173,7 +173,7 @@ impl Cluster {
     fn certify(&self) {
         let (cluster, nodes) = (CLUSTER.to_string(), self.plan.replicas.to_string());
         let new = ["new", "--domain", "bank.example", "--cluster", &cluster];
-        let new = [&new[..], &["--nodes", &nodes]].concat();
+        let new = [&new[..], &["--node-count", &nodes]].concat();
         for order in [&new[..], &["add", "client", "payments"]] {
             let mut command = Command::new(&self.plan.quorate);
             command.arg("cert").args(order).current_dir(self.folder());

@@ -15,7 +15,7 @@ fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
     // Wait for the format level to rise. A new cluster allows only the features of the first release
     // until its leader has received a message from every node.
     wait_for("the level", || {
-        cluster.ask(&["limits"])["groups"][0]["transfers"] == 0
+        cluster.ask(&["cluster", "limits"])["groups"][0]["transfers"] == 0
     });
     let client = client(&cluster);
     assert_eq!(
@@ -36,7 +36,7 @@ fn a_client_waits_at_a_full_table_and_goes_on_when_its_limit_is_raised() {
                 .contains("table_full")
         });
         cluster.kill(cluster.leader());
-        let raised = cluster.ask(&["limits", "--transfers-max", "1000"]);
+        let raised = cluster.ask(&["cluster", "limits", "--transfers-max", "1000"]);
         assert_eq!(raised["groups"][0]["transfers"], 60, "{raised}");
         assert_eq!(waiting.join().expect("it is not evicted"), [T::Created; 60]);
     });
@@ -56,7 +56,7 @@ fn a_client_with_six_addresses_pays_while_the_seventh_node_leads_and_after_its_e
         [A::Created; 2]
     );
     wait_for("the seventh node to lead", || {
-        cluster.ask(&["members", "--rest", "1,2,3,4,5,6"]);
+        cluster.ask(&["cluster", "members", "--rest", "1,2,3,4,5,6"]);
         cluster.leader() == 6
     });
     pays(1);
