@@ -103,8 +103,8 @@ entries! {
             credits_must_not_exceed_debits have a credit limit, and those flags are set when an account is created." }
     LIMITS_FIXED { code: "E4018", title: "the group cannot report or raise its limits", exit: Failed,
         fix: ["give the addresses of a cluster that runs the ledger"],
-        explanation: "Only the built-in ledger has limits on its accounts and transfers, and this group runs another state machine. Nothing was changed in \
-            this group." }
+        explanation: "Only the built-in ledger has limits on its accounts and transfers. This group runs another state machine, \
+            which a program that embeds the engine has supplied. Nothing was changed in this group." }
     ORDER_REFUSED { code: "E4040", title: "the members cannot be changed in this way", exit: Failed,
         fix: ["show the members and the state of the latest change:  quorate cluster members"],
         explanation: "The membership change is not valid for the current cluster, and the cause says why. Nodes are \
