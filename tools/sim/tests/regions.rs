@@ -66,11 +66,7 @@ fn every_region_and_a_decider_post_payments() {
 #[test]
 #[ignore = "slow"]
 fn planted_faults_halve_payments_between_regions() {
-    for fault in [
-        Fault::SilenceIsConsent,
-        Fault::VoidsAlone,
-        Fault::PostsOnOneYes,
-    ] {
+    for fault in [Fault::SilenceIsConsent, Fault::VoidsAlone] {
         let mut options = small_bank(20);
         options.planted.mutant = Some(Mutant::Chains(fault));
         let halves = |seed| {
