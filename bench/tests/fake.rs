@@ -214,6 +214,7 @@ fn welcome(head: &[u8], node: usize, outbox: &mut Outbox) -> bool {
         cores: 1,
         incarnation: 1,
         layout_digest: 1,
+        founding: 0,
         codec: Codec::None,
     };
     let welcome = hello

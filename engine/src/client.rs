@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use net::checksum::crc;
 use net::client::{ClientConnection, ClientError as ConnectionError, ClientOptions};
+use net::founding::ExpectedFounding;
 use net::frame::Kind;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::SessionError;
@@ -440,6 +441,7 @@ impl Client {
         let connection = connect(
             address,
             self.layout.cluster,
+            &self.search.founding,
             timeout,
             self.search.tls.as_ref(),
         )?;
@@ -456,10 +458,12 @@ impl Client {
 pub(crate) fn connect(
     address: SocketAddr,
     cluster: u64,
+    founding: &ExpectedFounding,
     timeout: Duration,
     tls: Option<&Tls>,
 ) -> Result<ClientConnection, ConnectionError> {
     let options = ClientOptions {
+        founding: founding.clone(),
         timeout,
         clock: || SystemClock.now().0,
         ..ClientOptions::new(cluster)

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use net::config::TransportConfig;
+use net::founding::ExpectedFounding;
 use net::frame::Codec;
 use raft::ids::{GroupId, NodeId};
 use raft::state_machine::StateMachine;
@@ -53,6 +54,8 @@ pub struct Node {
     writer: NoticeWriter,
     /// The node's knowledge of its object store, if it has one.
     pub(crate) expected_store: Option<backup::identity::Expectation>,
+    /// What the clients within this node demand of the nodes that they reach.
+    pub(crate) expected_founding: ExpectedFounding,
 }
 
 impl Node {
@@ -156,6 +159,7 @@ impl Node {
             folder,
             layout: _,
             expected_store: _,
+            expected_founding: _,
             cpu_reservations,
             writer,
         } = self;
@@ -261,6 +265,7 @@ impl Start<'_> {
             cpu_reservations,
             writer,
             expected_store: None,
+            expected_founding: ExpectedFounding::default(),
         })
     }
 }

@@ -16,7 +16,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use net::founding::ExpectedFounding;
+
 use crate::client::Client;
+use crate::client::discovery::Discovery;
 use crate::config::Layout;
 use crate::config::clock::{NodeClock, SystemClock};
 use crate::config::error::EngineError;
@@ -50,6 +53,7 @@ use crate::telemetry::front_ends::FrontEnds;
 #[derive(Debug)]
 pub struct Server {
     layout: Layout,
+    founding: ExpectedFounding,
     gateway: Option<SocketAddr>,
     tls: Option<Tls>,
     front_ends: FrontEnds,
@@ -93,7 +97,11 @@ impl Server {
     /// # Errors
     /// Returns `Thread` if the client's thread cannot be started.
     pub fn client(&self) -> Result<LedgerClient, LedgerClientError> {
-        LedgerClient::over(self.layout.clone(), self.tls.clone())
+        LedgerClient::discovered(self.discovery(self.tls.clone()))
+    }
+
+    fn discovery(&self, tls: Option<Tls>) -> Discovery {
+        Discovery::known(self.layout.clone(), tls).expecting(self.founding.clone())
     }
 
     /// Returns a new client that addresses single groups, for example to read their
@@ -101,7 +109,7 @@ impl Server {
     #[must_use]
     pub fn group_client(&self) -> Client {
         let identity = u128::from(SystemClock.wall()) << 64 | u128::from(std::process::id());
-        let client = Client::new(self.layout.clone(), identity);
+        let client = Client::discovered(self.discovery(None), identity);
         self.tls.iter().cloned().fold(client, Client::with_tls)
     }
 

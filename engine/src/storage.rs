@@ -2,6 +2,7 @@
 
 pub(crate) mod core_change;
 pub mod folder;
+pub(crate) mod founding;
 pub mod keys;
 pub(crate) mod known_store;
 pub mod log;

@@ -38,6 +38,7 @@ fn serve(mut stream: TcpStream, id: u32, leader: u32) -> Option<()> {
         cores: 1,
         incarnation: 1,
         layout_digest: 1,
+        founding: 0,
         codec: Codec::None,
     };
     let mut inbound = Inbound::new(Pool::new(16 * MIB), FrameLimits::CLIENT, CLUSTER);

@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::founding::ExpectedFounding;
 use crate::frame::Codec;
 use crate::handshake::Welcome;
 use crate::inspect::InspectHead;
@@ -65,6 +66,8 @@ impl From<SendError> for ClientError {
 pub struct ClientOptions {
     /// The number of the cluster; nodes of other clusters refuse the connection.
     pub cluster: u64,
+    /// The cluster's founding id, which the connections of one client share.
+    pub founding: ExpectedFounding,
     /// The compression for payloads in both directions.
     pub codec: Codec,
     /// The timeout for connecting, including the handshake, and for sending one request.
@@ -81,6 +84,7 @@ impl ClientOptions {
     pub fn new(cluster: u64) -> ClientOptions {
         ClientOptions {
             cluster,
+            founding: ExpectedFounding::default(),
             codec: Codec::None,
             timeout: Duration::from_secs(5),
             clock: || 0,
@@ -138,7 +142,12 @@ impl ClientConnection {
         let stream = TcpStream::connect_timeout(&address, options.timeout)?;
         stream.set_nodelay(true)?;
         let wire = secure(stream)?;
-        let session = Session::new(options.cluster, options.codec, options.pool);
+        let session = Session::new(
+            options.cluster,
+            options.codec,
+            options.pool,
+            options.founding,
+        );
         let mut connection = ClientConnection {
             wire,
             session,

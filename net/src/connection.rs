@@ -8,8 +8,9 @@
 //! - A connection is closed if it stalls in the middle of a frame or stops draining its send queue.
 //!   An idle connection stays open.
 
+use crate::founding;
 use crate::frame::{FrameError, Kind, VERSION_MAX, VERSION_MIN};
-use crate::handshake::{Demands, Hello, Identity, Role};
+use crate::handshake::{Demands, Hello, Identity, Role, Welcome};
 use crate::inbound::Inbound;
 use crate::limits::{FrameLimits, HOARD_IDLE_NS, HOARD_NS, Limits};
 use crate::outbound::Outbound;
@@ -60,6 +61,8 @@ pub enum End {
 enum ConnectionStage {
     AwaitHello,
     AwaitWelcome(Hello),
+    /// The peer that has sent this HELLO has yet to show its founding id.
+    AwaitFounding(Hello),
     Open(Remote),
     Parting,
 }
@@ -162,9 +165,9 @@ impl Connection {
 
     /// Returns whether the handshake is in progress.
     pub(crate) fn is_greeting(&self) -> bool {
-        matches!(
+        !matches!(
             self.stage,
-            ConnectionStage::AwaitHello | ConnectionStage::AwaitWelcome(_)
+            ConnectionStage::Open(_) | ConnectionStage::Parting
         )
     }
 
@@ -191,41 +194,24 @@ impl Connection {
         match (self.stage, frame.kind) {
             (ConnectionStage::AwaitHello, Kind::HELLO) => {
                 let hello = Hello::decode(&frame.head).map_err(|_| malformed)?;
-                self.greet(context, demands, hello, is_full)
-                    .map(Some)
-                    .map_err(End::Refused)
+                let greeted = self.greet(context, demands, hello, is_full);
+                greeted.map_err(End::Refused)?;
+                match self.remote() {
+                    Some(remote) => Ok(Some(Arrival::Opened(remote))),
+                    None => self.next_arrival(context, demands, is_full),
+                }
             }
             (ConnectionStage::AwaitWelcome(hello), Kind::WELCOME) => {
-                let welcome =
-                    crate::handshake::Welcome::decode(&frame.head).map_err(|_| malformed)?;
-                // The required format level may have risen since the HELLO was sent.
-                let version_min = hello.version_min.max(demands.level.into());
-                let hello = Hello {
-                    version_min,
-                    ..hello
-                };
-                welcome.check(&hello).map_err(End::Refused)?;
-                if welcome.core != self.dialled_core {
-                    let (core, cores) = (hello.core, hello.cores);
-                    return Err(End::Refused(Refusal::WrongCore { core, cores }));
-                }
-                (self.level, self.peer_core) = (welcome.version, Some(welcome.node_core()));
-                let checked = self
-                    .pass
-                    .map_or(Ok(()), |pass| pass.check_node(welcome.node));
-                checked.map_err(End::Refused)?;
-                let remote = Remote::Peer {
-                    node: welcome.node,
-                    incarnation: welcome.incarnation,
-                };
-                self.open(context, remote);
-                self.outbound.agree(
-                    welcome.version.min(VERSION_MAX),
-                    welcome.codec,
-                    FrameLimits::PEER,
-                    context.limits.peer_queue_bytes_max,
-                );
-                Ok(Some(Arrival::Opened(remote)))
+                let welcome = Welcome::decode(&frame.head).map_err(|_| malformed)?;
+                let welcomed = self.welcomed(context, demands, hello, welcome);
+                Ok(Some(Arrival::Opened(welcomed.map_err(End::Refused)?)))
+            }
+            (ConnectionStage::AwaitFounding(hello), Kind::WELCOME) => {
+                let shown = Welcome::decode(&frame.head).ok().and_then(|it| it.founding);
+                founding::compare(context.identity.founding, shown.ok_or(malformed)?)
+                    .and_then(|()| demands.refuse_rival(&hello))
+                    .map_err(End::Refused)?;
+                Ok(Some(Arrival::Opened(self.open(context, hello.remote()))))
             }
             (
                 ConnectionStage::Open(Remote::Peer { .. }),
@@ -241,23 +227,18 @@ impl Connection {
         }
     }
 
+    /// Answers a HELLO. The connection is then open, unless a peer has yet to show its founding id.
     fn greet(
         &mut self,
         context: &EndpointContext,
         demands: &Demands,
         hello: Hello,
         is_full: &dyn Fn() -> bool,
-    ) -> Result<Arrival, Refusal> {
+    ) -> Result<(), Refusal> {
         self.pass.map_or(Ok(()), |pass| pass.check_hello(&hello))?;
         // A node that is unknown here may have joined the cluster while this one was away.
         let is_member = |node| node > 0 && !demands.removed.contains(&node);
         let welcome = hello.answer_demanding(&context.identity, is_member, demands.level)?;
-        let is_rival = |&(node, incarnation): &(u32, u64)| {
-            node == hello.node && incarnation != hello.incarnation
-        };
-        if hello.role == Role::Peer && demands.incumbents.iter().any(is_rival) {
-            return Err(Refusal::duplicate(hello.node));
-        }
         self.level = welcome.version;
         let Limits {
             clients_max,
@@ -265,18 +246,15 @@ impl Connection {
             peer_queue_bytes_max,
             ..
         } = context.limits;
-        let (remote, limits, queue_bytes_max) = match hello.role {
+        let (limits, queue_bytes_max) = match hello.role {
             Role::Client if is_full() => {
                 return Err(Refusal::TooManyConnections(clients_max as u64));
             }
-            Role::Client => (Remote::Client, FrameLimits::CLIENT, client_queue_bytes_max),
+            Role::Client => (FrameLimits::CLIENT, client_queue_bytes_max),
             Role::Peer => {
+                demands.refuse_rival(&hello)?;
                 self.peer_core = Some(hello.node_core());
-                let remote = Remote::Peer {
-                    node: hello.node,
-                    incarnation: hello.incarnation,
-                };
-                (remote, FrameLimits::PEER, peer_queue_bytes_max)
+                (FrameLimits::PEER, peer_queue_bytes_max)
             }
         };
         self.outbound
@@ -288,17 +266,55 @@ impl Connection {
             limits,
             queue_bytes_max,
         );
-        self.open(context, remote);
-        Ok(Arrival::Opened(remote))
+        match welcome.founding {
+            Some(_) => self.stage = ConnectionStage::AwaitFounding(hello),
+            None => _ = self.open(context, hello.remote()),
+        }
+        Ok(())
     }
 
-    fn open(&mut self, context: &EndpointContext, remote: Remote) {
+    /// Validates the WELCOME of a peer that was dialled, and opens the connection.
+    fn welcomed(
+        &mut self,
+        context: &EndpointContext,
+        demands: &Demands,
+        mut hello: Hello,
+        welcome: Welcome,
+    ) -> Result<Remote, Refusal> {
+        // The required format level may have risen since the HELLO was sent.
+        hello.version_min = hello.version_min.max(demands.level.into());
+        welcome.check(&hello)?;
+        if welcome.core != self.dialled_core {
+            let (core, cores) = (hello.core, hello.cores);
+            return Err(Refusal::WrongCore { core, cores });
+        }
+        (self.level, self.peer_core) = (welcome.version, Some(welcome.node_core()));
+        (self.pass).map_or(Ok(()), |pass| pass.check_node(welcome.node))?;
+        if let Some(shown) = welcome.founding {
+            founding::compare(context.identity.founding, shown)?;
+            let own = context.identity.welcome(welcome.version, welcome.codec);
+            self.outbound
+                .push(own.encode())
+                .expect("a queue takes the two frames of a handshake");
+        }
+        self.outbound.agree(
+            welcome.version.min(VERSION_MAX),
+            welcome.codec,
+            FrameLimits::PEER,
+            context.limits.peer_queue_bytes_max,
+        );
+        let (node, incarnation) = (welcome.node, welcome.incarnation);
+        Ok(self.open(context, Remote::Peer { node, incarnation }))
+    }
+
+    fn open(&mut self, context: &EndpointContext, remote: Remote) -> Remote {
         let (limits, pool) = match remote {
             Remote::Peer { .. } => (FrameLimits::PEER, &context.peer_pool),
             Remote::Client => (FrameLimits::CLIENT, &context.client_pool),
         };
         self.inbound.set_limits(limits, pool.clone());
         self.stage = ConnectionStage::Open(remote);
+        remote
     }
 
     /// Queues a frame to be sent, completely or not at all. A frame that is refused stays

@@ -99,6 +99,9 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
         }
         Refusal::NotAllowed(kind) => f.write_str(rights_of(kind)),
         Refusal::TlsNeeded => f.write_str("it does not use TLS, which this node requires"),
+        Refusal::OtherFounding => {
+            f.write_str("it belongs to another cluster with the same number; check the addresses")
+        }
         Refusal::WrongPort => f.write_str("this port serves only TigerBeetle clients"),
     }
 }

@@ -149,6 +149,7 @@ impl Endpoint {
             cores,
             incarnation,
             layout_digest,
+            founding: 0,
             codec,
         };
         let context = EndpointContext {
@@ -365,6 +366,7 @@ impl Endpoint {
                 }
             }
             PeerChange::Readmit(node) => self.demands.removed.retain(|one| *one != node),
+            PeerChange::Founded(id) => self.context.identity.founding = id,
             PeerChange::Require(level) => {
                 self.demands.level = level;
                 let (min, max) = (level.into(), LEVEL_MAX.into());
@@ -440,7 +442,12 @@ impl Endpoint {
                         self.close(id, Refusal::ShuttingDown);
                     }
                 }
-                Ok(None) => return,
+                Ok(None) => {
+                    if entry.connection.is_greeting() && !entry.connection.outbound.is_empty() {
+                        queue_write(id, entry, &mut self.commands);
+                    }
+                    return;
+                }
                 Err(end) => {
                     let end = self.look_for_duplicate(id, end);
                     self.end(id, end);

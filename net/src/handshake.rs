@@ -5,6 +5,7 @@
 //! dialer                       acceptor
 //!    | -- HELLO ------------------> |   versions, cluster, role, node, core, incarnation, layout
 //!    | <------------------ WELCOME -|   the version and codec chosen, the acceptor's own identity
+//!    | -- WELCOME ----------------> |   between nodes from level 7 on: the dialer's identity
 //!    |            or                |
 //!    | <------------------ GOODBYE -|   the reason, then it closes
 //! ```
@@ -13,20 +14,25 @@
 //! - A refusal has a typed reason that is sent to the other side, so that its user learns the
 //!   cause.
 //! - Two nodes with different layouts (members, groups, limits) never exchange an envelope.
+//! - Two sides that know different [founding ids](crate::founding) never exchange a frame.
 //! - This module performs no I/O and reads no clock.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::founding;
 use crate::frame::{BadHead, Codec, Kind, VERSION_MAX, VERSION_MIN};
 use crate::limits::HANDSHAKE_HEAD_BYTES_MAX;
 use crate::placement::NodeCore;
 use crate::refusal::Refusal;
-use crate::transport::Outgoing;
+use crate::transport::{Outgoing, Remote};
 
 /// The highest format level that this version supports. In a handshake between nodes, the version
 /// fields carry levels. The frame format is the same at all levels.
-pub const LEVEL_MAX: u8 = 6;
+pub const LEVEL_MAX: u8 = 7;
+
+/// The first format level at which the handshake between nodes compares their founding ids.
+pub(crate) const FOUNDING_LEVEL: u16 = 7;
 
 /// The lowest format level at which a cluster runs, which every peer must therefore support.
 pub const LEVEL_MIN: u8 = 6;
@@ -62,6 +68,17 @@ impl Default for Demands {
     }
 }
 
+impl Demands {
+    /// Fails if another process with the dialer's node id is connected and alive.
+    pub(crate) fn refuse_rival(&self, hello: &Hello) -> Result<(), Refusal> {
+        let mut incumbents = self.incumbents.iter();
+        match incumbents.any(|one| one.0 == hello.node && one.1 != hello.incarnation) {
+            true => Err(Refusal::duplicate(hello.node)),
+            false => Ok(()),
+        }
+    }
+}
+
 /// The role of the side that opens a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -87,6 +104,8 @@ pub struct Identity {
     pub incarnation: u64,
     /// A digest of the cluster's members, groups and limits, on which peers must agree.
     pub layout_digest: u64,
+    /// The founding id of the core's cluster, or 0 while the node knows none.
+    pub founding: u64,
     /// The preferred compression between nodes. It is used if both nodes prefer the same.
     pub codec: Codec,
 }
@@ -114,7 +133,8 @@ pub struct Hello {
     pub cluster: u64,
     /// The incarnation of the dialer's process, or 0 for a client.
     pub incarnation: u64,
-    /// The digest of the dialer's layout, or 0 for a client.
+    /// The digest of the dialer's layout. A client repeats the value of the last WELCOME from its
+    /// cluster, or sends 0 before the first.
     pub layout_digest: u64,
 }
 
@@ -135,8 +155,11 @@ pub struct Welcome {
     pub cluster: u64,
     /// The incarnation of the acceptor's process.
     pub incarnation: u64,
-    /// The digest of the acceptor's layout.
+    /// The digest of the acceptor's layout. A client gets the founding id instead, if there is one.
     pub layout_digest: u64,
+    /// The founding id that a node shows to a peer, or 0 if it knows none. It is `None` for a client
+    /// and below level 7.
+    pub founding: Option<u64>,
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -181,12 +204,36 @@ impl Identity {
         let (core, cores) = (self.core, self.cores);
         NodeCore { core, cores }
     }
+
+    /// Returns the WELCOME that presents this core to a peer.
+    pub fn welcome(&self, version: u16, codec: Codec) -> Welcome {
+        Welcome {
+            version,
+            codec,
+            core: self.core,
+            cores: self.cores,
+            node: self.node,
+            cluster: self.cluster,
+            incarnation: self.incarnation,
+            layout_digest: self.layout_digest,
+            founding: (version >= FOUNDING_LEVEL).then_some(self.founding),
+        }
+    }
 }
 
 impl Hello {
     pub(crate) const fn node_core(&self) -> NodeCore {
         let (core, cores) = (self.core, self.cores);
         NodeCore { core, cores }
+    }
+
+    /// Returns the dialer, as the acceptor's shard sees it.
+    pub(crate) const fn remote(&self) -> Remote {
+        let (node, incarnation) = (self.node, self.incarnation);
+        match self.role {
+            Role::Peer => Remote::Peer { node, incarnation },
+            Role::Client => Remote::Client,
+        }
     }
 
     /// Returns the HELLO that the core `identity` sends when it dials `node`.
@@ -323,21 +370,22 @@ impl Hello {
                 return Err(Refusal::LayoutDiffers(own.layout_digest));
             }
         }
-        // A client gets the codec that it requests. Two nodes use a codec only if both prefer it.
-        let codec = match self.role {
-            Role::Client => self.codec,
-            Role::Peer if self.codec == own.codec => self.codec,
-            Role::Peer => Codec::None,
-        };
+        if self.role == Role::Client {
+            return self.welcome_client(own, version);
+        }
+        // Two nodes use a codec only if both prefer it.
+        let codec = [Codec::None, self.codec][usize::from(self.codec == own.codec)];
+        Ok(own.welcome(version, codec))
+    }
+
+    fn welcome_client(&self, own: &Identity, version: u16) -> Result<Welcome, Refusal> {
+        // A node of level 6 shows clients its layout's digest, which says nothing about the founding.
+        if self.layout_digest != own.layout_digest {
+            founding::compare(own.founding, self.layout_digest)?;
+        }
         Ok(Welcome {
-            version,
-            codec,
-            core: own.core,
-            cores: own.cores,
-            node: own.node,
-            cluster: own.cluster,
-            incarnation: own.incarnation,
-            layout_digest: own.layout_digest,
+            layout_digest: own.founding,
+            ..own.welcome(version, self.codec)
         })
     }
 }
@@ -368,12 +416,19 @@ impl Welcome {
             incarnation: self.incarnation.into(),
             layout_digest: self.layout_digest.into(),
         };
-        Outgoing::bare(Kind::WELCOME, wire.as_bytes())
+        let mut frame = Outgoing::bare(Kind::WELCOME, wire.as_bytes());
+        let founding = self.founding.into_iter().flat_map(u64::to_le_bytes);
+        frame.head.extend(founding);
+        frame
     }
 
     /// Decodes the head of a WELCOME frame.
     pub fn decode(head: &[u8]) -> Result<Welcome, BadHead> {
-        let wire = WireWelcome::read_from_bytes(head).map_err(|_| BadHead)?;
+        let (wire, rest) = WireWelcome::read_from_prefix(head).map_err(|_| BadHead)?;
+        let founding = match rest {
+            [] => None,
+            _ => Some(u64::from_le_bytes(rest.try_into().map_err(|_| BadHead)?)),
+        };
         if wire.reserved != 0 || wire.reserved_too != [0; 4] {
             return Err(BadHead);
         }
@@ -386,6 +441,7 @@ impl Welcome {
             cluster: wire.cluster.get(),
             incarnation: wire.incarnation.get(),
             layout_digest: wire.layout_digest.get(),
+            founding,
         })
     }
 
@@ -405,6 +461,9 @@ impl Welcome {
         }
         if hello.role == Role::Client {
             return Ok(());
+        }
+        if self.founding.is_some() != (self.version >= FOUNDING_LEVEL) {
+            return Err(Refusal::Malformed(0));
         }
         if self.node == hello.node {
             return Err(Refusal::SelfConnection);
@@ -437,6 +496,7 @@ mod tests {
             cores: 4,
             incarnation: 77,
             layout_digest: 0xD1,
+            founding: 0xF1,
             codec: Codec::None,
         }
     }
@@ -484,10 +544,10 @@ mod tests {
             change(&mut hello);
             assert_eq!(answer(hello), Err(refusal));
         };
-        let version = Refusal::UnknownVersion { min: 6, max: 6 };
+        let version = Refusal::UnknownVersion { min: 6, max: 7 };
         let core = Refusal::WrongCore { core: 1, cores: 4 };
         check(|it| it.cluster = 5, Refusal::WrongCluster(0xC1));
-        check(|it| (it.version_min, it.version_max) = (7, 9), version);
+        check(|it| (it.version_min, it.version_max) = (8, 9), version);
         check(|it| (it.version_min, it.version_max) = (1, 5), version);
         check(|it| it.node = 9, Refusal::UnknownNode(9));
         check(|it| it.layout_digest = 1, Refusal::LayoutDiffers(0xD1));
@@ -528,7 +588,7 @@ mod tests {
         check(|it| it.cluster = 5, Refusal::WrongCluster(0xC1));
         check(
             |it| it.version = 5,
-            Refusal::UnknownVersion { min: 6, max: 6 },
+            Refusal::UnknownVersion { min: 6, max: 7 },
         );
         check(|it| it.codec = Codec::Lz4, Refusal::Malformed(0));
         check(|it| it.node = 1, Refusal::SelfConnection);

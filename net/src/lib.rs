@@ -8,6 +8,7 @@
 //!         endpoint                       all connections of a core: limits, timeouts, events
 //! connection   dialer   slots   config   one connection; reconnecting; the table of connections
 //! inbound   outbound   handshake         parsing frames, queueing frames, identifying both sides
+//! founding                               the id that tells clusters with one number apart
 //! write_queue                            vectored writes to sockets
 //! frame   pool   codec   checksum        the frame format, receive buffers, compression, CRC-32
 //! envelope  request  inspect  refusal    the heads of the kinds of frames
@@ -42,6 +43,7 @@ pub mod ended;
 pub mod endpoint;
 pub mod envelope;
 pub mod fetch;
+pub mod founding;
 pub mod frame;
 #[cfg(feature = "testing")]
 pub mod fuzz;

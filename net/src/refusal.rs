@@ -87,6 +87,11 @@ pub enum Refusal {
     /// (16) The refusing side accepts only TLS connections.
     #[error("the node requires TLS; give the certificate with --tls DIR")]
     TlsNeeded,
+    /// (17) The two sides know different founding ids.
+    #[error(
+        "the other end belongs to another cluster with the same number, which was founded separately"
+    )]
+    OtherFounding,
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -129,7 +134,7 @@ impl Refusal {
     }
 
     /// The length of an array that is indexed by `Refusal::code`.
-    pub(crate) const CODES: usize = 17;
+    pub(crate) const CODES: usize = 18;
 
     /// The name of each refusal in counters and reports, indexed by its code. Code 0 is unused.
     pub(crate) const NAMES: [&str; Refusal::CODES] = [
@@ -150,6 +155,7 @@ impl Refusal {
         "not_that_node",
         "not_allowed",
         "tls_needed",
+        "other_founding",
     ];
 
     /// Encodes the refusal as a GOODBYE frame.
@@ -204,6 +210,7 @@ impl Refusal {
             Refusal::NotThatNode(node) => (14, node as u64),
             Refusal::NotAllowed(kind) => (15, kind),
             Refusal::TlsNeeded => (16, 0),
+            Refusal::OtherFounding => (17, 0),
         }
     }
 
@@ -238,6 +245,7 @@ impl Refusal {
             14 => Refusal::NotThatNode(detail as u32),
             15 => Refusal::NotAllowed(detail),
             16 => Refusal::TlsNeeded,
+            17 => Refusal::OtherFounding,
             _ => return None,
         })
     }

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::founding::ExpectedFounding;
 use crate::frame::{Codec, FrameError, Kind, VERSION_MAX};
 use crate::handshake::{CLIENT_VERSION, Hello, Welcome};
 use crate::inbound::Inbound;
@@ -62,6 +63,7 @@ pub struct Session {
     /// The sending half, which queues frames as bytes to write.
     pub outbound: Outbound,
     hello: Hello,
+    founding: ExpectedFounding,
     welcome: Option<Welcome>,
 }
 
@@ -70,8 +72,8 @@ impl Session {
     /// longest replies.
     pub const POOL_BYTES: usize = 16 * MIB;
 
-    /// Creates a session for any node of `cluster`, with its HELLO already queued.
-    pub fn new(cluster: u64, codec: Codec, pool: Pool) -> Session {
+    /// Creates a session for any node of this founding of `cluster`, with its HELLO already queued.
+    pub fn new(cluster: u64, codec: Codec, pool: Pool, founding: ExpectedFounding) -> Session {
         let Limits {
             client_queue_bytes_max,
             queue_frames_max,
@@ -79,6 +81,7 @@ impl Session {
         } = Limits::default();
         let hello = Hello {
             version_max: CLIENT_VERSION,
+            layout_digest: founding.get(),
             ..Hello::from_client(cluster, codec)
         };
         let limits = FrameLimits::HANDSHAKE;
@@ -92,6 +95,7 @@ impl Session {
             inbound: Inbound::new(pool, FrameLimits::CLIENT, cluster),
             outbound,
             hello,
+            founding,
             welcome: None,
         }
     }
@@ -121,6 +125,7 @@ impl Session {
                         FrameLimits::CLIENT,
                         client_queue_bytes_max,
                     );
+                    self.founding.learn(welcome.layout_digest);
                     self.welcome = Some(welcome);
                 }
                 (Kind::REPLY | Kind::REPORT, Some(_)) => return Ok(Some(frame)),

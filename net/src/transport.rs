@@ -136,6 +136,8 @@ pub enum PeerChange {
     },
     /// Accepts the node with this id again after [`Self::Refuse`].
     Readmit(u32),
+    /// Presents this [founding id](crate::founding) in later handshakes.
+    Founded(u64),
 }
 
 /// The result of [`PeerChange::CheckOwnAddress`].

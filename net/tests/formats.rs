@@ -31,6 +31,7 @@ fn identity() -> Identity {
         cores: 4,
         incarnation: 0xA1A2_A3A4_A5A6_A7A8,
         layout_digest: 0xD1D2_D3D4_D5D6_D7D8,
+        founding: 0xF1F2_F3F4_F5F6_F7F8,
         codec: Codec::None,
     }
 }
@@ -109,6 +110,7 @@ fn examples() -> Vec<(&'static str, Outgoing)> {
         .answer(&identity(), |_| true)
         .expect("they belong together");
     let welcome = Welcome {
+        founding: None,
         version: 1,
         ..welcome
     };

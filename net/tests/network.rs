@@ -4,6 +4,7 @@ use bytes::Bytes;
 use net::checksum::crc;
 use net::config::{ConfigError, TransportConfig};
 use net::dialer::PeerReport;
+use net::founding::ExpectedFounding;
 use net::frame::{Codec, FrameError, HEADER_CRC_AT, Header, Kind};
 use net::handshake::{Hello, Identity};
 use net::inspect::{InspectHead, Topic};
@@ -13,12 +14,17 @@ use net::refusal::Refusal;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::session::{Session, SessionError};
 use net::transport::memory::{Link, MemoryNetwork, MemoryStream};
-use net::transport::{Event, Outgoing, Remote, SendError, Transport};
+use net::transport::{Event, Outgoing, PeerChange, Remote, SendError, Transport};
 
 use crate::world::*;
 
 fn session() -> Session {
-    Session::new(CLUSTER, Codec::None, Pool::new(Session::POOL_BYTES))
+    Session::new(
+        CLUSTER,
+        Codec::None,
+        Pool::new(Session::POOL_BYTES),
+        Default::default(),
+    )
 }
 
 /// Returns node 1's report about its attempts to connect to node 2.
@@ -37,6 +43,7 @@ fn client(world: &World, number: u16) -> MemoryStream {
 fn identity(node: u32, incarnation: u64) -> Identity {
     Identity {
         cluster: CLUSTER,
+        founding: 0,
         node,
         core: 0,
         cores: 1,
@@ -79,7 +86,7 @@ fn a_pair_has_one_connection_and_frames_go_both_ways() {
     let mut world = World::new(1, 3);
     world.run(10 * MILLISECOND);
     assert_eq!(world.story(1), ["opened 2 of 200", "opened 3 of 300"]);
-    assert_eq!(world.story(2), ["opened 1 of 100", "opened 3 of 300"]);
+    assert_eq!(world.story(2), ["opened 3 of 300", "opened 1 of 100"]);
     assert_eq!(world.story(3), ["opened 1 of 100", "opened 2 of 200"]);
     for (from, to, sequence) in [(1, 2, 1), (2, 1, 2), (3, 1, 3), (1, 3, 4)] {
         let frame = Outgoing {
@@ -251,6 +258,50 @@ fn nodes_that_do_not_belong_together_tell_each_other_why() {
     check(
         &|config| (config.node, config.peers[0].0) = (1, 2),
         Refusal::SelfConnection,
+    );
+}
+
+#[test]
+fn nodes_of_two_foundings_open_no_connection() {
+    for (ids, opens) in [
+        ([5, 6], false),
+        ([5, 5], true),
+        ([0, 5], true),
+        ([5, 0], true),
+    ] {
+        let mut world = World::new(1, 0);
+        for (node, id) in (1..).zip(ids) {
+            world.add(config(node, 2));
+            world.node(node).change_peers(PeerChange::Founded(id));
+        }
+        world.run(100 * MILLISECOND);
+        let opened = [1, 2].map(|node| world.counters(node).peers_opened);
+        assert_eq!(opened, [u64::from(opens); 2], "{ids:?}");
+        assert_eq!(
+            world.counters(2).told_for(Refusal::OtherFounding) == 0,
+            opens
+        );
+    }
+}
+
+#[test]
+fn a_client_stays_with_the_founding_that_it_has_reached_first() {
+    let (mut world, expected) = (World::new(1, 1), ExpectedFounding::default());
+    let mut connect = |id| {
+        world.node(1).change_peers(PeerChange::Founded(id));
+        let pool = Pool::new(Session::POOL_BYTES);
+        let mut session = Session::new(CLUSTER, Codec::None, pool, expected.clone());
+        let mut stream = client(&world, 1);
+        while session.welcome().is_none() {
+            stream.drive(&mut session, &mut Vec::new())?;
+            world.step(MILLISECOND);
+        }
+        Ok(())
+    };
+    let refused = Err(SessionError::ToldOff(Refusal::OtherFounding));
+    assert_eq!(
+        [0, 5, 0, 6, 5].map(&mut connect),
+        [Ok(()), Ok(()), Ok(()), refused, Ok(())]
     );
 }
 
@@ -553,7 +604,10 @@ fn a_newer_connection_of_a_peer_takes_the_place() {
             .connect(client_address(1), to)
             .expect("node 2 listens");
         let hello = Hello::from_peer(&identity(1, incarnation), 2);
-        stream.write(&bytes_of(CLUSTER, hello.encode()));
+        let welcome = identity(1, incarnation).welcome(hello.version_max, Codec::None);
+        for frame in [hello.encode(), welcome.encode()] {
+            stream.write(&bytes_of(CLUSTER, frame));
+        }
         world.step(MILLISECOND);
         world.step(MILLISECOND);
         stream

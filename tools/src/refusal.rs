@@ -43,7 +43,9 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::FolderDamaged { .. } | EngineError::FolderMalformed { .. } => {
             &disk::IDENTITY_DAMAGED
         }
-        EngineError::WrongCluster { .. } => &disk::FOLDER_OF_ANOTHER,
+        EngineError::WrongCluster { .. } | EngineError::WrongMachine { .. } => {
+            &disk::FOLDER_OF_ANOTHER
+        }
         EngineError::File {
             action: CHANGE_CORES,
             source,

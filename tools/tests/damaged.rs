@@ -93,6 +93,10 @@ fn written(base: &Path) -> PathBuf {
         !files.any(|file| file.path().extension().is_some())
     });
     cluster.kill(0);
+    // The kernel releases the lock of a killed process's log only some time after its end.
+    until("the log is unlocked", || {
+        inspect::records(&cluster.path("node-1/core-000"), &mut |_| {}).is_ok()
+    });
     let kept = base.join("written");
     fs::rename(dir, &kept).expect("one file system");
     kept

@@ -24,7 +24,7 @@ fn a_run_with_a_store_reports_the_age_of_its_backup() {
 #[ignore = "slow"]
 fn an_erased_cluster_returns_with_exactly_the_history_of_its_backup() {
     let report = run(
-        "drill  --clients 4 --duration 4s --start-flag=--cold-every=500ms --loss-max 1h --recovery-max 1h",
+        "drill --clients 4 --duration 4s --start-flag=--cold-every=500ms --loss-max 1h --recovery-max 1h",
     );
     let restored = &report["restores"][0];
     assert_eq!(restored["nodes"], 3);

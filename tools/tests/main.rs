@@ -33,6 +33,7 @@ mod exchanges;
 mod expiry;
 mod export;
 mod feature_matrix;
+mod foundings;
 mod history;
 mod http;
 mod import;

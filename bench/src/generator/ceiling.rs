@@ -122,6 +122,7 @@ impl Peer {
                     cores: 1,
                     incarnation: 1,
                     layout_digest: 1,
+                    founding: 0,
                     codec: Codec::None,
                 };
                 let hello = Hello::decode(head).expect("a hello");

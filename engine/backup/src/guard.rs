@@ -123,7 +123,9 @@ fn refusal(task: &Task, verdict: &Verdict) -> Option<StoreError> {
     match verdict.as_ref().err()? {
         error if !error.is_final() && lease_of(task).is_none() => None,
         ClaimError::Object(ObjectError::Store { source, .. }) => Some(source.clone()),
-        error @ ClaimError::OriginUnknown => Some(StoreError::Unavailable(error.to_string())),
+        error @ (ClaimError::OriginUnknown | ClaimError::Copy) => {
+            Some(StoreError::Unavailable(error.to_string()))
+        }
         error => Some(StoreError::Denied(error.to_string())),
     }
 }

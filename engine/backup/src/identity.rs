@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cold::store::{StoreError, Task};
+use shard::founding::{NodeFounding, StoredHistory};
 use shard::history::orders::Standing;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -106,6 +107,7 @@ pub(crate) type Verdict = Result<Found, ClaimError>;
 #[derive(Debug, Default)]
 struct Knowledge {
     cluster: Option<u64>,
+    node_founding: NodeFounding,
     origin: Option<u64>,
     /// True while this node leads group 0, and has found the stored log to be its own.
     is_surveyed: bool,
@@ -126,12 +128,16 @@ pub struct Expectation(Arc<Mutex<Knowledge>>);
 
 impl Expectation {
     /// Creates a node's expectation. `remembered` is what the node has found at the store's address
-    /// before.
+    /// before. A node that knows no founding id founds no cluster until the store has been checked.
     #[must_use]
-    pub fn new(cluster: u64, remembered: Found) -> Self {
+    pub fn new(cluster: u64, remembered: Found, node_founding: NodeFounding) -> Self {
+        if node_founding.id() == 0 {
+            node_founding.set_stored_history(StoredHistory::Unknown);
+        }
         let cluster = Some(cluster);
         let known = Knowledge {
             cluster,
+            node_founding,
             remembered,
             ..Knowledge::default()
         };
@@ -234,7 +240,10 @@ impl Expectation {
 
     /// Acts as [`Self::look`], and records the result for the whole node.
     pub(crate) async fn check(&self, store: &Store, will_write: bool) -> Verdict {
-        let verdict = self.look(store, will_write).await;
+        let verdict = match self.look_for_history(store).await {
+            Ok(()) => self.look(store, will_write).await,
+            Err(error) => Err(error.into()),
+        };
         let known = &mut *self.known();
         let before = known.checked.replace((store.now(), verdict.clone()));
         if before.map(|(_, verdict)| verdict.ok()) != Some(verdict.clone().ok()) {
@@ -248,6 +257,26 @@ impl Expectation {
             _ => {}
         }
         verdict
+    }
+
+    /// Tells a node that may be about to found its cluster whether the store has a history of it.
+    async fn look_for_history(&self, store: &Store) -> Result<(), ObjectError> {
+        let (cluster, node_founding) = {
+            let known = self.known();
+            (known.cluster, known.node_founding.clone())
+        };
+        if node_founding.id() != 0 || node_founding.stored_history() != StoredHistory::Unknown {
+            return Ok(());
+        }
+        let owner = match read(store).await? {
+            Some(identity) => Some(identity.cluster.into()),
+            None => ownership::owner_of_segments(store).await?,
+        };
+        node_founding.set_stored_history(match owner {
+            Some(owner) if Some(owner) == cluster.map(u128::from) => StoredHistory::Present,
+            _ => StoredHistory::Absent,
+        });
+        Ok(())
     }
 
     /// Checks that the store is this cluster's or has no owner. With `will_write`, it also takes
@@ -320,6 +349,9 @@ impl Expectation {
             None => Err(ClaimError::OriginUnknown),
             Some(origin) if origin != identity.origin => Err(ClaimError::OtherHistory(cluster)),
             Some(_) if known.seen.is_some_and(|seen| seen != identity) => Err(ClaimError::Replaced),
+            Some(_) if known.node_founding.may_be_of_original(identity.store) => {
+                Err(ClaimError::Copy)
+            }
             Some(_) => Ok(Found::Identified(identity)),
         }
     }

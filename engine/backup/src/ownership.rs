@@ -4,8 +4,8 @@
 //! versions created no such object, so their stores are recognized by a sealed segment's header.
 //!
 //! Two clusters can have the same number. The store's [`crate::identity`] tells them apart, unless one
-//! cluster runs on a copy of the other's data folders. To detect that case, each group's leader also
-//! compares its log with the stored one.
+//! cluster runs on a copy of the other's data folders. A node usually knows that of its folder. A cloned
+//! disk looks like its original, so each group's leader also compares its log with the stored one.
 
 use cold::manifest::Manifest;
 use cold::name::Segment;
@@ -60,6 +60,12 @@ pub enum ClaimError {
         "another store of this cluster has taken the place of the one at this address; put that one back, or restart the node"
     )]
     Replaced,
+    /// The cluster runs on copies of data folders, and the store is that of their original.
+    #[error(
+        "this node runs on a copied data folder, and writes nothing to the store of the original. If this cluster is \
+        the real one and the original will never run again, start each node once with --take-over. Otherwise {NEW_PREFIX}"
+    )]
+    Copy,
     /// The owner could not be determined. A later attempt may succeed.
     #[error(transparent)]
     Object(#[from] ObjectError),
@@ -68,7 +74,7 @@ pub enum ClaimError {
 impl ClaimError {
     /// Returns whether the store is known to be the wrong one, and not merely unknown.
     pub(crate) const fn is_final(&self) -> bool {
-        !matches!(self, Self::Object(_) | Self::OriginUnknown)
+        !matches!(self, Self::Object(_) | Self::OriginUnknown | Self::Copy)
     }
 }
 

@@ -672,6 +672,10 @@ impl HeldCommands for Ledger {
 }
 
 impl StateMachine for Ledger {
+    fn name() -> &'static str {
+        "ledger"
+    }
+
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         let (caller, operation, payload) = caller::split(operation, payload);
         let request = Request::parse(operation, payload).map_err(|error| match error {

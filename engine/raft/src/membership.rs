@@ -285,6 +285,13 @@ impl Membership {
         self.holds(Quorum::commit, is_reachable)
     }
 
+    /// Returns whether these nodes are more than half of the voters, whatever the quorum sizes are.
+    #[must_use]
+    pub fn is_majority(&self, is_among: impl Fn(NodeId) -> bool) -> bool {
+        let voters = || self.members().iter().filter(|member| member.votes());
+        2 * voters().filter(|member| is_among(member.node)).count() > voters().count()
+    }
+
     fn holds(&self, size: fn(Quorum) -> usize, yes: impl Fn(NodeId) -> bool) -> bool {
         let count = |half: fn(&Member) -> bool| {
             self.members

@@ -70,17 +70,6 @@ impl Raft {
         self.alarms = Alarms::REST;
     }
 
-    /// Returns whether this replica is the only member that its group has ever had, as far as it knows, and has
-    /// written entries beyond the first as its leader. No other node can then be a rightful leader of its log.
-    #[must_use]
-    pub fn has_led_alone(&self) -> bool {
-        let (membership, last) = (self.membership(), self.log.last_id());
-        membership.generation() == 1
-            && matches!(membership.members(), [only] if only.node == self.config.id)
-            && last.term == self.term
-            && last.index > Index(1)
-    }
-
     /// Gives up the leadership, and neither campaigns nor votes afterwards.
     pub fn withdraw(&mut self, now: Time) {
         self.now = self.now.max(now);

@@ -2,6 +2,7 @@
 
 pub(crate) mod absence;
 pub mod chapter_list;
+pub(crate) mod digests;
 pub mod entry;
 pub(crate) mod era;
 pub mod fault;

@@ -28,6 +28,7 @@
 
 pub mod clock;
 mod context;
+pub mod founding;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod group;

@@ -61,6 +61,12 @@ pub enum Mutant {
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.
     OwnClockBelieved,
+    /// A leader stamps entries before a majority of the clocks agrees.
+    ClockUncheckedAtStart,
+    /// Nodes of different foundings accept each other.
+    FoundingUnchecked,
+    /// An election quorum of blank nodes founds a cluster without the other founders.
+    QuorumFounds,
     /// A read of the archived log returns some entries with a changed byte.
     HistoryToldOtherwise,
     /// A quorum read does not wait for the entries that the other voters have.

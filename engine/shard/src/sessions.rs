@@ -439,6 +439,10 @@ fn write_verdict(reply: &mut Vec<u8>, command: Command<'_>, session: u32, outcom
 // implementation.
 #[deny(clippy::missing_trait_methods)]
 impl<M: StateMachine> StateMachine for Sessions<M> {
+    fn name() -> &'static str {
+        M::name()
+    }
+
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         let fits = |fits: bool, admission| fits.then_some(admission).ok_or(Refusal::MalformedBody);
         match operation {

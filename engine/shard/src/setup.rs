@@ -4,6 +4,7 @@ use net::placement::{self, NodeCore};
 use raft::ids::{GroupId, NodeId};
 use raft::membership::{Membership, MembershipError};
 
+use crate::founding::NodeFounding;
 use crate::limits;
 
 /// The options that control how much of the log is kept, when snapshots are taken, and how fast
@@ -92,7 +93,8 @@ pub struct Setup {
     pub is_rejoining: bool,
     /// The options for snapshots and the truncation of the log.
     pub retention: RetentionOptions,
-    /// The seed of this core's random number generators.
+    /// The seed of this core's random number generators. It must differ between clusters, because the
+    /// founding id is drawn from it.
     pub seed: u64,
 }
 
@@ -104,21 +106,24 @@ pub struct Accepting {
     pub setup: Setup,
     /// The groups whose losses are accepted.
     pub accepted: Accepted,
+    /// What the node knows of its cluster's founding. All cores of a node get clones of one value.
+    pub node_founding: NodeFounding,
 }
 
 impl From<Setup> for Accepting {
     fn from(setup: Setup) -> Self {
-        setup.accepting(Accepted::Nothing)
+        setup.accepting(Accepted::Nothing, NodeFounding::default())
     }
 }
 
 impl Setup {
-    /// Combines the setup with the losses that an operator accepts.
+    /// Combines the setup with the losses that an operator accepts, and with the node's founding.
     #[must_use]
-    pub const fn accepting(self, accepted: Accepted) -> Accepting {
+    pub const fn accepting(self, accepted: Accepted, node_founding: NodeFounding) -> Accepting {
         Accepting {
             setup: self,
             accepted,
+            node_founding,
         }
     }
 

@@ -14,6 +14,7 @@ mod between_turns;
 pub(crate) mod clients;
 mod configure;
 pub(crate) mod copies;
+pub(crate) mod digest_exchange;
 pub(crate) mod disk_loss;
 mod envelopes;
 mod heartbeat;
@@ -49,6 +50,7 @@ use crate::peers::Peer;
 use crate::shard::background::Background;
 use crate::shard::clients::Clients;
 use crate::shard::copies::Copies;
+use crate::shard::digest_exchange::DigestExchange;
 use crate::shard::disk_loss::DiskLoss;
 pub use crate::shard::disk_loss::comparison::SetAside;
 use crate::shard::leaving::Shutdown;
@@ -89,6 +91,7 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) copies: Copies<M>,
     pub(crate) splits: Splits<M>,
     pub(crate) disk_loss: DiskLoss,
+    pub(crate) digest_exchange: DigestExchange,
     pub(crate) sites: Sites,
     pub(crate) shutdown: Shutdown,
     pub(crate) background: Background,
@@ -113,9 +116,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.shared.turn.activity.is_new
     }
 
-    fn pass(&mut self, clock: &impl Clock) -> NextTurn {
-        let now = clock.now();
-        let clock = &self.shared.cluster.time.clock(clock, now);
+    fn pass(&mut self, own_clock: &impl Clock) -> NextTurn {
+        let now = own_clock.now();
+        let clock = &self.shared.cluster.time.clock(own_clock, now);
         self.shared.metrics.counts.turns += 1;
         // A core with nothing to write would otherwise never notice that the log has failed.
         let progress = self.io.wal.poll(now.0);
@@ -137,10 +140,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let context = &mut self.shared.context(&mut self.io);
         self.background.log_space.look_at_damage(context, now);
         self.time_passed(now, clock);
+        // The clocks may just have been compared.
+        let clock = &self.shared.cluster.time.clock(own_clock, now);
         let has_room = self.shared.turn.has_room_for_pulses();
         let (shared, io, background) = (&mut self.shared, &mut self.io, &mut self.background);
         decide_all(shared, io, background, &mut self.shutdown, clock);
-        shared.turn.pulse(&mut shared.groups, has_room, clock);
+        (shared.turn).pulse(&mut shared.groups, &shared.cluster.time, has_room, clock);
         let prefetches = background.prefetch(shared, io, has_room, clock);
         shared.metrics.slow.has_done(Activity::Decide, clock);
         persist(&mut shared.groups, &mut shared.turn, &mut io.wal, now);
@@ -310,9 +315,10 @@ fn decide_all(
             decide::confirm_reads(replica, slot, turn, now);
         }
         let is_crowded = snapshot_bytes > 0 && replica.is_crowded(snapshot_bytes);
-        if is_crowded && leads && !expects_space {
-            // Memory is freed only by writing state to chapter files, and those writes are making no
-            // progress. So refuse the waiting requests as "busy".
+        // Memory is freed only by writing state to chapter files, so waiting is futile if those writes
+        // make no progress.
+        let is_stuck = is_crowded && !expects_space;
+        if leads && (is_stuck || !shared.cluster.time.may_stamp(replica)) {
             turn.waiting.forget(&replica.waiting);
             decide::refuse(replica, &mut turn.replies, Status::Busy);
         }

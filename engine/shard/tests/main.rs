@@ -21,6 +21,8 @@ mod cut_off;
 mod damage;
 #[path = "main/demands.rs"]
 mod demands;
+#[path = "main/digests.rs"]
+mod digests;
 #[path = "main/disks.rs"]
 mod disks;
 #[path = "main/encryption.rs"]
@@ -29,8 +31,12 @@ mod encryption;
 mod every_crash;
 #[path = "main/every_region.rs"]
 mod every_region;
+#[path = "main/failing_leaders.rs"]
+mod failing_leaders;
 #[path = "main/formats.rs"]
 mod formats;
+#[path = "main/foundings.rs"]
+mod foundings;
 #[path = "main/fuzz.rs"]
 mod fuzz;
 #[path = "main/gap_repair.rs"]

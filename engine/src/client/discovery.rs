@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use net::client::{ClientConnection, ClientError};
+use net::founding::ExpectedFounding;
 use net::inspect::{InspectHead, Topic};
 use raft::caller::Caller;
 use serde::Deserialize;
@@ -27,6 +28,7 @@ const GRACE_PERIOD: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub struct Discovery {
     pub(crate) layout: Layout,
+    pub(crate) founding: ExpectedFounding,
     pub(crate) tls: Option<Tls>,
     /// The addresses and host names that the caller has given.
     given: Vec<Place>,
@@ -81,7 +83,24 @@ impl Discovery {
         tls: Option<Tls>,
         timeout: Duration,
     ) -> Result<Self, Undiscovered> {
-        let mut search = Search::new(cluster, endpoints.to_vec(), tls.clone(), timeout);
+        Self::of_founding(
+            cluster,
+            ExpectedFounding::default(),
+            endpoints,
+            tls,
+            timeout,
+        )
+    }
+
+    fn of_founding(
+        cluster: u64,
+        founding: ExpectedFounding,
+        endpoints: &[Place],
+        tls: Option<Tls>,
+        timeout: Duration,
+    ) -> Result<Self, Undiscovered> {
+        let given = endpoints.to_vec();
+        let mut search = Search::new(cluster, founding.clone(), given, tls.clone(), timeout);
         search.begin(SystemClock.now());
         let mut best_answer: Option<ClusterAnswer> = None;
         let (mut found, mut failures) = (Vec::new(), Vec::new());
@@ -121,6 +140,7 @@ impl Discovery {
                 best_answer.cores,
                 best_answer.groups_total,
             ),
+            founding,
             tls,
             given: endpoints.to_vec(),
             reported: ReportedNodes::of(best_answer.members()),
@@ -141,14 +161,21 @@ impl Discovery {
             copies: None,
             is_assumed: false,
             layout,
+            founding: ExpectedFounding::default(),
             tls,
         }
+    }
+
+    /// Makes the clients accept only nodes of this founding.
+    pub(crate) fn expecting(self, founding: ExpectedFounding) -> Self {
+        Self { founding, ..self }
     }
 
     /// Discovers the same cluster as it is now, at all addresses that are known for it.
     pub(crate) fn again(&self) -> Result<Self, Undiscovered> {
         let endpoints = [self.given.clone(), self.reported.endpoints()].concat();
-        let found = Self::new(self.layout.cluster, &endpoints, self.tls.clone(), TIMEOUT)?;
+        let (cluster, founding) = (self.layout.cluster, self.founding.clone());
+        let found = Self::of_founding(cluster, founding, &endpoints, self.tls.clone(), TIMEOUT)?;
         Ok(Self {
             given: self.given.clone(),
             reported: self.reported.clone(),
@@ -165,7 +192,14 @@ impl Discovery {
     /// Returns the search with which a client finds these nodes again.
     pub(crate) fn search(&self) -> Search {
         let (given, tls) = (self.given.clone(), self.tls.clone());
-        Search::new(self.layout.cluster, given, tls, TIMEOUT).knowing(self.reported.clone())
+        Search::new(
+            self.layout.cluster,
+            self.founding.clone(),
+            given,
+            tls,
+            TIMEOUT,
+        )
+        .knowing(self.reported.clone())
     }
 }
 

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use net::client::ClientError;
+use net::founding::ExpectedFounding;
 use raft::ids::Time;
 
 use crate::client::connect;
@@ -79,6 +80,7 @@ impl ReportedNodes {
 #[derive(Debug)]
 pub(crate) struct Search {
     cluster: u64,
+    pub(super) founding: ExpectedFounding,
     pub(super) tls: Option<Tls>,
     timeout: Duration,
     given: Vec<Place>,
@@ -101,6 +103,7 @@ pub(crate) struct Search {
 impl Search {
     pub(super) fn new(
         cluster: u64,
+        founding: ExpectedFounding,
         given: Vec<Place>,
         tls: Option<Tls>,
         timeout: Duration,
@@ -108,6 +111,7 @@ impl Search {
         let (sender, outcomes) = channel();
         Self {
             cluster,
+            founding,
             tls,
             timeout,
             given,
@@ -217,8 +221,9 @@ impl Search {
         self.waiting.push(endpoint.clone());
         let (cluster, tls, timeout) = (self.cluster, self.tls.clone(), self.timeout);
         let (sender, queried) = (self.sender.clone(), endpoint.clone());
+        let founding = self.founding.clone();
         let subscriber = move |addresses: LookupResult| {
-            let outcome = query_endpoint(cluster, addresses, tls.as_ref(), timeout);
+            let outcome = query_endpoint(cluster, &founding, addresses, tls.as_ref(), timeout);
             // The client may have been closed meanwhile.
             let _ = sender.send((queried.clone(), outcome));
             None
@@ -234,12 +239,13 @@ impl Search {
 /// in preference to a failed connection, because it is more informative.
 fn query_endpoint(
     cluster: u64,
+    founding: &ExpectedFounding,
     addresses: LookupResult,
     tls: Option<&Tls>,
     timeout: Duration,
 ) -> Result<(NodeAddress, ClusterAnswer), ClientError> {
     let query = |mut address: SocketAddr| -> Result<_, ClientError> {
-        let mut connection = connect(address, cluster, timeout, tls)?;
+        let mut connection = connect(address, cluster, founding, timeout, tls)?;
         let answer = ClusterAnswer::fetch(&mut connection, timeout)?;
         let (id, core) = (connection.welcome().node, connection.welcome().core);
         address.set_port(address.port().saturating_sub(core));

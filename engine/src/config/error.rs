@@ -146,6 +146,16 @@ pub enum EngineError {
         /// The requested cluster.
         asked: u64,
     },
+    /// The folder holds the data of another state machine.
+    #[error("{dir} holds the data of the state machine `{found}`, not of `{asked}`")]
+    WrongMachine {
+        /// The path of the data folder.
+        dir: PathBuf,
+        /// The name that the folder has recorded.
+        found: String,
+        /// The name of the state machine that was to be started.
+        asked: String,
+    },
     /// The file with the addresses of nodes cannot be used.
     #[error("{path}: {source}")]
     Addresses {

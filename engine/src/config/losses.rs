@@ -14,6 +14,8 @@ pub struct Losses {
     pub is_disk_lost: bool,
     /// Groups that may continue from the most up-to-date log that is left on any reachable node.
     pub accepted: Accepted,
+    /// The cluster is the real one, and writes to its object store even if its folders are copies.
+    pub takes_over: bool,
 }
 
 impl Losses {
@@ -21,6 +23,13 @@ impl Losses {
     #[must_use]
     pub fn with_lost_disk(mut self, is_disk_lost: bool) -> Self {
         self.is_disk_lost = is_disk_lost;
+        self
+    }
+
+    /// Declares that the cluster is the real one, and that the original of its folders never runs again.
+    #[must_use]
+    pub fn taking_over(mut self, takes_over: bool) -> Self {
+        self.takes_over = takes_over;
         self
     }
 

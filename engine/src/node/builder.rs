@@ -22,8 +22,9 @@ use crate::node::{Node, Start};
 use crate::runtime::driver::slice;
 use crate::service::gateway::counters::Counters;
 use crate::storage::folder::Folder;
+use crate::storage::founding;
 use crate::storage::keys::{NodeEncryption, forbid_core_dumps, read_cold_keys};
-use crate::storage::offload_thread::OffloadThread;
+use crate::storage::offload_thread::{OffloadThread, Owner};
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::front_ends::FrontEnds;
 use crate::telemetry::notices::NoticeWriter;
@@ -123,6 +124,10 @@ impl NodeBuilder {
         self,
         machine: &dyn Fn() -> MakeMachine<M>,
     ) -> Result<Node, EngineError> {
+        let node_founding = founding::open(&self.dir, M::name())?;
+        if self.losses.takes_over {
+            node_founding.take_over();
+        }
         let all = self.with_cold_keys()?.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
@@ -138,10 +143,16 @@ impl NodeBuilder {
         let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
         let offload_threads = options.history.as_ref().map(|archive| {
             let previous = old_history.previous_store.as_deref();
-            OffloadThread::start_all(archive, previous, own, cold_keys, dir, &layout, &notices)
+            let owner = Owner {
+                dir,
+                layout: &layout,
+                node_founding: &node_founding,
+            };
+            OffloadThread::start_all(archive, previous, own, cold_keys, owner, &notices)
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
-        let (counters, newest_time) = (Counters::timed_by(&all.front_ends), Arc::default());
+        let counters = Counters::of_node(&all.front_ends, node_founding.expected());
+        let newest_time = Arc::default();
         monitor.inspect(|monitor| monitor.shows(&all.front_ends));
         let start = Start {
             dir,
@@ -165,6 +176,7 @@ impl NodeBuilder {
             layout: folder.layout().clone(),
             founding: folder.founding(),
             origin: folder.origin(),
+            node_founding: node_founding.clone(),
             lacks_restored_state: folder.lacks_restored_state(core),
             addresses: addresses.clone(),
             options: options.clone(),
@@ -183,6 +195,7 @@ impl NodeBuilder {
             backup: all.backup.clone(),
         })?;
         node.expected_store = offload_threads.first().map(OffloadThread::expectation);
+        node.expected_founding = node_founding.expected();
         keys.inspect(|keys| keys.opened());
         Ok(node)
     }

@@ -10,6 +10,7 @@ use net::tls::stream::Reception;
 use net::transport::Transport;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::state_machine::StateMachine;
+use shard::founding::NodeFounding;
 use shard::metrics::incident::Incident;
 use shard::recovery::open::{Meanwhile, OpenError};
 use shard::setup::Setup;
@@ -52,6 +53,7 @@ pub(crate) struct Host<M> {
     pub(crate) founding: Layout,
     /// The backup from which the cluster was restored.
     pub(crate) origin: Option<Origin>,
+    pub(crate) node_founding: NodeFounding,
     /// True if the cluster was restored from a backup but this disk lacks the restored state, which
     /// means that the disk is a replacement.
     pub(crate) lacks_restored_state: bool,
@@ -204,7 +206,9 @@ fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
             gateway.withhold(incident == Incident::Withheld);
             (Severity::Info, "admission")
         }
-        Incident::Diverged { .. } | Incident::Refounded { .. } => (Severity::Error, "diverged"),
+        Incident::Diverged { .. } | Incident::Refounded | Incident::Outvoted { .. } => {
+            (Severity::Error, "diverged")
+        }
         Incident::NotEncrypted { .. } | Incident::KeysDiffer { .. } => (Severity::Warning, "keys"),
         _ => (Severity::Warning, "loss accepted"),
     };
@@ -212,7 +216,7 @@ fn report(incident: Incident, notices: &Notices, gateway: &Counters) {
 }
 
 /// Returns the function that copies a core's folder before data is discarded because an operator has
-/// accepted a loss.
+/// accepted a loss, or a replica was outvoted.
 fn setting_aside(core_dir: PathBuf, notices: Notices) -> SetAside {
     Box::new(move || {
         let from = core_dir.display();
@@ -230,6 +234,11 @@ fn setting_aside(core_dir: PathBuf, notices: Notices) -> SetAside {
         notices.say(severity, "set aside", 0, text);
         result.map(drop).map_err(|error| error.to_string())
     })
+}
+
+fn random_seed() -> u64 {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
+    u64::from_le_bytes(random.expect("the kernel has random bytes").expose())
 }
 
 fn is_locked(error: &wal::DeviceError) -> bool {
@@ -309,8 +318,7 @@ impl<M: StateMachine + 'static> Host<M> {
             window_bytes: Setup::window_share(groups_on_core),
             is_rejoining: self.losses.is_disk_lost || self.lacks_restored_state,
             retention: monitor::retention(timing),
-            // A seed that differs between nodes and between starts.
-            seed: SystemClock.wall() ^ u64::from(self.node.0).rotate_left(48),
+            seed: random_seed(),
         };
         let (most, scrub) = (timing.log_bytes_max.0, timing.scrub_bytes_per_second.0);
         let options = log::options(&self.layout, self.node, self.core, most, scrub);
@@ -337,7 +345,7 @@ impl<M: StateMachine + 'static> Host<M> {
         // cluster, so it announces no addresses during recovery.
         let may_be_copy = !self.addresses.is_empty();
         let opened = Shard::open_answering(
-            setup.accepting(self.losses.accepted.clone()),
+            setup.accepting(self.losses.accepted.clone(), self.node_founding.clone()),
             device,
             Box::new(archive),
             options,

@@ -225,15 +225,20 @@ impl ServerBuilder {
                     let gateway = node.gateway().map(Gateway::address);
                     // Only the first start has a receiver, so the send fails harmlessly after a
                     // restart.
-                    let _ = started.send((node.layout().clone(), gateway));
+                    let _ = started.send((
+                        node.layout().clone(),
+                        node.expected_founding.clone(),
+                        gateway,
+                    ));
                 })
             });
         let thread = thread.map_err(|source| EngineError::Start { core: 0, source })?;
-        let Ok((layout, gateway)) = first_start.recv() else {
+        let Ok((layout, founding, gateway)) = first_start.recv() else {
             return Err(super::join(thread).expect_err("it ends without a start only by an error"));
         };
         Ok(Server {
             layout,
+            founding,
             gateway,
             tls,
             front_ends,
@@ -308,6 +313,7 @@ impl ServerBuilder {
         let failed = |source| EngineError::Start { core: 0, source };
         let (layout, id, security) = (node.layout(), node.id(), &self.node.security);
         let (tls, region) = (security.tls().cloned(), security.region());
+        let founding = node.expected_founding.clone();
         let (restore_points, mut services) = (self.restore_points(node), Vec::new());
         if let Some(restore_points) = &restore_points {
             let rebuilding = Rebuilding {
@@ -320,12 +326,14 @@ impl ServerBuilder {
             services.push(rebuilding.start().map_err(failed)?);
         }
         if let Some(region) = region {
-            let port = PeeringPort::open(region, layout, id, tls.clone())?;
+            let port = PeeringPort::open(region, layout, id, founding.clone(), tls.clone())?;
             log::info!(target: TARGET, "other regions are served on {}", port.address());
             services.push(port.thread);
         }
         let has_store = restore_points.is_some();
-        services.extend(node_services::start(layout, id, tls, region, has_store).map_err(failed)?);
+        services.extend(
+            node_services::start(layout, id, founding, tls, region, has_store).map_err(failed)?,
+        );
         let (maker, last) = restore_points
             .map(RestorePoints::start)
             .transpose()
@@ -342,6 +350,7 @@ impl ServerBuilder {
             expectation: node.expected_store.clone()?,
             age: self.node.backup.clone()?,
             layout: node.layout().clone(),
+            founding: node.expected_founding.clone(),
             founding_cores: node.founding_cores(),
             node: node.id(),
             tls: self.node.security.tls().cloned(),

@@ -182,10 +182,6 @@ impl LedgerClient {
         Self::discovered(discovery)
     }
 
-    pub(crate) fn over(layout: Layout, tls: Option<Tls>) -> Result<Self, LedgerClientError> {
-        Self::discovered(Discovery::known(layout, tls))
-    }
-
     /// Creates a client for a cluster that has been discovered.
     ///
     /// # Errors

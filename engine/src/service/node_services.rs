@@ -25,6 +25,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use mio::Waker;
+use net::founding::ExpectedFounding;
 use raft::caller::Caller;
 use raft::ids::NodeId;
 
@@ -46,6 +47,7 @@ const SURVEY_EVERY: Duration = Duration::from_secs(1);
 pub(crate) fn start(
     layout: &Layout,
     node: NodeId,
+    founding: ExpectedFounding,
     tls: Option<Tls>,
     region: Option<&Region>,
     has_store: bool,
@@ -79,7 +81,7 @@ pub(crate) fn start(
             },
         )?);
     }
-    let (layout, links) = (layout.clone(), Links::new(layout, tls)?);
+    let (layout, links) = (layout.clone(), Links::new(layout, founding, tls)?);
     let waker = Arc::new(Waker::new(links.registry(), OTHER_SOURCE)?);
     let procedures = ServiceThread::start("transactions", Duration::ZERO, move |stop| {
         let mut runner = Runner::new(&layout, index, region.as_ref().map(Region::map), 0);

@@ -55,7 +55,7 @@ impl TransactionResolver {
         tls: Option<Tls>,
         region: Option<&Region>,
     ) -> io::Result<Option<Self>> {
-        let threads = node_services::start(layout, node, tls, region, false)?;
+        let threads = node_services::start(layout, node, Default::default(), tls, region, false)?;
         Ok((!threads.is_empty()).then_some(Self { _threads: threads }))
     }
 }

@@ -29,12 +29,14 @@ use cold::location::Location;
 use cold::offload::Policy;
 use cold::store::remote::Remote;
 use ledger::instruction::operation::GET_MARKS;
+use net::founding::ExpectedFounding;
 use raft::ids::{NodeId, Time};
 use transaction::Ask;
 
 use self::comparison::Comparison;
 pub(crate) use self::last::FinalRestorePoint;
 use crate::client::Client;
+use crate::client::discovery::Discovery;
 use crate::config::Layout;
 use crate::config::archive::ColdOptions;
 use crate::config::clock::SystemClock;
@@ -80,6 +82,7 @@ pub(crate) type NodeStore = Enforced<Guard<Remote>>;
 #[derive(Clone)]
 pub(crate) struct RestorePoints {
     pub(crate) layout: Layout,
+    pub(crate) founding: ExpectedFounding,
     /// The number of cores with which the cluster was founded, which restore points record. It is the
     /// same on every node.
     pub(crate) founding_cores: u16,
@@ -140,7 +143,8 @@ impl RestorePoints {
 
     pub(crate) fn client(&self) -> Client {
         let identity = u128::from(SystemClock.wall()) << 64 | u128::from(self.node.0);
-        let mut client = Client::new(self.layout.clone(), identity);
+        let discovery = Discovery::known(self.layout.clone(), None);
+        let mut client = Client::discovered(discovery.expecting(self.founding.clone()), identity);
         client.set_patience(TIMEOUT);
         self.tls.iter().cloned().fold(client, Client::with_tls)
     }

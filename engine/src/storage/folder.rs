@@ -5,6 +5,7 @@
 //! DIR/
 //!   LOCK            held with flock(2) while a process has the folder open; names that process
 //!   quorate.toml    this node's id and the cluster's layout; written last by `format`
+//!   founding        the state machine and the cluster's founding id; written by the first start
 //!   core-000/       the log of core 0
 //!   core-001/ ..    one for each core
 //! ```
@@ -26,8 +27,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use raft::ids::NodeId;
+use raft::levels::LEVEL_MIN;
 use rustix::fs::{FlockOperation, flock};
-use shard::group::entry::LEVEL;
 use wal::archive::{FileKind, Name};
 
 use crate::config::error::EngineError;
@@ -565,7 +566,7 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock, EngineError> {
 }
 
 /// Parses the rest of the first line of a description that begins with `start`.
-fn noted<T: std::str::FromStr>(text: &str, start: &str) -> Option<T> {
+pub(super) fn noted<T: std::str::FromStr>(text: &str, start: &str) -> Option<T> {
     text.lines()
         .find_map(|line| line.strip_prefix(start))?
         .parse()
@@ -577,20 +578,43 @@ fn describe(layout: &Layout, node: u32, founders: usize, origin: Option<Origin>)
     let origin = origin.map(Origin::line).unwrap_or_default();
     let text = format!(
         "{VERSION_LINE}{version}\n# Written by format; the last line guards every byte above it.\n\
-         {NODE_LINE}{node}\n{FOUNDERS_LINE}{founders}\n{LEVEL_LINE}{LEVEL}\n{origin}\n{}\n",
+         {NODE_LINE}{node}\n{FOUNDERS_LINE}{founders}\n{LEVEL_LINE}{LEVEL_MIN}\n{origin}\n{}\n",
         layout.to_toml()
     );
     guarded(text)
 }
 
 /// Appends the line with the checksum.
-fn guarded(mut text: String) -> String {
+pub(super) fn guarded(mut text: String) -> String {
     let crc = crc32fast::hash(text.as_bytes());
     text.push_str(&format!("{CHECKSUM_LINE}{crc:08x}\n"));
     text
 }
 
-fn read_description(path: &Path) -> Result<String, EngineError> {
+/// Returns the text before the line with the checksum, if that matches.
+pub(super) fn unguarded<'a>(path: &Path, text: &'a str) -> Result<&'a str, EngineError> {
+    let malformed = || EngineError::FolderMalformed {
+        path: path.to_owned(),
+    };
+    let guarded = text.rfind(CHECKSUM_LINE).ok_or_else(malformed)?;
+    let (body, guard) = text.split_at(guarded);
+    let guard = guard
+        .strip_prefix(CHECKSUM_LINE)
+        .and_then(|guard| guard.strip_suffix('\n'));
+    let guard = guard.and_then(|guard| u32::from_str_radix(guard, 16).ok());
+    let expected = guard.ok_or_else(malformed)?;
+    let found = crc32fast::hash(body.as_bytes());
+    if found != expected {
+        return Err(EngineError::FolderDamaged {
+            path: path.to_owned(),
+            found,
+            expected,
+        });
+    }
+    Ok(body)
+}
+
+pub(super) fn read_description(path: &Path) -> Result<String, EngineError> {
     let file = File::open(path).map_err(EngineError::file("open", path))?;
     let mut bytes = Vec::new();
     file.take(DESCRIPTION_BYTES_MAX + 1)
@@ -635,21 +659,7 @@ fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), E
             supported,
         });
     }
-    let guarded = text.rfind(CHECKSUM_LINE).ok_or_else(malformed)?;
-    let (body, guard) = text.split_at(guarded);
-    let guard = guard
-        .strip_prefix(CHECKSUM_LINE)
-        .and_then(|guard| guard.strip_suffix('\n'));
-    let guard = guard.and_then(|guard| u32::from_str_radix(guard, 16).ok());
-    let expected = guard.ok_or_else(malformed)?;
-    let found = crc32fast::hash(body.as_bytes());
-    if found != expected {
-        return Err(EngineError::FolderDamaged {
-            path: path.to_owned(),
-            found,
-            expected,
-        });
-    }
+    let body = unguarded(path, text)?;
     let node: u32 = noted(body, NODE_LINE).ok_or_else(malformed)?;
     let cores = noted::<u16>(body, CORES_LINE).map(|cores| (1..=CORES_MAX).contains(&cores));
     if Origin::noted_in(body).is_some() != is_restored || cores != has_own_cores.then_some(true) {

@@ -50,6 +50,13 @@ impl KnownStore {
         }
     }
 
+    /// Returns the number of the store that the folder has used last, at whatever address, or 0.
+    pub(crate) fn last_number(dir: &Path) -> u64 {
+        let text = crate::config::text::read(&dir.join(NAME), BYTES_MAX).unwrap_or_default();
+        let identity = text.split_once('\n').map(|(_, rest)| rest.as_bytes());
+        identity.and_then(Identity::parse).map_or(0, |it| it.store)
+    }
+
     pub(crate) const fn found(&self) -> Found {
         self.saved
     }

@@ -22,6 +22,7 @@ use cold::chores::Plan;
 use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::Location;
 use cold::store::remote::{OpenError, Remote};
+use shard::founding::NodeFounding;
 use shard::history::merge::merge_segments;
 use shard::history::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 use shard::history::orders::{self, Event};
@@ -77,6 +78,14 @@ struct Core {
     wake: Arc<dyn Fn() + Send + Sync>,
 }
 
+/// The node whose files the threads store.
+#[derive(Clone, Copy)]
+pub(crate) struct Owner<'a> {
+    pub(crate) dir: &'a Path,
+    pub(crate) layout: &'a Layout,
+    pub(crate) node_founding: &'a NodeFounding,
+}
+
 /// A handle to the offload thread. Clones share the thread.
 #[derive(Clone, Debug)]
 pub(crate) struct OffloadThread(Arc<Coordinator>);
@@ -92,7 +101,7 @@ struct Coordinator {
 }
 
 impl OffloadThread {
-    /// Opens the store and starts a thread for each core of the node that lives in `dir`. Nothing is
+    /// Opens the store and starts a thread for each core of the node. Nothing is
     /// contacted yet. A node without a store gets no threads.
     ///
     /// # Errors
@@ -102,8 +111,11 @@ impl OffloadThread {
         previous: Option<&str>,
         keys: Option<&FolderKeys>,
         cold_keys: Option<FileKeeper>,
-        dir: &Path,
-        layout: &Layout,
+        Owner {
+            dir,
+            layout,
+            node_founding,
+        }: Owner<'_>,
         notices: &Notices,
     ) -> Result<Vec<Self>, EngineError> {
         let Some(options) = &archive.cold else {
@@ -118,7 +130,8 @@ impl OffloadThread {
         };
         let statistics: Arc<[_]> = (0..layout.cores).map(|_| Statistics::default()).collect();
         let known_store = || KnownStore::read(dir, &options.address);
-        let expectation = Expectation::new(layout.cluster, known_store().found());
+        let expectation =
+            Expectation::new(layout.cluster, known_store().found(), node_founding.clone());
         let start = |core: u16| {
             let (commands, inbox) = channel();
             let store = open(options, &commands)?;

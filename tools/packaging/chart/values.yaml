@@ -3,15 +3,16 @@
 # The image from tools/packaging/Containerfile. Without a tag, the chart's version is used.
 image: { repository: quorate, tag: "", pullSecrets: [] }
 
-# The cluster's number and its first groups, which count only when the cluster is founded.
-cluster: 7
+# The cluster's number, which is required. Give each cluster its own, because clients tell clusters apart by it.
+cluster: null
+# The first groups, which count only when the cluster is founded.
 groups: 1
 # The number of pods. Pod 0 is node 1, and so on.
 replicas: 3
 # Other node numbers for some pods, such as `{ "3": 14 }`. The number of a removed node cannot be used again.
 nodeNumbers: {}
-# Whether pods with empty volumes found a new cluster if no node answers. Turn it off once the cluster runs, so that a
-# loss of volumes cannot lead to an empty ledger.
+# Whether pods with empty volumes may found a cluster. They do so only if all volumes are empty, and the store has no
+# history of it. It must be false once nodes have been added, removed or restored.
 founding: true
 # The cores of each node. Request twice as many processors.
 cores: 1

@@ -56,6 +56,8 @@ pub enum Action {
     /// A copy of a stopped node's folder runs instead of it for a while, and then the original
     /// returns.
     StandIn,
+    /// A node is stopped, and a node of another cluster with the same number takes its address.
+    TakeAddress,
 }
 
 impl Action {
@@ -69,6 +71,7 @@ impl Action {
         Self::ReplaceDisks,
         Self::HangDisks,
         Self::StandIn,
+        Self::TakeAddress,
     ];
 
     /// Returns the name of the action in reports.
@@ -93,6 +96,7 @@ impl Action {
             Self::ReplaceDisks => ("replace-disks", Kind::Upgrade),
             Self::HangDisks => ("hang-disks", Kind::StallDisk),
             Self::StandIn => ("stand-in", Kind::OldImage),
+            Self::TakeAddress => ("take-address", Kind::Power),
         }
     }
 }
@@ -144,8 +148,8 @@ impl World {
         self.has_actions() && self.plan.asked.faults.contains(&action.comes_with())
     }
 
-    /// Starts the nodes of a new world. In some runs the last founding node starts after the first
-    /// election, while the clients are idle.
+    /// Starts the nodes of a new world. In some runs the last founding node starts late,
+    /// while the clients are idle.
     pub(crate) fn start_founders(&mut self) -> Result<(), Broken> {
         let mut chance = Chance::named(self.plan.seed, "late founder");
         let topology = &self.plan.asked.topology;
@@ -183,6 +187,7 @@ impl World {
             Action::MoveFolders => self.move_folders(node),
             Action::AcceptLoss => self.lose_all_but_one(node),
             Action::StartTwice => self.start_twin(node),
+            Action::TakeAddress => self.start_stranger(node),
             Action::StartShort => self.start_short(node),
             Action::BadChapters => self.damage_chapters(node),
             Action::ReplaceDisks => self.begin_to_replace_disks(node),
@@ -208,6 +213,9 @@ impl World {
         self.actions
             .health
             .forget(number, self.nodes[number].cluster);
+        self.actions
+            .twin
+            .take_if(|twin| twin.has_address_of(number));
         self.change_cores(number, incarnation)?;
         let node = &mut self.nodes[number];
         let shortage = node.flags.shortage.take();

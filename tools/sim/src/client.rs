@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use net::demand::{Demand, Durability, Freshness};
+use net::founding::ExpectedFounding;
 use net::frame::{Codec, Kind};
 use net::inbound::Inbound;
 use net::pool::Pool;
@@ -88,6 +89,8 @@ pub struct Client {
     pub(crate) granted: Option<Demand>,
     /// The new cluster number, if the client's cluster was restored from its backup.
     pub(crate) successor: Option<u64>,
+    /// The founding that the client has met under each cluster number.
+    foundings: BTreeMap<u64, ExpectedFounding>,
     current: Option<Current>,
     next_at: u64,
     attempts: u64,
@@ -145,6 +148,7 @@ impl Client {
             demands: None,
             granted: None,
             successor: None,
+            foundings: BTreeMap::new(),
             current: None,
             next_at: now,
             attempts: (setup.number as u64 + 1) << 40,
@@ -453,7 +457,12 @@ impl Client {
                 return;
             };
             let cluster = self.successor.unwrap_or(cluster_id(scope.cluster));
-            let session = Session::new(cluster, Codec::None, self.pool.clone());
+            let session = Session::new(
+                cluster,
+                Codec::None,
+                self.pool.clone(),
+                self.foundings.entry(cluster).or_default().clone(),
+            );
             let mut wire = Wire { end, session };
             wire.write(&self.network);
             self.wires.insert(key, wire);

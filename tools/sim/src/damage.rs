@@ -282,6 +282,9 @@ impl World {
         self.draw_cores(node);
         let machine = &mut self.nodes[node];
         machine.known_store.take_if(|_| form == 0);
+        if form == 0 && disks.iter().all(|(slots, ..)| slots.is_empty()) {
+            machine.set_founding(Default::default());
+        }
         let disks = disks.into_iter().enumerate();
         for (at, (slots, watermarks, files)) in disks.filter(|(at, _)| form == 0 || *at == core) {
             if form < 2 {

@@ -7,6 +7,7 @@ use crate::faults::Undo;
 use crate::network::Machine;
 use crate::node::Ending;
 use crate::trace::{What, Who};
+use crate::traits::Trait;
 use crate::verdict::Broken;
 use crate::world::World;
 
@@ -250,6 +251,7 @@ impl World {
                 undo => self.undo(undo)?,
             }
         }
+        self.set_clocks();
         for node in 0..self.nodes.len() {
             self.nodes[node].paused_until = 0;
             for disk in &self.nodes[node].disks {
@@ -260,6 +262,30 @@ impl World {
         }
         self.trace.note(self.now, Who::World, What::Phase("calm"));
         Ok(())
+    }
+
+    /// Sets the clocks of each cluster in which some group may lack a majority of agreeing clocks. A
+    /// node that has started among such clocks stamps no entry.
+    fn set_clocks(&mut self) {
+        for node in 0..self.nodes.len() {
+            let members = self.nodes[node].members.clone();
+            let wall =
+                |one: &usize| shard::clock::Clock::wall(&self.nodes[*one].clock.at(self.now));
+            let mut walls = Vec::from_iter(members.iter().map(wall));
+            walls.sort_unstable();
+            let median = walls[walls.len() / 2];
+            walls.retain(|wall| wall.abs_diff(median) > 400 * MILLISECOND);
+            let keeps_voters = members.len() == self.nodes[node].founders
+                && !self.plan.has(Trait::Moves)
+                && !self.plan.swarm.kinds.contains(&Kind::Members);
+            if walls.len() > usize::from(keeps_voters) * ((members.len() - 1) / 2) {
+                let right = crate::clock::WALL_START_NS + self.now;
+                let errors = Vec::from_iter(members.iter().map(|it| wall(it).wrapping_sub(right)));
+                for (member, error) in members.into_iter().zip(errors) {
+                    self.nodes[member].clock.wall_ahead_ns -= error.cast_signed();
+                }
+            }
+        }
     }
 
     pub(crate) fn pause(&mut self, node: usize, lasts: u64) {

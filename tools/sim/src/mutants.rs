@@ -152,6 +152,12 @@ pub(crate) const GROUPS: &[Group] = groups! {
     [SMALL, CLOCKS] {
         "turn-believes-its-own-clock": Turn(T::OwnClockBelieved), 45;
     }
+    [SMALL, CLOCKS, "--faults clock-step,blackout,blackout --storm"] {
+        "start-believes-its-own-clock": Turn(T::ClockUncheckedAtStart), 0;
+    }
+    [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,power"] {
+        "foreign-node-joins": Turn(T::FoundingUnchecked), 0;
+    }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,crash"] {
         "operator-starts-a-copy-that-joins": Turn(T::CopyJoinsUnchecked), 4;
     }
@@ -159,6 +165,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "start-removes-its-snapshot": Turn(T::StartRemovesSnapshot), 1;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,empty-disk"] {
+        "new-disks-found-an-empty-ledger": Turn(T::QuorumFounds), 0;
         "operator-accepts-a-loss-blindly": Turn(T::LossAcceptedBlindly), 0;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,old-image"] {

@@ -4,6 +4,7 @@ use backup::identity::Found;
 use net::config::TransportConfig;
 use net::frame::Codec;
 use raft::ids::{NodeId, Time};
+use shard::founding::{FoundingRecord, NodeFounding};
 use shard::group::sealed_segments::History;
 use shard::recovery::open::OpenError;
 use shard::setup::Setup;
@@ -68,6 +69,8 @@ pub struct Node {
     /// An object store, and the ownership (cluster number or identity) that the node has found in that
     /// store and recorded in its data folder.
     pub(crate) known_store: Option<(SimObjectStore, Found)>,
+    /// What the running process knows of its cluster's founding. Its record outlives the process.
+    pub(crate) founding: NodeFounding,
     /// The limit, in bytes, on the old history (past transfers that have left memory) on the node's
     /// disks, if there is one.
     pub(crate) disk_limit: Option<u64>,
@@ -183,6 +186,7 @@ impl Node {
         assert!(!self.is_up(), "a process runs once");
         network.power_on(self.number);
         (self.may_misread, self.slow_ns) = (false, 0);
+        self.set_founding(self.founding.record());
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
         let (count, splits) = (self.disks.len() as u16, NodeSplits::default());
         let has_backup = self.object_store.is_some() && plan.has_backup();
@@ -231,6 +235,11 @@ impl Node {
         Ok(true)
     }
 
+    /// Replaces the record of the founding in the node's folder.
+    pub(crate) fn set_founding(&mut self, record: FoundingRecord) {
+        self.founding = NodeFounding::new(Some(record), 0, None);
+    }
+
     fn open(
         &self,
         core: u16,
@@ -270,7 +279,7 @@ impl Node {
                 .archive()
                 .among(self.stores.clone()),
         );
-        let setup = setup.accepting(self.flags.accepted());
+        let setup = setup.accepting(self.flags.accepted(), self.founding.clone());
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, &machine, Time(local))?;
 

@@ -2,9 +2,9 @@
 //! leader's clock is wrong.
 //!
 //! - The check covers the period after the faults, when all nodes can reach each other. Clocks stay
-//!   as wrong as the faults left them.
-//! - If clock steps are the only fault, it also covers the period until half of the clocks have
-//!   been stepped.
+//!   as wrong as the faults left them, unless too few of them agree.
+//! - If clock steps and restarts are the only faults, it also covers the period until half of the
+//!   clocks have been stepped.
 //! - Nothing is required if no majority of clocks agrees, or if the cluster has already committed a
 //!   time in the future.
 //! - If nodes are added and removed, the check applies only once the last membership change is
@@ -25,20 +25,21 @@ const ALIKE_NS: u64 = 100_000_000;
 /// How far an entry may be ahead of the majority's clocks: their tolerance, and the time that
 /// requests need.
 const AHEAD_NS: u64 = SECOND;
-/// The time after which every node of a new cluster has compared its clock with the others.
+/// The time after which the entries of a restored cluster have the present time.
 const BEGUN_NS: u64 = 3 * SECOND;
 /// How far an entry may be behind the majority's clocks, because its request may have waited.
 const BEHIND_NS: u64 = 30 * SECOND;
 
 /// Checks the entries that were applied after the simulated time `from`, when all faults had ended.
-/// If clock steps were the only fault, it also checks the entries up to the time when half of the
+/// If clock steps and restarts were the only faults, it also checks the entries up to the time when half of the
 /// clocks had been stepped.
 ///
 /// # Errors
 /// Returns the first entry whose time disagrees with the majority of the clocks.
 pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
     let mut faults = world.plan.asked.faults.iter();
-    let only_clocks = faults.all(|kind| *kind == Kind::ClockStep);
+    let only_clocks =
+        faults.all(|kind| matches!(kind, Kind::ClockStep | Kind::Crash | Kind::Blackout));
     world.chronicle.read(|groups| {
         let mut written: BTreeMap<usize, Vec<(u64, u64)>> = BTreeMap::new();
         for (scope, group) in groups {
@@ -60,7 +61,7 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
                 let mut wrong: Vec<u64> = nodes.iter().map(|node| node.clock_wrong_at).collect();
                 wrong.sort_unstable();
                 let until = wrong[(wrong.len() - 1) / 2];
-                entries(*scope, group, written, begun_at.max(BEGUN_NS)..until, 0)?;
+                entries(*scope, group, written, begun_at..until, 0)?;
             }
             let ahead = nodes.iter().map(|node| node.clock.wall_ahead_ns);
             let mut ahead: Vec<i64> = ahead.collect();

@@ -292,6 +292,7 @@ impl World {
                     object_store: object_store.clone(),
                     previous_store: None,
                     known_store: None,
+                    founding: Default::default(),
                     disk_limit: disk_limit(&plan, node),
                     cores: Vec::new(),
                     paused_until: 0,

@@ -30,8 +30,8 @@ entries! {
             changed, so the newer version can still use the folder." }
     FOLDER_OF_ANOTHER { code: "E3006", title: "the data folder belongs to another cluster or node", exit: Failed,
         fix: ["check --data-dir, --cluster, and which disk is mounted there:  quorate debug inspect --data-dir <folder>"],
-        explanation: "The folder, or the log in it, belongs to a different cluster or node than the one requested. Running \
-            one node's log under another node's id would break the safety of Raft in all its groups." }
+        explanation: "The folder, or the log in it, belongs to a different cluster, node or state machine than the one \
+            requested. Running one node's log under another node's id would break the safety of Raft in all its groups." }
     NO_DIRECT_IO { code: "E3007", title: "the file system does not support direct I/O", exit: Environment,
         fix: ["put the data folder on ext4 or XFS on a local disk"],
         explanation: "The file system refused to open a file with O_DIRECT, or refused an aligned write to it. The log \
@@ -58,6 +58,7 @@ entries! {
             on the other nodes." }
     IDENTITY_DAMAGED { code: "E3011", title: "the data folder's identity is damaged", exit: Unhealthy,
         fix: ["if an address in it was edited, change it back; new addresses are set with:  quorate start --nodes <id>=<host:port>",
+              "if the damaged file is `founding`, delete it; the node gets its content from its peers",
               "restore the identity file from a backup of this node, or format a new folder with the node's number"],
         explanation: "The identity file (quorate.toml), which holds the node's id and cluster, fails its checksum. The file \
             must not change after quorate format. Give new addresses to quorate start --nodes, or write them to \

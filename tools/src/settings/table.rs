@@ -12,7 +12,7 @@ use crate::arguments::Cli;
 
 /// The settings that apply to a single start and are accepted only as flags. In a file or the
 /// environment they would apply to every later start too.
-const ONCE: [&str; 2] = ["lost_disk", "accept_loss"];
+const ONCE: [&str; 3] = ["lost_disk", "accept_loss", "take_over"];
 /// The settings without an environment variable. `QUORATE_CLUSTER` is reserved for the subcommands
 /// that query a cluster.
 const WITHOUT_VARIABLE: [&str; 1] = ["cluster"];

@@ -293,10 +293,8 @@ pub(crate) struct Arguments {
     #[arg(long)]
     pub(crate) trust_network: bool,
 
-    /// Declare that the disk was replaced or restored from a backup. Always give this flag on the
-    /// first start after that. A node usually learns of the loss from its peers, but if a majority
-    /// of the nodes start on new disks without the flag, they can found a new cluster with an empty
-    /// ledger
+    /// Declare that the disk was replaced or restored from a backup, so that the node votes only
+    /// after its peers have repaired it. Without the flag, the node learns of the loss from them
     #[arg(long)]
     pub(crate) lost_disk: bool,
 
@@ -306,6 +304,11 @@ pub(crate) struct Arguments {
     /// [without a value: all]
     #[arg(long, value_name = "GROUPS", value_parser = parse_accepted, num_args = 0..=1, default_missing_value = "all")]
     pub(crate) accept_loss: Option<Accepted>,
+
+    /// Declare that this cluster is the real one although its data folders were copied or moved, so
+    /// that it may write to the original's object store. The original must never run again
+    #[arg(long)]
+    pub(crate) take_over: bool,
 
     /// Refuse to start unless the data folder belongs to this cluster [default: any cluster]
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
@@ -366,6 +369,7 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
     }
     let losses = Losses::default()
         .with_lost_disk(arguments.lost_disk)
+        .taking_over(arguments.take_over)
         .accepting(arguments.accept_loss.clone().unwrap_or_default());
     let builder = builder
         .configure(|defaults| *defaults = options.clone())

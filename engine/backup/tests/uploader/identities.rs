@@ -21,7 +21,7 @@ struct Node {
 impl Node {
     fn start(objects: Memory, origin: u64, remembered: Found) -> Self {
         let (expectation, mut settings) = (
-            Expectation::new(CLUSTER as u64, remembered),
+            Expectation::new(CLUSTER as u64, remembered, Default::default()),
             Settings::new(Plan::usual()),
         );
         settings.expectation = Some(expectation.clone());

@@ -23,7 +23,7 @@ use crate::persist::saved_rules::{SAVED_RULES_BYTES_MAX, SavedRules};
 use crate::persist::snapshot::HorizonFrame;
 use crate::persist::snapshot::{
     Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LONG_BOOKS_VERSION, LongBooks, MAGIC,
-    ORIGINS_VERSION, SNAPSHOT_VERSION, Section,
+    NEWEST_VERSION, SNAPSHOT_VERSION, Section,
 };
 use crate::records::account::Account;
 use crate::records::directory::ENCODED_BYTES_MAX;
@@ -286,7 +286,7 @@ impl Restore {
         if head.magic != MAGIC || self.head.is_some() {
             return Err(self.malformed());
         }
-        if !(SNAPSHOT_VERSION..=ORIGINS_VERSION).contains(&head.version.get()) {
+        if !(SNAPSHOT_VERSION..=NEWEST_VERSION).contains(&head.version.get()) {
             return Err(RestoreError::Version(head.version.get()));
         }
         let packed_from = (head.packed_from.get() as usize).checked_sub(1);

@@ -89,7 +89,10 @@ pub(crate) const SPARSE_VERSION: u32 = 5;
 pub(crate) const SAFE_RETRIES_VERSION: u32 = 6;
 
 /// The format version from [`raft::levels::ORIGINS_LEVEL`] on.
-pub(crate) const ORIGINS_VERSION: u32 = 7;
+const ORIGINS_VERSION: u32 = 7;
+
+/// The format version at [`LEVEL_MAX`].
+pub(crate) const NEWEST_VERSION: u32 = 8;
 
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
@@ -530,6 +533,7 @@ impl Snapshot {
 /// The snapshot version for each format level above 1. A new level needs a new version, because a
 /// snapshot has no other record of its level.
 const VERSIONS: [(u32, u8); LEVEL_MAX as usize - 1] = [
+    (NEWEST_VERSION, LEVEL_MAX),
     (ORIGINS_VERSION, ORIGINS_LEVEL),
     (SAFE_RETRIES_VERSION, SAFE_RETRIES_LEVEL),
     (SPARSE_VERSION, SPARSE_LEVEL),

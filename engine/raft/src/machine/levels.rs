@@ -45,8 +45,11 @@ pub const RULES_LEVEL: u8 = 5;
 /// to, and an operator can accept the loss of old rows.
 pub const ORIGINS_LEVEL: u8 = 6;
 
+/// A node that supports this level compares its replicas' digests, at whatever level they run.
+pub const DIGESTS_LEVEL: u8 = 7;
+
 /// The highest level that this version supports.
-pub const LEVEL_MAX: u8 = 6;
+pub const LEVEL_MAX: u8 = 7;
 /// The lowest level at which a group runs. Entries of lower levels are only replayed.
 pub const LEVEL_MIN: u8 = 6;
 

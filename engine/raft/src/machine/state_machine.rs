@@ -138,6 +138,16 @@ impl<'a> QuerySlice<'a> {
 /// each of them. A new capability becomes a small trait behind one accessor, as [`Residency`] is behind
 /// [`StateMachine::residency`].
 pub trait StateMachine {
+    /// Returns the name that a data folder records at its first start. A state machine with another
+    /// name cannot open that folder.
+    #[must_use]
+    fn name() -> &'static str
+    where
+        Self: Sized,
+    {
+        "unnamed"
+    }
+
     /// Validates a request and classifies it as a write or a read. The leader calls this before it
     /// proposes, so that a malformed request takes no log entry. A refusal is sent to the client.
     /// The method must not change the state.
@@ -287,6 +297,7 @@ pub trait StateMachine {
     }
 
     /// Returns a hash of the state, which is equal on replicas that have applied the same entries.
+    /// Running replicas compare it every few seconds, and less often if it takes over 20 ms.
     fn digest(&self) -> u128;
 
     /// Returns the latest timestamp in the state, in nanoseconds since the Unix epoch, or 0 if the

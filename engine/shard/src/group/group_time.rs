@@ -31,6 +31,8 @@ pub(crate) struct GroupTime {
     at: Time,
     /// The latest time of the entries that were applied since the start of the process.
     applied: u64,
+    /// True once the clocks of a majority of the group's voters have agreed with this node's time.
+    pub(crate) is_checked: bool,
 }
 
 impl GroupTime {

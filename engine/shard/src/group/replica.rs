@@ -22,7 +22,9 @@ use raft::state_machine::{StateMachine, TableFill};
 use wal::marks::{GroupLoss, GroupMark};
 use wal::{Device, Wal};
 
+use crate::clock::Clock;
 use crate::group::absence::{Announced, Presence};
+use crate::group::digests::Digests;
 use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
@@ -100,6 +102,10 @@ pub struct Replica<M> {
     pub(crate) crowded: Option<(TableFill, Time)>,
     pub(crate) filling: Filling,
     pub(crate) stall: Stall,
+    pub(crate) digests: Digests,
+    /// True from the time at which the replica is outvoted until its files are deleted. It ignores its
+    /// group meanwhile.
+    pub(crate) is_rebuilding: bool,
     /// After an operator accepts a loss of data, a replica must compare its log with a new leader's
     /// before following it. This is the term of the leader for which that comparison is done or
     /// unnecessary.
@@ -256,6 +262,16 @@ impl<M: StateMachine> Replica<M> {
         most > 0 && is_over && self.machine.due_chapter().is_some()
     }
 
+    /// Records the digest of the present state, for the comparison with the other replicas.
+    #[cold]
+    pub(crate) fn sample_digest(&mut self, clock: &impl Clock) {
+        let (index, began) = (self.applied, clock.now());
+        if let Some(term) = self.raft.term_at(index).filter(|_| index > Index(0)) {
+            let digest = self.machine.digest();
+            (self.digests).sample(EntryId { term, index }, digest, began, clock.now());
+        }
+    }
+
     /// Returns the timestamp for entries that are proposed now.
     pub(crate) fn entry_time(&mut self, now: Time, wall: u64) -> u64 {
         self.time.saw(self.machine.time(), now);
@@ -312,6 +328,8 @@ impl<M> Replica<M> {
             crowded: None,
             filling: Filling::default(),
             stall: Stall::default(),
+            digests: Digests::default(),
+            is_rebuilding: false,
             compared_term: Term(0),
             warm: Vec::new(),
             first_chapters: Vec::new(),
@@ -341,6 +359,8 @@ impl<M> Replica<M> {
         *self = Self {
             presence: Presence::Vacant,
             announced: self.announced.take(),
+            digests: self.digests.emptied(),
+            is_rebuilding: self.is_rebuilding,
             recorded: self.recorded,
             writes: self.writes,
             cuts: self.cuts + 1,

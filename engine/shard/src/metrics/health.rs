@@ -69,9 +69,9 @@ pub(crate) struct Health {
     reported: Option<(Fitness, Time)>,
     reported_ns: u64,
     is_leaving: bool,
-    /// True if this node's clock differs from the majority's, in which case other nodes should
+    /// True if this core cannot do some part of a leader's work, in which case other nodes should
     /// lead.
-    pub(crate) is_clock_wrong: bool,
+    pub(crate) is_impaired: bool,
     /// The number of consecutive heartbeats at which some peer was much healthier.
     worse_for: usize,
 }
@@ -114,7 +114,7 @@ impl Health {
 
     /// Returns the health as currently measured.
     pub(crate) fn measured(&self) -> Fitness {
-        let delay_ms = match self.is_clock_wrong {
+        let delay_ms = match self.is_impaired {
             true => u8::MAX,
             false => self.lateness.median().max(self.writes.median()),
         };

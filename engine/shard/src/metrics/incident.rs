@@ -44,10 +44,14 @@ pub enum Incident {
         /// The peer with the other keys.
         peer: NodeId,
     },
-    /// The replica has founded its group alone, although the group already existed on other nodes.
-    Refounded {
+    /// The node has founded a cluster alone, and a node of another founding takes it for a member.
+    Refounded,
+    /// A majority of the group's voters had another digest than this replica.
+    Outvoted {
         /// The group.
         group: GroupId,
+        /// The entry after which the digests differed.
+        index: Index,
     },
 }
 
@@ -67,10 +71,14 @@ impl fmt::Display for Incident {
                 "group {group}: this replica has entries up to {commit}, but the group discarded some of them in an \
                  accepted loss; the replica stays out of the group and keeps its files"
             ),
-            Self::Refounded { group } => write!(
+            Self::Refounded => f.write_str(
+                "this node was formatted as a new cluster of one node, but it is a member of a cluster that exists; \
+                 it serves no more, and that cluster lacks whatever this node has acknowledged",
+            ),
+            Self::Outvoted { group, index } => write!(
                 f,
-                "group {group}: this node was formatted as a new cluster of one node, but it is a member of a cluster \
-                 that exists; the replica stays out of the group, which lacks whatever this node has acknowledged since"
+                "group {group}: after entry {index}, this replica's state differs from the majority's; its files are \
+                 set aside, and it is rebuilt from its peers"
             ),
             Self::Withheld => f.write_str(
                 "the data folder may be a copy, so this node serves no clients until the cluster has admitted it",

@@ -40,8 +40,9 @@ kinds! {
     CLOCK_BEHIND = "clock_behind", Engine, "A node's clock is earlier than the start of its certificate";
     NODE_TWICE = "node_twice", Engine, "Two processes run as one node";
     COPY_ELSEWHERE = "copy_elsewhere", Engine, "A copy of a node's folder runs at another address";
-    LOSS_WAITS = "loss_waits", Engine, "An accepted loss cannot take effect";
-    REPLICA_DIVERGED = "replica_diverged", Engine, "A replica has entries that its group gave up";
+    NOT_FOUNDED = "not_founded", Engine, "A node with a new folder begins no ledger";
+    LOSS_WAITS = "loss_waits", Engine, "An accepted loss or a rebuild cannot take effect";
+    REPLICA_DIVERGED = "replica_diverged", Engine, "A replica's log or state differs from its group's";
     NO_ANSWER = "no_answer", Everybody, "Not all nodes answer";
     NO_LEADER = "no_leader", Everybody, "Groups have no leader";
     WRITES_STALL = "writes_stall", Engine, "A group has a leader but cannot write";
@@ -77,7 +78,7 @@ kinds! {
     API_CREDENTIALS = "api_credentials", Watch, "The tokens or the server certificate of the HTTP API need attention";
     MAP_NOT_TAKEN = "map_not_taken", Engine, "The file with the map of regions is not in force";
     NOT_ASKED = "not_asked", Status, "`--addresses` lacks a node";
-    OTHER_CLUSTER = "other_cluster", Status, "An address belongs to another cluster";
+    OTHER_CLUSTER = "other_cluster", Engine, "An address belongs to another cluster";
     NOT_CONNECTED = "not_connected", Status, "Two running nodes cannot reach each other";
     QUORUM_LOST = "quorum_lost", Status, "A group has too few complete replicas";
     NODE_BEHIND = "node_behind", Status, "A node has not caught up";

@@ -38,17 +38,15 @@ const SHARE: usize = 100;
 /// unhealthy.
 const SHARE_FULL: usize = 10;
 const MOVES_MIN: usize = 4;
-/// The pause before a group is moved again, after a transfer that failed or that relieved a full
-/// node, in nanoseconds.
+/// The pause before a group is moved again after a transfer that failed, in nanoseconds.
 const RETRY_NS: u64 = 10_000_000_000;
-/// The shorter pause between attempts when this node is unhealthy and delays all its clients, in
-/// nanoseconds.
-const RETRY_UNWELL_NS: u64 = 2_000_000_000;
+/// The longest pause between attempts while this node is full or unhealthy, in nanoseconds.
+const RETRY_GIVING_UP_NS: u64 = 2_000_000_000;
 
 /// The facts about this node that decide whether it should lead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Standing {
-    /// True if this node's log is full.
+    /// True if this node can take no writes.
     pub is_full: bool,
     /// True if some peer is so much healthier that it should lead instead.
     pub is_unwell: bool,
@@ -117,6 +115,10 @@ impl Balance {
             }
             let slot = (first + step) % replicas.len();
             let replica = &replicas[slot];
+            if gives_up {
+                // The long pause after a move for balance must not keep a group on a failing node.
+                self.resting[slot] = self.resting[slot].min(now.plus(RETRY_GIVING_UP_NS));
+            }
             if replica.raft.role() != Role::Leader || now < self.resting[slot] {
                 continue;
             }
@@ -135,11 +137,7 @@ impl Balance {
                     is_to_preferred: !gives_up,
                 });
                 // If the transfer has no effect, wait before trying again.
-                self.resting[slot] = now.plus(if standing.is_unwell {
-                    RETRY_UNWELL_NS
-                } else {
-                    RETRY_NS
-                });
+                self.resting[slot] = now.plus(RETRY_NS);
                 self.cursor = slot + 1;
             }
         }
@@ -203,7 +201,7 @@ fn target<M>(
     now: Time,
 ) -> Option<NodeId> {
     let others = peers.nodes().count();
-    let keeps_up = |node: NodeId| lag(replica, node) <= LAG_MAX;
+    let keeps_up = |node: NodeId| may_lead(replica, node) && lag(replica, node) <= LAG_MAX;
     let is_fit = |node: NodeId| peers.is_steady(node, now, STEADY_NS) && keeps_up(node);
     let mut by_rank = replica.by_rank(setup);
     if standing.is_full {
@@ -213,8 +211,11 @@ fn target<M>(
         let is_better = |peer: &Peer| {
             peer.is_reachable() && is_unwell_beside(standing.fitness, peer.fitness, others)
         };
+        let target = replica.raft.membership().target();
         return by_rank.find(|node| {
-            peers.of_group(replica.group, *node).is_some_and(is_better) && keeps_up(*node)
+            peers.of_group(replica.group, *node).is_some_and(is_better)
+                && keeps_up(*node)
+                && target.is_none_or(|target| target.lets_lead(*node))
         });
     }
     let preferred = by_rank.next()?;
@@ -233,20 +234,23 @@ fn is_well(node: NodeId, group: GroupId, peers: &Peers, standing: Standing, now:
 /// Returns the node that should lead this group when this node stops. Of the nodes that could take
 /// over now, that is the most up-to-date one.
 pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -> Option<NodeId> {
-    let members = replica.raft.membership();
     let could = |node: &NodeId| {
-        let progress = replica.raft.peers().find(|peer| peer.node == *node);
-        let is_whole = |peer: &PeerStatus| {
-            peer.live && !peer.damaged && !matches!(peer.flow, Flow::Snapshot(_))
-        };
-        progress.as_ref().is_some_and(is_whole)
-            && members.member(*node).is_some_and(Member::votes)
+        may_lead(replica, *node)
             && peers
                 .of_group(replica.group, *node)
                 .is_some_and(Peer::is_reachable)
     };
     let by_rank = replica.by_rank(setup).filter(could);
     by_rank.min_by_key(|node| lag(replica, *node))
+}
+
+/// Returns whether Raft would hand the group's leadership to a node. During a change of members or a
+/// repair, the preferred node may be one that it would not.
+fn may_lead<M>(replica: &Replica<M>, node: NodeId) -> bool {
+    let is_whole =
+        |peer: PeerStatus| peer.live && !peer.damaged && !matches!(peer.flow, Flow::Snapshot(_));
+    let progress = replica.raft.peers().find(|peer| peer.node == node);
+    progress.is_some_and(is_whole) && replica.raft.membership().is_voter(node)
 }
 
 /// Returns the number of entries that a node lacks, as far as its leader knows.

@@ -25,6 +25,11 @@ use crate::setup::Setup;
 /// timestamps that they have seen from group to group.
 pub(crate) const APART_NS: u64 = 1_000_000_000;
 
+fn newest_written<M: StateMachine>(replicas: &[Replica<M>]) -> u64 {
+    let written = |one: &Replica<M>| one.time.written(one.machine.time());
+    replicas.iter().map(written).max().unwrap_or(0)
+}
+
 impl Cluster {
     /// Compares this node's wall clock with the others', and periodically requests new readings
     /// from them. Returns a notice if the clock has become wrong or right. Call it at every heartbeat.
@@ -40,8 +45,7 @@ impl Cluster {
             return None;
         }
         let replicas = &mut groups.replicas;
-        let written = |one: &Replica<M>| one.time.written(one.machine.time());
-        let newest = || replicas.iter().map(written).max().unwrap_or(0);
+        let newest = || newest_written(replicas);
         let notice = self.time.look(now, wall, newest).then(|| {
             let away = self.time.away();
             away.map_or(Notice::ClockRight, |(_, by)| Notice::ClockWrong(by))
@@ -63,6 +67,18 @@ impl Cluster {
             }
         }
         notice
+    }
+
+    /// Compares the clocks between two heartbeats, because writes may wait for one that has become known.
+    pub(crate) fn compare_new_clocks<M: StateMachine>(
+        &mut self,
+        groups: &Groups<M>,
+        now: Time,
+        wall: u64,
+    ) {
+        if !is_planted(Mutant::OwnClockBelieved) {
+            (self.time).compare(now, wall, || newest_written(&groups.replicas));
+        }
     }
 
     /// Requests the reading of a peer's wall clock.

@@ -6,6 +6,7 @@ use raft::ids::{GroupId, NodeId};
 use raft::liveness::Liveness;
 use raft::membership::Membership;
 
+use crate::founding::NodeFounding;
 use crate::peers::Peers;
 use crate::peers::balance::Balance;
 use crate::peers::cluster_time::ClusterTime;
@@ -37,6 +38,7 @@ pub(crate) struct Cluster {
     pub(crate) founding: Membership,
     /// The number of groups with which the cluster was formatted.
     pub(crate) founding_groups: u64,
+    pub(crate) node_founding: NodeFounding,
 }
 
 impl Cluster {

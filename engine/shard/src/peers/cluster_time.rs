@@ -13,6 +13,8 @@
 //! - The clocks of more than half of all nodes must be known, including this one, and a majority of
 //!   those must agree. One clock never overrules two. With too few known clocks, a node uses its
 //!   own.
+//! - After its start, a node stamps no entry of a group until the clocks of a majority of the
+//!   group's voters have agreed with the time that it would use.
 //! - If enough clocks are known but they disagree, the earliest clock is used, because a step forward
 //!   can never be undone. Clocks are ignored if they are behind the groups' latest timestamp or behind
 //!   the time on which a majority last agreed.
@@ -23,6 +25,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use raft::ids::{NodeId, Time};
 
 use crate::clock::Clock;
+use crate::group::replica::Replica;
+use crate::mutants::{Mutant, is_planted};
 
 /// The assumed error of each clock, in nanoseconds. Two clocks agree if they differ by less than
 /// twice this value.
@@ -78,6 +82,11 @@ pub(crate) struct ClusterTime {
     /// The agreed range of the offset between the wall-clock time and this node's monotonic clock,
     /// in nanoseconds.
     agreed: Option<(i128, i128)>,
+    /// The peers whose clocks agree with the time that this node uses, and whether its own does.
+    agreeing: Vec<NodeId>,
+    own_agrees: bool,
+    /// True if a clock has become known since the last comparison.
+    pub(crate) has_news: bool,
     /// The lower end of the range on which a majority last agreed. It is used to detect a clock
     /// that is behind, since the timestamps of an idle group are too old for that.
     floor: i128,
@@ -109,6 +118,9 @@ impl ClusterTime {
             peers: peers.collect(),
             next_at: Time(0),
             agreed: None,
+            agreeing: Vec::new(),
+            own_agrees: false,
+            has_news: true,
             floor: i128::MIN,
             contradicted: 0,
             away_since: None,
@@ -202,20 +214,40 @@ impl ClusterTime {
         let is_news = known.is_none_or(|(low, high)| {
             sample.high - sample.low <= high - low || sample.high < low || high < sample.low
         });
+        self.has_news |= known.is_none();
         if is_news {
             peer.sample = Some(sample);
         }
         true
     }
 
-    /// Compares the known clocks and updates the agreed time. Returns true when this node's clock
-    /// has become wrong, or right again. `newest` returns the latest timestamp of any group.
-    pub(crate) fn look(&mut self, now: Time, wall: u64, newest: impl FnOnce() -> u64) -> bool {
+    /// Returns whether this node may write its time into the entries of a replica's group.
+    #[inline]
+    pub(crate) fn may_stamp<M>(&self, replica: &Replica<M>) -> bool {
+        let agrees = |node| match node == replica.raft.id() {
+            true => self.own_agrees,
+            false => self.agreeing.contains(&node),
+        };
+        replica.time.is_checked
+            || replica.raft.membership().is_majority(agrees)
+            || is_planted(Mutant::ClockUncheckedAtStart)
+            || is_planted(Mutant::OwnClockBelieved)
+    }
+
+    /// Compares the known clocks and updates the agreed time. Returns the range on which a majority
+    /// agrees, if there is one. `newest` returns the latest timestamp of any group.
+    pub(crate) fn compare(
+        &mut self,
+        now: Time,
+        wall: u64,
+        newest: impl FnOnce() -> u64,
+    ) -> Option<(i128, i128)> {
         let own = i128::from(wall) - i128::from(now.0);
-        let known = self.peers.iter().filter_map(|peer| peer.sample);
-        let known = known.filter(|sample| now.since(sample.at) < KNOWN_NS);
-        let peers = known.map(|sample| sample.range(now));
-        let ranges: Vec<(i128, i128)> = peers.chain([(own, own)]).collect();
+        let known = self.peers.iter().filter_map(|peer| {
+            let sample = peer.sample.filter(|it| now.since(it.at) < KNOWN_NS)?;
+            Some((peer.node, sample.range(now)))
+        });
+        let ranges = Vec::from_iter(known.clone().map(|(_, range)| range).chain([(own, own)]));
         let are_enough = 2 * ranges.len() > self.peers.len() + 1;
         let majority = agreed(&ranges, own).filter(|_| are_enough);
         self.floor = majority.map_or(self.floor, |(low, _)| low);
@@ -226,7 +258,20 @@ impl ClusterTime {
             }
             _ => majority,
         };
-        let (low, high) = majority.unwrap_or((own, own));
+        let used = self.agreed.map_or(own, |(low, high)| own.clamp(low, high));
+        let agrees =
+            |low: i128, high: i128| (used - used.clamp(low, high)).abs() <= 2 * TOLERANCE_NS;
+        let agreeing = known.filter(|(_, (low, high))| agrees(*low, *high));
+        self.agreeing = agreeing.map(|(node, _)| node).collect();
+        (self.own_agrees, self.has_news) = (agrees(own, own), false);
+        majority
+    }
+
+    /// Acts as [`Self::compare`], once in each heartbeat. Returns true when this node's clock has
+    /// become wrong, or right again.
+    pub(crate) fn look(&mut self, now: Time, wall: u64, newest: impl FnOnce() -> u64) -> bool {
+        let own = i128::from(wall) - i128::from(now.0);
+        let (low, high) = self.compare(now, wall, newest).unwrap_or((own, own));
         let away_by = own - own.clamp(low, high);
         self.away_by = away_by.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
         let is_away = away_by != 0;

@@ -62,6 +62,12 @@ pub(crate) const GROUPS: u8 = 38;
 /// The request kind that asks which object store the receiver has, or answers that question.
 pub(crate) const STORE: u8 = 35;
 
+/// The request kind that states what the sender knows of its cluster's founding. It gets no reply.
+pub(crate) const FOUNDING: u8 = 48;
+
+/// The request kind whose body has digests of the sender's replicas.
+pub(crate) const DIGESTS: u8 = 49;
+
 /// Returns the kind of file that a request kind fetches, if it fetches a file.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

@@ -45,6 +45,7 @@ use crate::shard::Shard;
 use crate::shard::background::Background;
 use crate::shard::clients::Clients;
 use crate::shard::copies::Copies;
+use crate::shard::digest_exchange::DigestExchange;
 use crate::shard::disk_loss::DiskLoss;
 use crate::shard::disk_loss::peer_positions::{FoundLog, PeerPositions};
 use crate::shard::leaving::Shutdown;
@@ -191,6 +192,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let Accepting {
             mut setup,
             accepted,
+            node_founding,
         } = setup;
         let founding_groups = setup.groups;
         replicas
@@ -224,6 +226,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             clients: Clients::default(),
             replication: Replication::default(),
             disk_loss: DiskLoss::new(peer_positions),
+            digest_exchange: DigestExchange::default(),
             sites: Sites::default(),
             shutdown: Shutdown::default(),
             members: Members::new(&setup),
@@ -267,6 +270,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     copies: None,
                     founding: setup.membership()?,
                     founding_groups,
+                    node_founding,
                     time: ClusterTime::new(others),
                 },
                 turn: Turn::new(

@@ -161,6 +161,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// must rise at the next start. Call it before the first turn.
     #[cfg(feature = "testing")]
     pub fn imitate_level(&mut self, level: u8) {
+        self.disk_loss.founders.first_level = level;
         for replica in &mut self.shared.groups.replicas {
             replica.writes = level;
         }

@@ -89,9 +89,8 @@ fn step(
     message: &Message,
     now: Time,
 ) {
-    if shared.groups[slot].raft.has_led_alone() && !shared.groups[slot].is_outside() {
-        comparisons.refuse_other_leader(shared, slot, message, now);
-        return decide::carry(&mut shared.groups[slot], slot, &mut shared.turn, now);
+    if shared.groups[slot].is_rebuilding {
+        return shared.turn.stash.clear();
     }
     let last_term = shared.groups[slot].raft.last_id().term;
     let must_compare = era::is_later(message.term, last_term)

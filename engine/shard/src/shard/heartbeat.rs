@@ -8,7 +8,6 @@ use wal::Device;
 use crate::clock::Clock;
 use crate::group::Groups;
 use crate::metrics::health::is_unwell_beside;
-use crate::metrics::notice::Notice;
 use crate::metrics::outages::Links;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
@@ -31,13 +30,20 @@ const OUTAGE_HEARTBEATS: u64 = 3;
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Fires the Raft timers that have expired, and runs the heartbeat's tasks if it is due.
     pub(super) fn time_passed(&mut self, now: Time, clock: &AgreedClock<'_, impl Clock>) {
-        let (shared, io, background) = (&mut self.shared, &mut self.io, &mut self.background);
+        let shared = &mut self.shared;
         while let Some(slot) = shared.turn.timers.expired(now) {
             tick(shared, slot, now);
         }
-        if now < shared.turn.next_heartbeat {
-            return;
+        if shared.cluster.time.has_news {
+            (shared.cluster).compare_new_clocks(&shared.groups, now, clock.own_wall());
         }
+        if now >= shared.turn.next_heartbeat {
+            self.heartbeat(now, clock);
+        }
+    }
+
+    fn heartbeat(&mut self, now: Time, clock: &AgreedClock<'_, impl Clock>) {
+        let (shared, io, background) = (&mut self.shared, &mut self.io, &mut self.background);
         let late = now.since(shared.turn.next_heartbeat);
         shared.turn.next_heartbeat = now.plus(shared.setup.heartbeat_interval);
         examine(shared, late, io.wal.stats().writes_in_flight > 0, now);
@@ -45,7 +51,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         cluster.measure_links(setup, &mut io.transport, now);
         let wall = clock.own_wall();
         if let Some(notice) = cluster.compare_clocks(setup, groups, &mut io.transport, now, wall) {
-            shared.metrics.health.is_clock_wrong = matches!(notice, Notice::ClockWrong(_));
             shared.turn.notices.tell(notice);
         }
         // An idle log gets an end marker, so that corruption in its last records is not mistaken
@@ -62,14 +67,22 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         (shared.cluster).tend_encryption(&mut shared.metrics, &mut io.transport, now);
         self.sites.tend(shared, &mut io.transport, now);
         if shared.cluster.groups_held.is_some() {
-            let Copies {
-                announcer,
-                vacating,
-                make_machine,
-            } = &mut self.copies;
-            announcer.tend(shared, &disk_loss.comparisons, &mut io.transport, now);
-            vacating.tend(&mut shared.context(io), background, make_machine, now);
+            (self.copies.announcer).tend(shared, &disk_loss.comparisons, &mut io.transport, now);
         }
+        (self.digest_exchange).tend(shared, &mut io.transport, clock);
+        let Copies {
+            vacating,
+            make_machine,
+            ..
+        } = &mut self.copies;
+        self.digest_exchange.outvoted.retain(|&slot| {
+            let is_kept = (disk_loss.comparisons).set_aside(&shared.groups, slot, now);
+            if is_kept {
+                vacating.rebuild(&mut shared.context(io), background, slot, now);
+            }
+            !is_kept
+        });
+        vacating.tend(&mut shared.context(io), background, make_machine, now);
         (background.log_space).repair_gaps(&mut shared.context(io), now);
         self.replication.retry_appends(shared, now);
         background.tidy_up(&mut shared.context(io), now);
@@ -79,12 +92,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .archived_log
                 .expects_space(&shared.metrics.space, now);
         condition::check_storage(shared, io, background, is_full, now);
-        disk_loss.admission.check(shared, &mut io.transport, now);
+        disk_loss.check(shared, &mut io.transport, now);
         condition::check_stalls(shared, now);
-        let reports_full = is_full || condition::is_held_up_leader(shared, now);
-        send_heartbeats(shared, reports_full, now);
+        shared.metrics.health.is_impaired = condition::is_impaired(shared, background, now);
+        let cannot_write = is_full || condition::cannot_write(shared, now);
+        send_heartbeats(shared, cannot_write, now);
         if !is_leaving {
-            rebalance(shared, is_full, now);
+            rebalance(shared, cannot_write, now);
         }
         (disk_loss.comparisons).advance(shared, background, &mut io.as_dyn(), now, clock.wall());
         let (snapshots, context) = (&mut background.snapshots, &mut shared.context(io));

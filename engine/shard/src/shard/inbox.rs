@@ -13,11 +13,11 @@ use crate::metrics::notice::Notice;
 use crate::operations::{NODES, ORDER, UNFINISHED};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::request_kinds::{
-    ANNOUNCEMENTS, CLOCK, COMPLETE_COPY, DISTANCES, ENCRYPTION, GROUPS, LOG_END, ORIGIN, POSITION,
-    SITE, STANDINGS, STORE,
+    ANNOUNCEMENTS, CLOCK, COMPLETE_COPY, DIGESTS, DISTANCES, ENCRYPTION, FOUNDING, GROUPS, LOG_END,
+    ORIGIN, POSITION, SITE, STANDINGS, STORE,
 };
 use crate::shard::copies::{announcements, vacating};
-use crate::shard::disk_loss::peer_positions;
+use crate::shard::disk_loss::{founders, peer_positions};
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
 use crate::shard::shared_state::SharedState;
@@ -127,7 +127,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (shared, io, disk_loss) =
             (&mut self.shared, &mut self.io.as_dyn(), &mut self.disk_loss);
         let (setup, cluster, bulk) = (&shared.setup, &mut shared.cluster, &frame.bulk);
-        let offloading = &mut self.background.archived_log.offloading;
+        let (offloading, now) = (&mut self.background.archived_log.offloading, clock.now());
         match head.kind {
             POSITION => {
                 if let Some(peer) = cluster.peers.by_connection(connection) {
@@ -138,18 +138,21 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 // If the reply cannot be sent, the peer repeats its request.
                 let _ = io.transport.send(connection, reply);
             }
-            CLOCK => cluster.reply_with_clock(io.transport, connection, &head, clock.own_wall()),
-            DISTANCES => {
-                cluster.reply_with_distances(setup, io.transport, connection, &head, clock.now())
+            FOUNDING => disk_loss.hear_founding(shared, io.transport, connection, &head, now),
+            DIGESTS => {
+                let exchange = &mut self.digest_exchange;
+                return exchange.receive(shared, io.transport, connection, &head, bulk, now);
             }
+            CLOCK => cluster.reply_with_clock(io.transport, connection, &head, clock.own_wall()),
+            DISTANCES => cluster.reply_with_distances(setup, io.transport, connection, &head, now),
             ENCRYPTION => {
                 let (groups, metrics) = (&shared.groups, &mut shared.metrics);
                 return cluster.receive_encryption(setup, groups, metrics, connection, &head, bulk);
             }
-            SITE => return self.sites.receive_site(shared, node, bulk, clock.now()),
+            SITE => return self.sites.receive_site(shared, node, bulk, now),
             ORIGIN => offloading.receive_origin(io.transport, connection, head.number),
-            STORE => offloading.receive_store(io.transport, connection, &head, clock.now()),
-            ANNOUNCEMENTS => match announcements::receive(shared, node, bulk, clock.now()) {
+            STORE => offloading.receive_store(io.transport, connection, &head, now),
+            ANNOUNCEMENTS => match announcements::receive(shared, node, bulk, now) {
                 Some(true) => self.members.look_soon(),
                 has_news => return has_news.is_some(),
             },
@@ -159,11 +162,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             GROUPS => {
                 self.copies.announcer.forget(connection);
                 self.splits
-                    .receive(shared, node, connection, &head, bulk, clock.now());
+                    .receive(shared, node, connection, &head, bulk, now);
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
             STANDINGS => {
-                let (comparisons, now) = (&mut disk_loss.comparisons, clock.now());
+                let comparisons = &mut disk_loss.comparisons;
                 return comparisons.reply_with_standings(shared, io, connection, &head, bulk, now);
             }
             _ => {
@@ -236,6 +239,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         // short break.
         (peer.alive, peer.alive_since) = (true, now);
         shared.cluster.liveness.heard(node, incarnation, now);
+        founders::greet(shared, &disk_loss.positions, io.transport, connection);
         snapshots.fetches.peer_reset(node, now);
         disk_loss.comparisons.forget_answers_of(node);
         (self.sites).locate_peer(&mut shared.cluster, io.transport, connection, node);

@@ -8,6 +8,7 @@ pub(crate) mod inspect;
 mod renamed;
 mod report;
 pub(super) mod report_queue;
+mod safety_troubles;
 mod stored;
 mod troubles;
 pub mod unfinished;

@@ -96,6 +96,7 @@ pub(crate) fn apply_entries<M: StateMachine>(
         }
         scratch.clear();
         replica.time.applies(entry.head.time.get());
+        let is_sampled = replica.digests.applies(entry.head.time.get());
         raise(&mut replica.machine, &mut replica.level, entry.head.level);
         let is_command = entry.head.kind() == EntryKind::Command;
         let is_unnamed = is_command && caller::is_missing(&replica.machine, entry.head.operation);
@@ -127,6 +128,9 @@ pub(crate) fn apply_entries<M: StateMachine>(
                 answer(replies, replica, request, sites, std::mem::take(scratch));
             }
             None => {}
+        }
+        if is_sampled {
+            replica.sample_digest(clock);
         }
     }
     replica.reach(replica.level);

@@ -15,6 +15,7 @@ use raft::state_machine::StateMachine;
 use crate::clock::Clock;
 use crate::group::Groups;
 use crate::limits::PULSE_AGAIN_NS;
+use crate::peers::cluster_time::ClusterTime;
 use crate::turn::Turn;
 use crate::turn::decide;
 use crate::turn::persist::Persisted;
@@ -79,6 +80,7 @@ impl Turn {
     pub(crate) fn pulse<M: StateMachine>(
         &mut self,
         groups: &mut Groups<M>,
+        cluster_time: &ClusterTime,
         has_room: bool,
         clock: &impl Clock,
     ) {
@@ -100,7 +102,7 @@ impl Turn {
                     .set(slot, Some(on_wall.max(wall + LOOK_AGAIN_NS)));
                 continue;
             }
-            if replica.raft.role() == Role::Leader && has_room {
+            if replica.raft.role() == Role::Leader && has_room && cluster_time.may_stamp(replica) {
                 decide::propose_due(replica, slot, operation, self, now, time);
             }
             // Applying the entry sets the next deadline. If the entry is lost, whichever node leads

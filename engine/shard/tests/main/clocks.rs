@@ -90,6 +90,31 @@ fn a_node_whose_clock_alone_is_wrong_uses_the_others_time_and_gives_way() {
     assert_eq!(away(&world), None);
 }
 
+#[test]
+fn a_node_that_has_started_stamps_nothing_until_a_majority_of_clocks_agrees() {
+    let mut world = World::new(3, 1);
+    world.elect();
+    let began = hold(&mut world, 0);
+    world.kill_all(wal::device::memory::Crash::Everything);
+    world.ahead[0] = 365 * DAY;
+    (1..=2).for_each(|node| world.start(node));
+    // Each step brings a write, so none can slip in between the election and the comparison.
+    let write_until = |world: &mut World, nanos| {
+        let end = world.now() + nanos;
+        while world.now() < end {
+            world.request(1, 0, ADD, b"early", false);
+            world.request(2, 0, ADD, b"early", false);
+            world.run_for(SECOND / 500);
+        }
+    };
+    write_until(&mut world, 5 * SECOND);
+    assert!(world.payloads(1, 0).is_empty() && world.payloads(2, 0).is_empty());
+    world.start(3);
+    write_until(&mut world, 2 * SECOND);
+    assert!(is_held(&world) && !world.settle(0).is_empty());
+    assert!(hold(&mut world, 0) < began + MINUTE);
+}
+
 /// Makes a reservation of one minute in a group, and returns the timestamp of its entry.
 fn hold(world: &mut World, group: u64) -> u64 {
     let leader = world.leader(group).expect("somebody leads");
@@ -128,8 +153,10 @@ fn a_group_that_was_idle_while_clocks_were_ahead_follows_the_others() {
 fn a_group_follows_those_of_other_cores_although_its_leaders_clock_is_further_ahead() {
     let mut world = World::new(3, 1);
     // No two clocks agree, so the leader keeps its group and writes the time of the earliest clock.
-    world.ahead[..2].copy_from_slice(&[30 * DAY, 20 * DAY]);
     let leader = world.elect();
+    world.ahead[1] = 20 * DAY;
+    world.run_for(2 * SECOND);
+    world.ahead[0] = 30 * DAY;
     assert_ne!(leader, 3, "the leader's clock is ahead");
     world.run_for(5 * SECOND);
     let of_other_core = hold(&mut world, 0) + 10 * DAY;

@@ -35,6 +35,7 @@ fn leaders_spread_over_the_nodes() {
 fn a_late_node_gets_its_leaders_soon_evenly_and_not_all_at_once() {
     const GROUPS: u64 = 900;
     let mut world = World::new(3, GROUPS);
+    world.elect();
     world.kill(3, wal::device::memory::Crash::Everything);
     world.elect();
     world.start(3);

@@ -51,6 +51,8 @@ thread_local! {
 pub(crate) struct Tally {
     pub(crate) count: u64,
     chain: u128,
+    /// The bits of the digest that a fault of the memory has flipped.
+    pub(crate) flipped: Cell<u128>,
     /// The payloads that are not in an attached chapter yet.
     payloads: Vec<Vec<u8>>,
     chapters: Vec<Arc<dyn ChapterBytes>>,
@@ -255,7 +257,7 @@ impl StateMachine for Tally {
     }
 
     fn digest(&self) -> u128 {
-        self.chain
+        self.chain ^ self.flipped.get()
     }
 
     fn time(&self) -> u64 {

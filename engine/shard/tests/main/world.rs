@@ -10,6 +10,7 @@ use raft::change::Change;
 use raft::ids::{GroupId, NodeId, Time};
 use raft::requests::MembershipChange;
 use shard::clock::Clock;
+use shard::founding::NodeFounding;
 use shard::group::sealed_segments::History;
 use shard::recovery::open::OpenError;
 use shard::setup::{Accepted, RetentionOptions, Setup};
@@ -77,6 +78,7 @@ pub(crate) struct World {
     pub(crate) wire: Wire,
     pub(crate) disks: Vec<MemoryDisk>,
     pub(crate) stores: Vec<MemoryStore>,
+    pub(crate) foundings: Vec<NodeFounding>,
     /// The node that is started with the flag that says that its disk was replaced.
     pub(crate) rejoining: Option<u32>,
     /// The data losses that the operator accepts on every node that starts from now on.
@@ -148,6 +150,7 @@ impl World {
             wire: Wire::default(),
             disks,
             stores,
+            foundings: (0..count).map(|_| NodeFounding::default()).collect(),
             rejoining: None,
             accepts: Accepted::Nothing,
             terms,
@@ -181,6 +184,7 @@ impl World {
         let stores = self.stores.iter().map(|store| store.after_crash(happened));
         let world = Self {
             rejoining: self.rejoining,
+            foundings: self.foundings.clone(),
             accepts: self.accepts.clone(),
             archived_log: self.archived_log,
             scrub: self.scrub,
@@ -238,7 +242,8 @@ impl World {
         let device = self.disks[at].device();
         let chapter = self.terms.chapter;
         let (mut shard, opening) = Shard::open(
-            self.setup(node).accepting(self.accepts.clone()),
+            self.setup(node)
+                .accepting(self.accepts.clone(), self.foundings[at].clone()),
             device,
             Box::new(self.stores[at].archive()),
             self.options(node),
@@ -247,6 +252,10 @@ impl World {
             Time(self.now()),
         )?;
         self.found[at] = opening.damage;
+        shard.make_machines_with(
+            move |_| Tally::with_chapters_of(chapter),
+            Default::default(),
+        );
         if let Some(archived_log) = self.archived_log {
             shard
                 .open_history(archived_log)
@@ -325,6 +334,7 @@ impl World {
         self.disks[at] = MemoryDisk::new(self.terms.segment_bytes, u64::from(node) + 100);
         self.disks[at].set_latency_ns(50_000, 150_000);
         self.stores[at].wipe();
+        self.foundings[at] = NodeFounding::default();
     }
 
     pub(crate) fn is_up(&self, node: u32) -> bool {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token};
+use net::founding::ExpectedFounding;
 use raft::ids::Time;
 
 use super::Runner;
@@ -31,8 +32,12 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn new(layout: &Layout, tls: Option<Tls>) -> io::Result<Self> {
-        let mut upstreams = Upstreams::new(layout, 0);
+    pub(crate) fn new(
+        layout: &Layout,
+        founding: ExpectedFounding,
+        tls: Option<Tls>,
+    ) -> io::Result<Self> {
+        let mut upstreams = Upstreams::new(layout, founding.clone(), 0);
         if let Some(tls) = &tls {
             upstreams.secure(tls.reception());
         }
@@ -40,7 +45,9 @@ impl Links {
             poll: Poll::new()?,
             events: Events::with_capacity(256),
             upstreams,
-            search: Discovery::known(layout.clone(), tls).search(),
+            search: Discovery::known(layout.clone(), tls)
+                .expecting(founding)
+                .search(),
             swept_at: Time(0),
         })
     }

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use net::founding::ExpectedFounding;
 use serde_json::{Value, json};
 
 use crate::telemetry::front_ends::{FrontEnds, TimedRequest};
@@ -42,6 +43,8 @@ macro_rules! counters {
             notices: OnceLock<Notices>,
             front_ends: Option<FrontEnds>,
             is_withheld: AtomicBool,
+            /// The founding id of the gateway's node.
+            pub(crate) founding: ExpectedFounding,
         }
 
         impl Counters {
@@ -56,8 +59,9 @@ macro_rules! counters {
 
 impl Counters {
     /// Returns new counters, whose gateway records the latencies of its requests.
-    pub(crate) fn timed_by(front_ends: &FrontEnds) -> Arc<Self> {
+    pub(crate) fn of_node(front_ends: &FrontEnds, founding: ExpectedFounding) -> Arc<Self> {
         Arc::new(Self {
+            founding,
             front_ends: Some(front_ends.clone()),
             ..Self::default()
         })

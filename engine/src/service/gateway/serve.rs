@@ -77,7 +77,8 @@ impl EventLoop {
     ) -> Self {
         let (layout, node_index, counters) = (common.layout, common.node_index, common.counters);
         let (setup, security) = (&common.setup, &common.setup.security);
-        let mut upstreams = Upstreams::with_channels(layout, 0, node_index, channels);
+        let mut upstreams =
+            Upstreams::with_channels(layout, counters.founding.clone(), 0, node_index, channels);
         if let Some(remote) = &setup.remote {
             upstreams.reach(remote);
         }

@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use net::founding::ExpectedFounding;
 use net::frame::{Codec, Kind};
 use net::handshake::Welcome;
 use net::pool::Pool;
@@ -121,6 +122,7 @@ pub(crate) struct Upstream {
 pub(crate) struct Upstreams {
     upstreams: Vec<Upstream>,
     cluster: u64,
+    founding: ExpectedFounding,
     /// A node is assumed to have this many cores until `cores` has an entry for its index.
     layout_cores: u16,
     cores: FxHashMap<usize, KnownCores>,
@@ -140,8 +142,8 @@ impl Upstreams {
     /// Creates an unconnected upstream for each core of each node. Their poll tokens begin at
     /// `base`.
     #[must_use]
-    pub(crate) fn new(layout: &Layout, base: usize) -> Self {
-        Self::with_channels(layout, base, 0, &[])
+    pub(crate) fn new(layout: &Layout, founding: ExpectedFounding, base: usize) -> Self {
+        Self::with_channels(layout, founding, base, 0, &[])
     }
 
     /// Creates the upstreams of a gateway in the node at index `here`. `channels` has one channel
@@ -149,6 +151,7 @@ impl Upstreams {
     #[must_use]
     pub(crate) fn with_channels(
         layout: &Layout,
+        founding: ExpectedFounding,
         base: usize,
         here: usize,
         channels: &[GatewayChannel],
@@ -172,6 +175,7 @@ impl Upstreams {
         Self {
             upstreams: all.map(upstream).collect(),
             cluster: layout.cluster,
+            founding,
             layout_cores: layout.cores,
             cores: FxHashMap::default(),
             new_cores: Vec::new(),
@@ -403,11 +407,12 @@ impl Upstreams {
                 };
                 (upstream.address, codec) = (address, Codec::Lz4);
             }
-            let (cluster, reception) = match upstream.region {
-                Some((cluster, _)) => (cluster, self.peering_tls.as_ref()),
-                None => (self.cluster, self.reception.as_ref()),
+            // Certificates tell the regions apart.
+            let (cluster, founding, reception) = match upstream.region {
+                Some((cluster, _)) => (cluster, Default::default(), self.peering_tls.as_ref()),
+                None => (self.cluster, self.founding.clone(), self.reception.as_ref()),
             };
-            let session = Session::new(cluster, codec, self.pool.clone());
+            let session = Session::new(cluster, codec, self.pool.clone(), founding);
             if !upstream.dial(session, reception, token, registry, now) {
                 self.doubt_cores(at, now);
                 return false;
@@ -765,7 +770,7 @@ fn questions_do_not_wait_for_a_node_that_only_listens() {
     let address = listener.local_addr().expect("it listens");
     let layout = Layout::new(1, vec![crate::config::NodeAddress { id: 1, address }], 1, 1);
     let (mut upstreams, poll) = (
-        Upstreams::new(&layout, 0),
+        Upstreams::new(&layout, ExpectedFounding::default(), 0),
         mio::Poll::new().expect("a file"),
     );
     let (head, body) = (RequestHead::default(), Bytes::new());

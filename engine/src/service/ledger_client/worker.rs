@@ -237,7 +237,7 @@ impl Work {
         shared: Arc<WorkerState>,
     ) -> Self {
         let layout = discovery.layout.clone();
-        let mut upstreams = Upstreams::new(&layout, 0);
+        let mut upstreams = Upstreams::new(&layout, discovery.founding.clone(), 0);
         if let Some(tls) = &discovery.tls {
             upstreams.secure(tls.reception());
         }

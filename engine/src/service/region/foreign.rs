@@ -28,7 +28,13 @@ pub(super) fn connect(
         .resolve()
         .map_err(|error| error.to_string())?
     {
-        match client::connect(address, region.cluster, TIMEOUT, Some(own.tls())) {
+        match client::connect(
+            address,
+            region.cluster,
+            &Default::default(),
+            TIMEOUT,
+            Some(own.tls()),
+        ) {
             // The certificate must name the expected region, so that no region can pose as another.
             Ok(open) if open.holder() == Label::new(&region.name).map(Holder::Region) => {
                 return Ok(open);

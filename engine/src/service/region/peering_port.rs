@@ -33,6 +33,7 @@ use mio::Interest;
 use mio::unix::SourceFd;
 use net::checksum::crc;
 use net::config::TransportConfig;
+use net::founding::ExpectedFounding;
 use net::frame::{Codec, Kind};
 use net::limits::{Limits, MIB};
 use net::request::{ReplyHead, RequestHead, Status};
@@ -85,6 +86,7 @@ impl PeeringPort {
         region: &Region,
         layout: &Layout,
         node: NodeId,
+        founding: ExpectedFounding,
         tls: Option<Tls>,
     ) -> Result<Self, EngineError> {
         let address = region.address_of(layout, node)?;
@@ -99,7 +101,7 @@ impl PeeringPort {
         let transport = transport.map_err(|error| failed(io::Error::other(error)))?;
         let transport = transport.secured(region.reception(), allows);
         let (address, waker) = (transport.local_addr(), transport.waker());
-        let links = Links::new(layout, tls).map_err(failed)?;
+        let links = Links::new(layout, founding, tls).map_err(failed)?;
         let position = layout.nodes.iter().position(|known| known.id == node.0);
         let (layout, region) = (layout.clone(), region.refreshed());
         let serve = move |stop: &AtomicBool| {

@@ -84,7 +84,7 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<Option<Lineage>, ConnectionError> {
         let (cluster, tls) = (self.operator.layout().cluster, self.operator.tls.as_ref());
-        let mut core = connect(node.address, cluster, timeout, tls)?;
+        let mut core = connect(node.address, cluster, &Default::default(), timeout, tls)?;
         core.ask(&InspectHead {
             id: 1,
             topic: Topic::Status,

@@ -10,6 +10,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/* Helm reads a number in a file as a float, and would print a large one with an exponent. */}}
 {{- define "quorate.cluster" -}}
+{{- $_ := required "give the cluster's number in the value cluster; an installation that had none has the number 7" .Values.cluster -}}
 {{ kindIs "string" .Values.cluster | ternary .Values.cluster (int64 .Values.cluster) }}
 {{- end }}
 

@@ -29,7 +29,7 @@ data:
     {{- end }}
     format() { quorate format --data-dir $data --cluster {{ include "quorate.cluster" . }} --node $node "$@"; }
     if [ ! -e $data/quorate.toml ]; then
-      # Without this flag, most nodes on new volumes could begin an empty ledger even after they have joined.
+      # A node that joins a running cluster with a new volume has lost its disk.
       echo --lost-disk >$flags
       sync $flags ${flags%/*}
       format --join {{ join "," $addresses }} --address $HOSTNAME.{{ .Release.Name }}:4000 {{- if .Values.secrets.nodeTls }} --tls /tmp/tls{{ end }} ||

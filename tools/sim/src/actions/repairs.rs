@@ -27,9 +27,7 @@ const REPEAT_TIMEOUTS: u64 = 8;
 pub(super) enum Repair {
     /// The cluster recovers without further action by the operator.
     ByItself,
-    /// A founding node starts late. Until it has met all other nodes, it cannot distinguish a
-    /// replaced disk from an original one. Losing a disk in that time would amount to having two
-    /// new disks.
+    /// A founding node starts late, and the others wait for it.
     Founding,
     /// The operator accepts the loss on `node`, and last did so at the time `at`.
     Accepting { node: usize, at: u64 },
@@ -71,8 +69,9 @@ impl World {
         // The survivor is killed too. As a running leader, it could commit entries by counting
         // acknowledgements that are still in flight from the erased nodes.
         self.end(survivor, Ending::Killed, "was killed");
+        let is_declared = self.random.permille(500);
         for member in members.into_iter().filter(|one| *one != survivor) {
-            self.replace_disks(member);
+            self.replace_disks(member, is_declared);
         }
         self.nodes[node].flags.accepts_loss = true;
         self.begin_repair(node, Repair::Accepting { node, at: self.now })
@@ -180,12 +179,13 @@ impl World {
         self.scattered.remove(&cluster);
         if self.may_damage(node) {
             left.pop();
-            self.replace_disks(node);
+            self.replace_disks(node, true);
         }
         self.scattered.insert(cluster);
     }
 
-    fn replace_disks(&mut self, node: usize) {
+    /// Gives a node empty disks. Unless that `is_declared`, it starts as on its first day.
+    fn replace_disks(&mut self, node: usize, is_declared: bool) {
         self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
         let node = &mut self.nodes[node];
@@ -193,7 +193,8 @@ impl World {
             disk.exchange_all(BTreeMap::new(), Vec::new());
             store.exchange(&MemoryStore::new(0));
         }
-        node.flags.is_disk_lost = true;
+        node.set_founding(Default::default());
+        node.flags.is_disk_lost = is_declared;
     }
 
     /// Records the repair, and protects the cluster from further damage. Always returns true.

@@ -1,12 +1,12 @@
-//! A second process that is started from a copy of a node's folder, and the check that it never
-//! joins the cluster.
+//! A second process with a node's number, and the check that it never joins the cluster. It runs on a
+//! copy of the node's folder, or belongs to another founding.
 
 use raft::ids::Time;
 use shard::metrics::report::CoreReport;
 use wal::device::memory::{Crash, MemoryDisk};
 
 use crate::chronicle::Chronicle;
-use crate::node::Node;
+use crate::node::{Ending, Node};
 use crate::transport;
 use crate::verdict::Broken;
 use crate::world::World;
@@ -14,30 +14,73 @@ use crate::world::World;
 /// The first incarnation number of copies. No regular process of a node reaches it.
 const INCARNATIONS: u64 = 1 << 40;
 
-/// The second process of a node. It runs on the machine of a client, and its event loop runs once in
-/// each step.
+/// The second process of a node, whose event loop runs once in each step. A copy runs on the machine of
+/// a client, and a node of another founding on that of the stopped node.
 pub(super) struct Twin {
     node: Node,
     original: usize,
     ends_at: u64,
 }
 
+impl Twin {
+    pub(super) fn has_address_of(&self, node: usize) -> bool {
+        self.node.number == node
+    }
+}
+
 impl World {
     /// Starts a copy of the node's disks, with `--listen` as its only flag.
     pub(super) fn start_twin(&mut self, original: usize) -> bool {
         let has_endpoints = usize::from(self.plan.cores_max()) <= self.clients.len();
-        let is_intact = self.is_whole(original) && !self.suspects.contains(&original);
-        if self.actions.twin.is_some() || !has_endpoints || !is_intact {
+        if !has_endpoints || !self.may_have_twin(original) {
             return false;
         }
+        let node = self.copy_of(original, self.nodes.len());
+        if !self.run_twin(node, original) {
+            return false;
+        }
+        let cores = self
+            .actions
+            .twin
+            .iter_mut()
+            .flat_map(|it| &mut it.node.cores);
+        for (core, running) in (0..).zip(cores) {
+            (running.shard).listens_apart_from(transport::address(original, core), true);
+        }
+        true
+    }
+
+    /// Stops a node, and gives its address to the same node of another founding.
+    pub(super) fn start_stranger(&mut self, original: usize) -> bool {
+        let members = &self.nodes[original].members;
+        let are_founded = (members.iter()).all(|one| self.nodes[*one].founding.id() != 0);
+        if self.nodes[original].founders < 2 || !are_founded || !self.may_have_twin(original) {
+            return false;
+        }
+        self.end(original, Ending::Killed, "loses its address");
+        let mut node = self.copy_of(original, original);
+        let mut record = node.founding.record();
+        record.id = record.id.rotate_left(1);
+        node.set_founding(record);
+        self.run_twin(node, original);
+        true
+    }
+
+    fn may_have_twin(&self, original: usize) -> bool {
+        self.actions.twin.is_none() && self.is_whole(original) && !self.suspects.contains(&original)
+    }
+
+    /// Returns a stopped node with copies of a node's disks, on the machine `number`.
+    fn copy_of(&self, original: usize, number: usize) -> Node {
         let source = &self.nodes[original];
         let copy = |disk: &MemoryDisk| {
             let copy = MemoryDisk::new(self.plan.segment_bytes, self.struck);
             copy.exchange_all(disk.after_crash(Crash::Everything).image(), disk.marks());
             copy
         };
-        let mut node = Node {
-            number: self.nodes.len(),
+        Node {
+            number,
+            founding: source.founding.clone(),
             members: source.members.clone(),
             disks: source.disks.iter().map(copy).collect(),
             stores: source.stores.iter().map(|store| store.copy()).collect(),
@@ -48,14 +91,14 @@ impl World {
             previous_store: None,
             known_store: None,
             ..*source
-        };
+        }
+    }
+
+    fn run_twin(&mut self, mut node: Node, original: usize) -> bool {
         let (chronicle, incarnation) = (Chronicle::default(), INCARNATIONS + self.struck);
         // A copy that was taken from a running node may fail to open, which is not a bug.
         if node.start(&self.plan, &self.network, &chronicle, incarnation, self.now) != Ok(true) {
             return false;
-        }
-        for (core, running) in (0..).zip(&mut node.cores) {
-            (running.shard).listens_apart_from(transport::address(original, core), true);
         }
         let ends_at = self.now + self.random.between(1, 4) * self.plan.swarm.lasts_ns.1;
         self.actions.twin = Some(Twin {
@@ -81,7 +124,7 @@ impl World {
             let has_peer = report.peers.iter().any(|peer| peer.is_up);
             if !shard.replicas().is_empty() && (has_peer || !shard.is_withheld()) {
                 let text =
-                    format!("a copy stays out: the copy of node {original} has joined its cluster");
+                    format!("a twin stays out: the twin of node {original} has joined the cluster");
                 return Err(Broken::Panicked(text));
             }
         }

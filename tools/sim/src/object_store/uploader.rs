@@ -58,8 +58,11 @@ impl NodeUploader {
         (settings.cache_bytes, settings.transfer_bytes) = (CACHE_BYTES, BYTES_MAX);
         settings.page_sizes = PAGE_SIZES;
         let known = node.known_store.as_ref().filter(|it| it.0.is_same(store));
-        let expectation =
-            Expectation::new(node.cluster_number, known.map_or(Found::Empty, |it| it.1));
+        let expectation = Expectation::new(
+            node.cluster_number,
+            known.map_or(Found::Empty, |it| it.1),
+            node.founding.clone(),
+        );
         settings.expectation = Some(expectation.clone());
         let mut uploader = Uploader::new(Way::of_node(store, node.number), settings);
         if let Some(previous) = &node.previous_store {

@@ -53,6 +53,7 @@ impl World {
         for (&node, restored) in nodes.iter().zip(restored) {
             self.fit_disks(node, restored.stores.len());
             let machine = &mut self.nodes[node];
+            machine.set_founding(Default::default());
             (machine.cluster_number, machine.is_erased) = (number, false);
             (machine.object_store, machine.is_full) = (Some(object_store.clone()), false);
             for (core, files) in (0..).zip(&restored.stores) {

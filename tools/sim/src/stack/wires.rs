@@ -79,7 +79,12 @@ impl Wires {
                 self.cores.learn(self.members[to.0], to.1, None);
                 return false;
             };
-            let session = Session::new(self.cluster, Codec::None, self.pool.clone());
+            let session = Session::new(
+                self.cluster,
+                Codec::None,
+                self.pool.clone(),
+                Default::default(),
+            );
             let upstream = Upstream {
                 wire: Wire { end, session },
                 waiting: VecDeque::new(),

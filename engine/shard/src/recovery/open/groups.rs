@@ -83,7 +83,9 @@ impl<M: StateMachine> Visit for Replay<'_, M> {
 /// Loads each group's newest valid snapshot and then replays the log. Reports the bytes that it
 /// reads to `has_read`.
 pub(super) fn recover<D: Device, M: StateMachine>(
-    Accepting { setup, accepted }: &Accepting,
+    Accepting {
+        setup, accepted, ..
+    }: &Accepting,
     device: D,
     archive: &mut dyn Archive,
     options: Options,

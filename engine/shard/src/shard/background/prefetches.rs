@@ -32,7 +32,7 @@ impl Background {
         }
         for slot in std::mem::take(&mut turn.prefetching) {
             let replica = &mut shared.groups[slot];
-            if !replica.waiting.is_empty() {
+            if !replica.waiting.is_empty() || !shared.cluster.time.may_stamp(replica) {
                 turn.prefetching.insert(slot);
                 continue;
             }

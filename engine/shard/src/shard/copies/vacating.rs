@@ -1,5 +1,5 @@
-//! Deletes the data of a group that has moved to other nodes, and lets a replica return when its
-//! group moves back.
+//! Deletes the data of a group that has moved to other nodes or of an outvoted replica, and lets the
+//! replica return to its group.
 //!
 //! ```text
 //! every voter confirms its copy -> vacant hard state durable -> log, state and files discarded
@@ -19,7 +19,6 @@ use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
 use raft::effects::Role;
 use raft::ids::{GroupId, Index, NodeId, Time};
-use raft::raft::Raft;
 use raft::state_machine::StateMachine;
 use wal::archive::FileKind;
 
@@ -73,6 +72,9 @@ impl Vacating {
         make_machine: &mut Option<MakeMachine<I::Machine>>,
         now: Time,
     ) {
+        if context.cluster.groups_held.is_none() && self.stages.is_empty() {
+            return;
+        }
         let is_discarding = |stage: &Stage| !matches!(stage, Stage::Confirming { .. });
         let mut discards = self
             .stages
@@ -93,7 +95,14 @@ impl Vacating {
                     discard(context, background, slot, empty, now);
                     Some(Stage::Deleting)
                 }
-                Some(Stage::Deleting) if context.io.removing == 0 => None,
+                Some(Stage::Deleting) if context.io.removing == 0 => {
+                    let replica = &mut context.groups[slot];
+                    if std::mem::take(&mut replica.is_rebuilding) && replica.announced.is_none() {
+                        replica.rejoin();
+                        decide::carry(replica, slot, context.turn, now);
+                    }
+                    None
+                }
                 Some(Stage::Recording | Stage::Deleting) => stage,
                 _ if !has_needless_data(context, slot) => None,
                 Some(Stage::Confirming {
@@ -118,6 +127,19 @@ impl Vacating {
             };
             self.stages.extend(next.map(|stage| (slot, stage)));
         }
+    }
+
+    /// Begins to discard the data of a replica that is to recover from its peers like one on a new disk.
+    pub(crate) fn rebuild<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        background: &mut Background,
+        slot: u32,
+        now: Time,
+    ) {
+        stop_work(context, background, slot, now);
+        record_vacancy(context, slot, now);
+        self.stages.insert(slot, Stage::Recording);
     }
 
     /// Records a voter's reply. Returns false if the frame is the reply to another request.
@@ -204,21 +226,13 @@ fn follow_announcement<I: Interfaces>(
     }
     let logged = (raft.last_known_id().term, raft.membership().generation());
     let is_outdated = (announced.term, announced.membership.generation()) < logged;
-    // If the cluster's only founding node has its disk formatted again, it elects itself even in a
-    // group that has moved to other nodes. Such a leader must accept the announced configuration and
-    // leave the group.
-    let is_refounded = raft.membership().target().is_none()
-        && raft
-            .membership()
-            .is_election_quorum(|node| node == raft.id());
-    let was_founder = leads_as_sole_founder(raft);
     if is_member {
         replica.rejoin();
-    } else if (is_outdated || raft.role() == Role::Leader) && !is_refounded {
+    } else if is_outdated || raft.role() == Role::Leader {
         return;
     } else {
         replica.presence = Presence::Outside;
-        if raft.is_unconfirmed() || is_refounded {
+        if raft.is_unconfirmed() {
             // Count the votes as lost, because the members that could confirm this log as complete may
             // have left the cluster.
             raft.lose_votes(now);
@@ -234,29 +248,9 @@ fn follow_announcement<I: Interfaces>(
         }
     }
     decide::carry(replica, slot, context.turn, now);
-    if !is_member && was_founder {
-        halt_refounded_groups(context, now);
-    }
     if !is_member && !has_data(context, slot) {
         background.snapshots.cancel_fetch(context, slot, now);
         record_vacancy(context, slot, now);
-    }
-}
-
-/// Returns whether a replica leads a group in which, as far as it knows, it has always been the only member.
-fn leads_as_sole_founder(raft: &Raft) -> bool {
-    let membership = raft.membership();
-    raft.role() == Role::Leader && membership.generation() == 1 && membership.members().len() == 1
-}
-
-/// Treats the core's other groups as lost too, once one group has proved that this node has founded the cluster a
-/// second time. A group whose only copy was on the former disk has no leader that could object to an empty replica.
-fn halt_refounded_groups<I: Interfaces>(context: &mut Context<'_, I>, now: Time) {
-    for (slot, replica) in (0..).zip(&mut context.groups.replicas) {
-        if leads_as_sole_founder(&replica.raft) {
-            replica.raft.lose_votes(now);
-            decide::carry(replica, slot, context.turn, now);
-        }
     }
 }
 

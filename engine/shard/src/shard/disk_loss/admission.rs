@@ -19,7 +19,6 @@ use raft::state_machine::StateMachine;
 use wal::marks::Trust;
 
 use crate::metrics::incident::Incident;
-use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
@@ -28,7 +27,7 @@ use crate::shard::shared_state::SharedState;
 
 /// The time for which a refused connection is reported as a problem, in nanoseconds. A refused process
 /// retries about once a second.
-const REFUSAL_NS: u64 = 5_000_000_000;
+pub(super) const REFUSAL_NS: u64 = 5_000_000_000;
 
 /// The connection attempts of a process that were refused because its node id is already in use.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +52,7 @@ pub(crate) struct Admission {
 
 impl Admission {
     /// Records a connection that either side refused because of a duplicate node id.
-    fn connection_ended(&mut self, ended: &Ended, now: Time) {
+    pub(super) fn connection_ended(&mut self, ended: &Ended, now: Time) {
         let (End::Refused(refusal) | End::Told(refusal)) = ended.why else {
             return;
         };
@@ -110,18 +109,14 @@ impl Admission {
         self.withhold(shared, is_copy);
     }
 
-    /// Records the connections that have ended, forgets old refusals, and lets a possible copy
-    /// forward client requests again once it knows a leader.
-    pub(crate) fn check(
+    /// Forgets old refusals, and lets a possible copy forward client requests again once it knows a
+    /// leader.
+    pub(super) fn check(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
         now: Time,
     ) {
-        while let Some(ended) = transport.next_ended() {
-            self.connection_ended(&ended, now);
-            shared.turn.notices.tell(Notice::ConnectionEnded(ended));
-        }
         let is_recent = |refusals: &Refusals| now.since(refusals.last_at) < REFUSAL_NS;
         self.refused.retain(|_, refusals| is_recent(refusals));
         self.was_refused = self.was_refused.filter(is_recent);

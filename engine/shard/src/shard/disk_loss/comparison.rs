@@ -6,7 +6,6 @@
 //! | an operator accepts a loss of data | the most up-to-date log that can be reached wins |
 //! | the members' data folders are copies | a copy votes only for the most up-to-date log |
 //! | a leader appears that was elected after an accepted loss (in a later *era*) | the replica follows it, or stays out if its log has diverged |
-//! | a leader appears in a group that this replica has founded and led alone | the replica stays out, because it has founded the group a second time |
 //!
 //! - A replica with an open comparison sends a summary of its log, its [`Standing`], to its peers
 //!   with every heartbeat, and they reply with theirs. A comparison is never persisted.
@@ -61,8 +60,6 @@ struct Comparison {
     /// The time since which the replica is known to have committed entries that the group
     /// discarded.
     diverged_at: Option<Time>,
-    /// True if the replica has founded a group that already existed.
-    is_refounded: bool,
 }
 
 /// The log comparisons of one shard.
@@ -114,37 +111,6 @@ impl Comparisons {
         })
     }
 
-    /// Returns whether the replica is known to have founded a group that already existed.
-    pub(crate) fn is_refounded(&self, slot: u32) -> bool {
-        (self.open.get(&slot)).is_some_and(|comparison| comparison.is_refounded)
-    }
-
-    /// Handles a message to a replica that has led its group alone, and which Raft must therefore not see.
-    ///
-    /// If a cluster has grown from one node, and that node's new disk is formatted like the first one, the node elects
-    /// itself and writes entries with the same terms and indexes as the real log. Raft would take them for the real ones.
-    #[cold]
-    pub(crate) fn refuse_other_leader(
-        &mut self,
-        shared: &mut SharedState<impl StateMachine>,
-        slot: u32,
-        message: &Message,
-        now: Time,
-    ) {
-        if !matches!(message.body, Body::Append(_) | Body::Snapshot { .. }) {
-            return;
-        }
-        let (replica, comparison) = (&mut shared.groups[slot], self.open.entry(slot).or_default());
-        if !replica.raft.is_unconfirmed() {
-            replica.raft.withdraw(now);
-        }
-        let group = replica.group;
-        if !std::mem::replace(&mut comparison.is_refounded, true) {
-            comparison.diverged_at = Some(now);
-            shared.metrics.report(Incident::Refounded { group });
-        }
-    }
-
     /// Returns whether the replica waits for an accepted loss to take effect.
     pub(crate) fn is_accepting(&self, slot: u32) -> bool {
         (self.open.get(&slot)).is_some_and(|comparison| comparison.acceptance.is_some())
@@ -160,7 +126,8 @@ impl Comparisons {
         wall: u64,
     ) {
         if self.open.is_empty() {
-            self.failure = None;
+            // The rebuild of an outvoted replica may still wait for a copy.
+            (self.failure).take_if(|(at, _)| now.since(*at) > 2 * SET_ASIDE_PAUSE_NS);
             return;
         }
         let next = self.open.range(self.cursor..);
@@ -187,8 +154,6 @@ impl Comparisons {
             if one.acceptance.is_some() || one.is_copy || one.new_leader.is_some() {
                 standing(&shared.groups, slot, Some(&one)).encode(&mut standings);
                 self.open.insert(slot, one);
-            } else {
-                self.open.extend(one.is_refounded.then_some((slot, one)));
             }
         }
         self.request_standings(&mut shared.cluster, io.transport, Bytes::from(standings));
@@ -347,7 +312,12 @@ impl Comparisons {
 
     /// Saves a copy of the core's data before a replica discards part of it, and returns whether
     /// that succeeded. One copy serves all replicas of the core whose logs have not changed since.
-    fn set_aside(&mut self, groups: &Groups<impl StateMachine>, slot: u32, now: Time) -> bool {
+    pub(crate) fn set_aside(
+        &mut self,
+        groups: &Groups<impl StateMachine>,
+        slot: u32,
+        now: Time,
+    ) -> bool {
         let replicas = &groups.replicas;
         let last = replicas[slot as usize].raft.last_id();
         let Some(set_aside) = &mut self.set_aside else {

@@ -15,6 +15,8 @@
 //!   in quorums. If the log is incomplete, every replica of the core recovers as one that may have
 //!   forgotten its votes.
 //! - An election quorum must reply. Without that many nodes, no leader could be elected anyway.
+//! - A *blank* node has never taken part in a cluster, so it cannot know whether another one has. Blank
+//!   nodes confirm each other only as [founders](super::founders), and only if all of them reply.
 //! - A peer whose own disk is newer than the cluster cannot distinguish a first log from the
 //!   replacement of a lost one, so it abstains. If too few peers remain, the log counts as
 //!   incomplete.
@@ -38,7 +40,7 @@ use net::frame::Kind;
 use net::placement::NodeCore;
 use net::transport::Outgoing;
 use raft::config::Damage;
-use raft::ids::{GroupId, NodeId, Time};
+use raft::ids::{GroupId, NodeId, Term, Time};
 use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::membership::Membership;
 use raft::state_machine::StateMachine;
@@ -75,6 +77,8 @@ const LACKS_HISTORY: u64 = 8;
 const LEVELS: u64 = u32::from_le_bytes([0, LEVEL_MAX, LEVEL_MIN, 0]) as u64;
 /// The flag in a reply that says that the sender's disk is newer than the cluster.
 const IS_YOUNG: u64 = 2;
+/// The flag in a reply that says that the sender is blank.
+const IS_BLANK: u64 = 4;
 
 /// Returns the highest format level that the sender of a position report supports.
 pub(crate) const fn reported_level(head: &FetchHead) -> u8 {
@@ -95,6 +99,8 @@ struct PeerPosition {
     is_original: bool,
     /// True if the peer's reply proves nothing, because the peer's disk is newer than the cluster.
     abstains: bool,
+    /// True if the peer's reply stated that it is blank.
+    is_blank: bool,
     /// True if the peer's last report stated that it does not know yet whether its own log is
     /// complete.
     doubts: bool,
@@ -118,6 +124,7 @@ impl PeerPosition {
             has_answered: false,
             is_original: false,
             abstains: false,
+            is_blank: false,
             doubts: false,
             lacks_history: false,
             sent_lacking: false,
@@ -140,6 +147,14 @@ pub(crate) struct PeerPositions {
     is_adopted: bool,
     /// Becomes true one reporting interval after `is_adopted`, when the watermarks are durable.
     is_sure: bool,
+    /// True if the core was blank at its start. `is_blank` stays true until it is sure of a log that a
+    /// leader has begun.
+    began_blank: bool,
+    is_blank: bool,
+    /// True if the cluster's founding id was drawn for this node's folder.
+    pub(super) is_founder: bool,
+    /// True if the replicas must never be confirmed, because they belong to a second founding.
+    pub(super) is_withdrawn: bool,
     next_at: Time,
 }
 
@@ -172,6 +187,10 @@ impl PeerPositions {
             peers,
             is_adopted: false,
             is_sure: false,
+            began_blank: false,
+            is_blank: false,
+            is_founder: false,
+            is_withdrawn: false,
             next_at: Time(0),
         }
     }
@@ -196,6 +215,29 @@ impl PeerPositions {
 
     pub(crate) const fn is_sure(&self) -> bool {
         self.is_sure
+    }
+
+    /// Finds out whether the core is blank. Call it once, before any replica is confirmed.
+    pub(super) fn note_blank<M>(&mut self, groups: &Groups<M>) {
+        // The replicas of a restored cluster have terms from the start.
+        let is_blank = |one: &Replica<M>| {
+            one.raft.vote().is_none() && (!self.found.was_settled || one.raft.term() == Term(0))
+        };
+        self.began_blank = groups.replicas.iter().all(is_blank);
+        self.is_blank = self.began_blank;
+    }
+
+    pub(crate) const fn began_blank(&self) -> bool {
+        self.began_blank
+    }
+
+    pub(super) const fn is_blank(&self) -> bool {
+        self.is_blank
+    }
+
+    /// Returns whether the core may be about to take its data from its peers.
+    pub(super) fn is_filled_by_peers(&self) -> bool {
+        !self.is_sure && (self.began_blank || self.trust == Trust::Copied)
     }
 
     pub(super) const fn trust(&self) -> Trust {
@@ -225,6 +267,22 @@ impl PeerPositions {
 
     fn agrees(&self, group: GroupId, node: NodeId) -> bool {
         (self.running(group)).any(|one| one.node == node && one.has_answered && !one.abstains)
+    }
+
+    /// Returns whether enough members have replied without remembering a longer log of this node.
+    fn has_witnesses(&self, group: GroupId, membership: &Membership, own: NodeId) -> bool {
+        let agrees = |node: NodeId| node == own || self.agrees(group, node);
+        if !self.began_blank || is_planted(Mutant::QuorumFounds) {
+            return membership.is_election_quorum(agrees);
+        }
+        let is_witness = |node: NodeId| {
+            let mut records = self.running(group);
+            self.agrees(group, node) && records.all(|one| one.node != node || !one.is_blank)
+        };
+        let mut members = membership.members().iter().map(|member| member.node);
+        members.clone().any(is_witness)
+            && membership.is_election_quorum(|node| node == own || is_witness(node))
+            || self.is_founder && members.all(agrees)
     }
 
     /// Returns whether the peers with original logs can repair a copied replica without its help.
@@ -285,7 +343,9 @@ impl PeerPositions {
 
         let answer = PartHead {
             id: head.id,
-            group: (u64::from(is_copy) * IS_COPY) | (u64::from(is_young) * IS_YOUNG),
+            group: (u64::from(is_copy) * IS_COPY)
+                | (u64::from(is_young) * IS_YOUNG)
+                | (u64::from(self.is_blank) * IS_BLANK),
             number: before.map_or(0, |before| before.lsn),
             total: before.map_or(0, |before| before.birth),
             status: before.map_or(PartStatus::Missing, |_| PartStatus::Ok),
@@ -369,6 +429,7 @@ impl PeerPositions {
         peer.has_answered = true;
         peer.is_original = head.group & IS_COPY == 0;
         peer.abstains = head.group & IS_YOUNG > 0 && !found.was_settled;
+        peer.is_blank = head.group & IS_BLANK > 0;
         if saw_more {
             lose_votes_everywhere(&mut shared.groups, &mut shared.turn, now);
         } else {
@@ -389,7 +450,7 @@ impl PeerPositions {
         let is_copy = self.trust == Trust::Copied;
         for slot in 0..shared.groups.replicas.len() as u32 {
             let replica = &mut shared.groups[slot];
-            if !replica.raft.is_unconfirmed() {
+            if !replica.raft.is_unconfirmed() || self.is_withdrawn || replica.is_rebuilding {
                 continue;
             }
             let (own, group) = (shared.setup.node, replica.group);
@@ -399,8 +460,9 @@ impl PeerPositions {
             if is_copy && self.originals_suffice(group, membership, own) {
                 replica.raft.lose_votes(now);
             } else if is_copy && (membership.members().iter()).all(|member| agrees(member.node)) {
+                shared.cluster.node_founding.note_copy(None);
                 comparisons.confirm_copy(slot);
-            } else if !is_copy && membership.is_election_quorum(agrees) {
+            } else if !is_copy && self.has_witnesses(group, membership, own) {
                 replica.raft.confirm_memory(now);
             } else if replica.raft.leader().is_some_and(gives_up) {
                 replica.raft.lose_votes(now);
@@ -433,6 +495,9 @@ impl PeerPositions {
             if self.is_adopted {
                 io.wal.adopt_watermarks();
             }
+        }
+        if self.is_blank && self.is_sure {
+            self.is_blank = (shared.groups.replicas.iter()).all(|one| one.raft.term() == Term(0));
         }
         let was_lacking = old.is_lacking;
         let lacks = |one: &Replica<M>| one.is_void && was_lacking || old_history::lacks_rows(one);

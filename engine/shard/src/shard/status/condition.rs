@@ -26,6 +26,8 @@ const STALL_NS_MIN: u64 = 3_000_000_000;
 /// The nanoseconds for which pending uploads to the object store may block writes before the core
 /// reports its log as full to its peers.
 const HELD_UP_NS: u64 = 1_000_000_000;
+/// The nanoseconds for which the object store may fail before other nodes should try it.
+const STORE_FAILS_NS: u64 = 30_000_000_000;
 
 /// Checks the log's space, the disk and the object store, and reports the changes since the last
 /// heartbeat as notices.
@@ -71,20 +73,32 @@ pub(crate) fn check_storage(
     }
 }
 
-/// Returns whether this core leads a group and has been refusing writes for a while, because its
-/// remaining log space is reserved for the entries that record uploads (receipts). The core must then
-/// report its log as full, or its followers would take the group for idle and keep reporting themselves
-/// as ready.
-pub(crate) fn is_held_up_leader(shared: &SharedState<impl StateMachine>, now: Time) -> bool {
+/// Returns whether the core can take no writes in some group. It then hands over its leaderships, and
+/// reports its log as full. Its peers thus give it none, and do not mistake its groups for idle.
+pub(crate) fn cannot_write(shared: &SharedState<impl StateMachine>, now: Time) -> bool {
     let condition = &shared.metrics.condition;
-    condition.room == SpaceLeft::HeldUp
-        && now.since(condition.room_since) >= HELD_UP_NS
-        && (shared.groups.replicas.iter()).any(|replica| replica.raft.role() == Role::Leader)
+    condition.is_blocked
+        || condition.room == SpaceLeft::HeldUp && now.since(condition.room_since) >= HELD_UP_NS
+}
+
+/// Returns whether the core fails at a part of a leader's work, although it may still take writes.
+pub(crate) fn is_impaired(
+    shared: &SharedState<impl StateMachine>,
+    background: &Background,
+    now: Time,
+) -> bool {
+    let store_fails_since = shared.metrics.condition.store.failing_since();
+    shared.cluster.time.away().is_some()
+        || shared.metrics.space.has_failed
+        || background.archived_log.offloading.standing.fault.is_some()
+        || store_fails_since.is_some_and(|since| now.since(since) >= STORE_FAILS_NS)
 }
 
 /// Checks the next batch of replicas for stalls.
 pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Time) {
     let (replicas, condition) = (&mut shared.groups.replicas, &mut shared.metrics.condition);
+    let snapshot_bytes = shared.turn.write_queue.snapshot_bytes;
+    let files_fail = snapshot_bytes > 0 && shared.metrics.space.has_failed;
     let from = condition.stall_cursor;
     let end = replicas.len().min(from + STALL_CHECKS_MAX);
     condition.stall_cursor = if end == replicas.len() { 0 } else { end };
@@ -93,7 +107,11 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
             replica.stall.check(replica.applied, false, true, now);
             continue;
         }
-        let can_write = match replica.raft.leader() {
+        replica.time.is_checked = shared.cluster.time.may_stamp(replica);
+        let lacks_time = !replica.time.is_checked && replica.raft.role() == Role::Leader;
+        let is_blocked = lacks_time || files_fail && replica.is_crowded(snapshot_bytes);
+        condition.finds_blocked |= is_blocked;
+        let can_write = match replica.raft.leader().filter(|_| !is_blocked) {
             None => false,
             Some(leader) if leader == shared.setup.node => condition.room == SpaceLeft::Enough,
             Some(leader) => (shared.cluster.peers.of_group(replica.group, leader))
@@ -103,6 +121,9 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
             || !replica.waiting.is_empty()
             || !replica.prefetches.is_empty();
         (replica.stall).check(replica.applied, has_work, can_write, now);
+    }
+    if condition.stall_cursor == 0 {
+        condition.is_blocked = std::mem::take(&mut condition.finds_blocked);
     }
 }
 

@@ -31,7 +31,6 @@ const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is m
     `quorate status` names the node to start with --accept-loss";
 const CHOOSE_TIMELINE: &str = "to keep the group's timeline, stop this node, move its folder aside, and replace its disk. To keep this replica's timeline, \
     do that with the other nodes, and start this one with --accept-loss";
-const JOIN_AGAIN: &str = "stop this node, move its folder aside, format a new one with --join and --address, and start it with --lost-disk";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
 /// The time that a new leader gets to apply or repeat a split, before its lack is reported.
 const REPEAT_SPLIT_NS: u64 = 2_000_000_000;
@@ -86,6 +85,7 @@ pub(crate) fn troubles<M: StateMachine>(
     found.extend(of_lead(&shard.cluster.time, &since));
     found.extend(of_store(shard, &since));
     shard.add_file_troubles(&mut found, replicas, &since);
+    shard.add_safety_troubles(&mut found, replicas, now, &since);
     found.extend(of_repairs(shard, &since));
     found.extend(of_encryption(shard));
     found.extend(
@@ -215,7 +215,7 @@ fn of_repairs<M: StateMachine>(
     }
     if let Some((_, reason)) = &shard.disk_loss.comparisons.failure {
         let text = format!(
-            "an accepted loss waits, because the data that it discards cannot be set aside: {reason}"
+            "an accepted loss or a rebuild waits, because the data that it discards cannot be set aside: {reason}"
         );
         found.push(failure(kinds::LOSS_WAITS, text, None, MAKE_ROOM_ASIDE));
     }
@@ -245,15 +245,12 @@ fn of_progress<M: StateMachine>(
     let stalled_at = condition::stalled_since(shard.setup, replica, now)?;
     let slot = *shard.groups.slots.get(&group)?;
     if let Some(at) = shard.disk_loss.comparisons.diverged_at(slot) {
-        let (incident, fix) = match shard.disk_loss.comparisons.is_refounded(slot) {
-            true => (Incident::Refounded { group }, JOIN_AGAIN),
-            false => (Incident::Diverged { group, commit }, CHOOSE_TIMELINE),
-        };
+        let text = Incident::Diverged { group, commit }.to_string();
         return Some(failure(
             kinds::REPLICA_DIVERGED,
-            incident.to_string(),
+            text,
             since(at),
-            fix,
+            CHOOSE_TIMELINE,
         ));
     }
     // A full log also stalls writes, but is reported as a separate trouble.

@@ -1,0 +1,195 @@
+//! What a node knows about the founding of its cluster, which its cores and its object store share.
+//!
+//! Nodes are formatted separately, so two clusters may have the same number, nodes and limits. Only
+//! their founding ids tell them apart. A copy of the data folders has the id of its original, so the
+//! node also remembers that it is a copy, and leaves the original's object store alone.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use net::founding::ExpectedFounding;
+
+/// The facts that a node keeps in its data folder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FoundingRecord {
+    /// The cluster's founding id, or 0 while the node knows none.
+    pub id: u64,
+    /// The format level at which the cluster got its id.
+    pub level: u8,
+    /// True if the id was drawn for this very folder, which may thus begin with an empty log.
+    pub is_founder: bool,
+    /// If the cluster runs on copied folders, the number of the original's object store. Otherwise 0.
+    pub original_store: u64,
+}
+
+/// A callback that makes a record durable, or returns the reason why it cannot.
+pub type SaveFounding = Box<dyn FnMut(FoundingRecord) -> Result<(), String> + Send>;
+
+/// Says whether the node's object store has a history of a cluster with this node's cluster number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StoredHistory {
+    /// The store has none, or the node has no store.
+    #[default]
+    Absent,
+    /// The store has not answered yet.
+    Unknown,
+    /// The store has one, so the cluster was founded before.
+    Present,
+}
+
+#[derive(Default)]
+struct State {
+    record: FoundingRecord,
+    save: Option<SaveFounding>,
+    is_saved: bool,
+    /// The reason why the last attempt to save the record has failed.
+    unsaved: Option<String>,
+    stored_history: StoredHistory,
+    /// The number of the object store that the folder had used before this start, or 0.
+    known_store: u64,
+    /// True if the operator has said that this node's cluster is the real one.
+    is_real: bool,
+    /// The number of cores that have found a copied log, and do not know yet whose it is.
+    doubts: u32,
+}
+
+/// A node's knowledge of its cluster's founding. Clones share it.
+///
+/// The default is that of a new folder, and is kept only in memory.
+#[derive(Clone, Default)]
+pub struct NodeFounding {
+    /// A copy of the record's id, which is read without a lock.
+    id: Arc<AtomicU64>,
+    state: Arc<Mutex<State>>,
+}
+
+impl fmt::Debug for NodeFounding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.record().fmt(f)
+    }
+}
+
+impl NodeFounding {
+    /// Begins with the record of a data folder, if it has one. `known_store` is the number of the object
+    /// store that the folder has used last, or 0.
+    #[must_use]
+    pub fn new(
+        found: Option<FoundingRecord>,
+        known_store: u64,
+        save: Option<SaveFounding>,
+    ) -> Self {
+        let record = found.unwrap_or_default();
+        let state = State {
+            record,
+            is_saved: found.is_some(),
+            save,
+            known_store,
+            ..State::default()
+        };
+        Self {
+            id: Arc::new(record.id.into()),
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the founding id, or 0 while the node knows none.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.id.load(Ordering::Acquire)
+    }
+
+    /// Returns the present record.
+    #[must_use]
+    pub fn record(&self) -> FoundingRecord {
+        self.state().record
+    }
+
+    /// Returns what the clients within this node demand of the nodes that they reach.
+    #[must_use]
+    pub fn expected(&self) -> ExpectedFounding {
+        ExpectedFounding::of_node(Arc::clone(&self.id))
+    }
+
+    /// Records the operator's word that this cluster is the real one, even if its folders are copies.
+    /// Call it before the cores are opened.
+    pub fn take_over(&self) {
+        let state = &mut *self.state();
+        state.is_saved &= std::mem::take(&mut state.record.original_store) == 0;
+        state.is_real = true;
+    }
+
+    /// Returns whether the store with this number may belong to an original of which this cluster is a
+    /// copy.
+    #[must_use]
+    pub fn may_be_of_original(&self, store: u64) -> bool {
+        let state = self.state();
+        let is_doubted = state.doubts > 0 && store == state.known_store;
+        !state.is_real && (is_doubted || store == state.record.original_store)
+    }
+
+    /// Returns what is known about the history in the node's object store.
+    #[must_use]
+    pub fn stored_history(&self) -> StoredHistory {
+        self.state().stored_history
+    }
+
+    /// Records what is known about the history in the node's object store.
+    pub fn set_stored_history(&self, stored_history: StoredHistory) {
+        self.state().stored_history = stored_history;
+    }
+
+    /// Takes a founding id, unless the node has one.
+    pub(crate) fn found(&self, id: u64, level: u8, is_founder: bool) {
+        self.change(|record| {
+            if record.id == 0 {
+                (record.id, record.level, record.is_founder) = (id, level, is_founder);
+            }
+        });
+    }
+
+    /// Counts a core that begins or ends to doubt whether the cluster is a copy.
+    pub(crate) fn doubt(&self, is_doubting: bool) {
+        let doubts = &mut self.state().doubts;
+        *doubts = doubts.saturating_add_signed(if is_doubting { 1 } else { -1 });
+    }
+
+    /// Records that the cluster is a copy of the one that uses `store`, or else the folder's last store.
+    pub(crate) fn note_copy(&self, store: Option<u64>) {
+        let state = self.state();
+        let (store, is_real) = (store.unwrap_or(state.known_store), state.is_real);
+        drop(state);
+        if store != 0 && !is_real {
+            self.change(|record| record.original_store = store);
+        }
+    }
+
+    /// Returns the reason why the record is not durable.
+    pub(crate) fn unsaved(&self) -> Option<String> {
+        self.state().unsaved.clone()
+    }
+
+    /// Saves the record if the folder lacks it.
+    pub(crate) fn save(&self) {
+        self.change(|_| {});
+    }
+
+    /// Changes the record, and saves it if the folder lacks it. A record that cannot be saved still
+    /// protects the running process.
+    fn change(&self, change: impl FnOnce(&mut FoundingRecord)) {
+        let state = &mut *self.state();
+        let before = state.record;
+        change(&mut state.record);
+        if (state.record != before || !state.is_saved)
+            && let Some(save) = &mut state.save
+        {
+            state.unsaved = save(state.record).err();
+            state.is_saved = state.unsaved.is_none();
+        }
+        self.id.store(state.record.id, Ordering::Release);
+    }
+}

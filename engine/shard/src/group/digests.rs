@@ -1,0 +1,157 @@
+//! A replica's recent digests, and what the other replicas had at the same entries.
+//!
+//! Replicas can compare their states only at equal indexes, and no log entry names those. So a
+//! replica takes a *sample* after each entry whose time begins a new period, and once more when its
+//! group has become idle. All replicas thus take the same samples.
+
+use std::collections::VecDeque;
+
+use raft::ids::{EntryId, Index, NodeId, Time};
+use raft::membership::Membership;
+
+/// The length of a period, as a power of two of nanoseconds. That is about two seconds.
+const PERIOD_BITS: u32 = 31;
+/// The factor by which the time between two samples exceeds the time that one takes.
+const PAUSE_FACTOR: u64 = 100;
+/// The number of samples that are kept for replicas that lag.
+const SAMPLES_MAX: usize = 8;
+
+/// The digest of a replica's state after one entry.
+#[derive(Debug)]
+pub(crate) struct Sample {
+    pub(crate) after: EntryId,
+    pub(crate) digest: u128,
+    /// The digests of the other replicas after the same entry.
+    others: Vec<(NodeId, u128)>,
+}
+
+impl Sample {
+    pub(crate) fn is_answered_by(&self, node: NodeId) -> bool {
+        self.others.iter().any(|(other, _)| *other == node)
+    }
+}
+
+/// The result of the latest comparison that has shown anything.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// No difference is known, or a majority of the voters has this replica's digest.
+    #[default]
+    Agreed,
+    /// Since this time the node's digest differs, and neither is known to be that of a majority.
+    Disputed(NodeId, Time),
+    /// Since this time a majority of the voters is known to have another digest.
+    Outvoted(Time),
+}
+
+/// The samples of one replica.
+#[derive(Debug, Default)]
+pub(crate) struct Digests {
+    samples: VecDeque<Sample>,
+    /// The time of the last applied entry that had one.
+    entry_time: u64,
+    /// The least nanoseconds between two samples, which keeps a slow digest from slowing its core.
+    pause_ns: u64,
+    sampled_at: Time,
+    /// The applied index at the last round of comparisons.
+    pub(crate) seen: Index,
+    pub(crate) verdict: Verdict,
+}
+
+impl Digests {
+    /// Returns what remains when the replica gives up its state.
+    pub(crate) fn emptied(&self) -> Self {
+        let verdict = match self.verdict {
+            Verdict::Outvoted(_) => self.verdict,
+            _ => Verdict::Agreed,
+        };
+        Self {
+            verdict,
+            ..Self::default()
+        }
+    }
+
+    /// Records the time of an applied entry, and returns whether a sample is due after it.
+    #[inline]
+    pub(crate) fn applies(&mut self, time: u64) -> bool {
+        // A longer period begins only where the shorter ones do, so slow and fast replicas still meet.
+        let bits = PERIOD_BITS.max(self.pause_ns.max(1).ilog2());
+        time != 0 && (std::mem::replace(&mut self.entry_time, time) ^ time) >> bits != 0
+    }
+
+    /// Returns whether an idle replica may take another sample.
+    pub(crate) fn has_paused(&self, now: Time) -> bool {
+        now.since(self.sampled_at) >= self.pause_ns
+    }
+
+    /// Records a digest whose computation `began` and `ended` at these times.
+    pub(crate) fn sample(&mut self, after: EntryId, digest: u128, began: Time, ended: Time) {
+        (self.sampled_at, self.pause_ns) = (ended, ended.since(began).saturating_mul(PAUSE_FACTOR));
+        // A state that changes without an entry is damaged, and must be compared again.
+        (self.samples).pop_back_if(|last| last.after == after && last.digest != digest);
+        if self.newest().is_none_or(|last| last.after != after) {
+            if self.samples.len() == SAMPLES_MAX {
+                self.samples.pop_front();
+            }
+            self.samples.push_back(Sample {
+                after,
+                digest,
+                others: Vec::new(),
+            });
+        }
+    }
+
+    pub(crate) fn newest(&self) -> Option<&Sample> {
+        self.samples.back()
+    }
+
+    /// Records the digest that the node `from` had after an entry, and judges this replica's. Returns
+    /// the latter, if there is a sample.
+    pub(crate) fn compare(
+        &mut self,
+        from: NodeId,
+        theirs: &Compared,
+        own: NodeId,
+        membership: &Membership,
+        now: Time,
+    ) -> Option<u128> {
+        let sample = (self.samples.iter_mut()).find(|sample| sample.after == theirs.after)?;
+        sample.others.retain(|(node, _)| *node != from);
+        sample.others.push((from, theirs.digest));
+        let has_majority = |digest: u128| {
+            membership.is_majority(|node| match node == own {
+                true => sample.digest == digest,
+                false => sample.others.contains(&(node, digest)),
+            })
+        };
+        self.verdict = match self.verdict {
+            Verdict::Outvoted(_) => self.verdict,
+            _ if has_majority(sample.digest) => Verdict::Agreed,
+            _ if has_majority(theirs.digest) => Verdict::Outvoted(now),
+            Verdict::Agreed if theirs.digest != sample.digest => Verdict::Disputed(from, now),
+            Verdict::Disputed(node, _) if node == from && theirs.digest == sample.digest => {
+                Verdict::Agreed
+            }
+            unchanged => unchanged,
+        };
+        Some(sample.digest)
+    }
+}
+
+/// A digest that a peer reports.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Compared {
+    pub(crate) after: EntryId,
+    pub(crate) digest: u128,
+}
+
+#[test]
+fn a_slow_digest_is_sampled_less_often_at_entries_that_a_fast_one_samples_too() {
+    let sampled = |cost_ns| {
+        let mut digests = Digests::default();
+        digests.sample(EntryId::default(), 0, Time(0), Time(cost_ns));
+        Vec::from_iter((1..1_000).filter(|second| digests.applies(second * 1_000_000_000)))
+    };
+    let (fast, slow) = (sampled(1_000), sampled(1_000_000_000));
+    assert_eq!((fast.len(), slow.len()), (465, 14));
+    assert!(slow.iter().all(|second| fast.contains(second)));
+}

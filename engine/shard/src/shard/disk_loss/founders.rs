@@ -1,0 +1,319 @@
+//! Agrees on the cluster's founding id with the other nodes, and keeps nodes of other foundings out.
+//!
+//! A core sends a *statement* as the first frame of each connection, and again whenever it changes.
+//!
+//! - A node without an id adopts that of a peer.
+//! - The founder with the lowest number draws the id of a new cluster, once all founders have stated
+//!   that they are *blank* (have never taken part in a cluster), and that their object stores have no
+//!   history of it. Until then no founder votes.
+//! - In a cluster from before level 7, the node with the lowest number draws an id once all nodes have
+//!   stated that they have none.
+
+use std::collections::BTreeMap;
+
+use net::connection::End;
+use net::ended::Ended;
+use net::fetch::FetchHead;
+use net::frame::Kind;
+use net::refusal::Refusal;
+use net::transport::{ConnectionId, Outgoing, PeerChange, Transport};
+use raft::config::Damage;
+use raft::ids::{Index, NodeId, Time};
+use raft::levels::{LEVEL_MAX, LEVEL_MIN};
+use raft::state_machine::StateMachine;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::founding::{FoundingRecord, StoredHistory};
+use crate::metrics::incident::Incident;
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::request_kinds::FOUNDING;
+use crate::shard::disk_loss::peer_positions::PeerPositions;
+use crate::shard::shared_state::SharedState;
+use crate::turn::decide;
+
+/// What a core tells its peers about the founding of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Statement {
+    /// Without an id, the record's level is that of the core's groups.
+    record: FoundingRecord,
+    is_blank: bool,
+    /// True if the core is blank, and knows no sign that the cluster was founded before.
+    may_found: bool,
+}
+
+impl Statement {
+    fn encode(&self) -> Outgoing {
+        let record = self.record;
+        let flags = [record.is_founder, self.is_blank, self.may_found].map(u8::from);
+        let head = FetchHead {
+            id: 0,
+            group: u32::from_le_bytes([record.level, flags[0], flags[1], flags[2]]).into(),
+            number: record.id,
+            offset: record.original_store,
+            bytes: 0,
+            kind: FOUNDING,
+        };
+        Outgoing::bare(Kind::FETCH, &head.encode())
+    }
+
+    fn decode(head: &FetchHead) -> Self {
+        let [level, is_founder, is_blank, may_found, ..] = head.group.to_le_bytes();
+        let record = FoundingRecord {
+            id: head.number,
+            level: level.min(LEVEL_MAX),
+            is_founder: is_founder != 0,
+            original_store: head.offset,
+        };
+        Self {
+            record,
+            is_blank: is_blank != 0,
+            may_found: may_found != 0,
+        }
+    }
+
+    /// Returns whether two cores are known to belong to different foundings.
+    fn is_foreign_to(&self, other: &Self) -> bool {
+        // No cluster has data of a lower level than that at which it was founded.
+        let is_older =
+            |one: &Self, founded: &Self| !one.is_blank && one.record.level < founded.record.level;
+        match (self.record.id, other.record.id) {
+            _ if is_planted(Mutant::FoundingUnchecked) => false,
+            (0, 0) => false,
+            (0, _) => is_older(self, other),
+            (_, 0) => is_older(other, self),
+            (own, theirs) => own != theirs,
+        }
+    }
+}
+
+/// One shard's part in the agreement on the founding id.
+#[derive(Debug)]
+pub(crate) struct Founders {
+    /// The last statement on each connection to a peer.
+    statements: BTreeMap<ConnectionId, (NodeId, Statement)>,
+    /// The statement that all connected peers have got.
+    stated: Option<Statement>,
+    /// The id that the core's transport and replicas have got.
+    applied_id: u64,
+    /// The format level at which a new cluster begins.
+    pub(crate) first_level: u8,
+    /// The times of the first and the latest recent contact with a node of another founding.
+    pub(crate) strangers: Option<(Time, Time)>,
+    /// The time at which this node turned out to have founded its cluster a second time.
+    pub(crate) refounded_at: Option<Time>,
+}
+
+impl Default for Founders {
+    fn default() -> Self {
+        Self {
+            statements: BTreeMap::new(),
+            stated: None,
+            applied_id: 0,
+            first_level: LEVEL_MAX,
+            strangers: None,
+            refounded_at: None,
+        }
+    }
+}
+
+fn statement(shared: &SharedState<impl StateMachine>, positions: &PeerPositions) -> Statement {
+    let (node_founding, replicas) = (&shared.cluster.node_founding, &shared.groups.replicas);
+    let (mut record, is_blank) = (node_founding.record(), positions.is_blank());
+    if record.id == 0 {
+        let written = replicas
+            .iter()
+            .filter(|one| one.raft.last_index() > Index(0));
+        let levels = written.map(|one| one.writes);
+        record.level = levels.max().unwrap_or(LEVEL_MAX);
+    }
+    let may_found = is_blank
+        && node_founding.stored_history() == StoredHistory::Absent
+        && replicas.iter().all(|one| one.raft.damage() == Damage::None);
+    Statement {
+        record,
+        is_blank,
+        may_found,
+    }
+}
+
+/// Sends this core's statement on a new connection, before anything else.
+pub(crate) fn greet(
+    shared: &SharedState<impl StateMachine>,
+    positions: &PeerPositions,
+    transport: &mut dyn Transport,
+    connection: ConnectionId,
+) {
+    // A new connection refuses a frame only if it is closed already.
+    let _ = transport.send(connection, statement(shared, positions).encode());
+}
+
+impl Founders {
+    /// Records a peer's statement, and adopts what this node lacks.
+    pub(super) fn receive(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        positions: &PeerPositions,
+        connection: ConnectionId,
+        head: &FetchHead,
+    ) {
+        let Some(peer) = shared.cluster.peers.by_connection(connection) else {
+            return;
+        };
+        let (node, theirs) = (peer.node, Statement::decode(head));
+        self.statements.insert(connection, (node, theirs));
+        let (own, record) = (statement(shared, positions), theirs.record);
+        if !own.is_foreign_to(&theirs) && !shared.groups.replicas.is_empty() {
+            let node_founding = &shared.cluster.node_founding;
+            let is_founder = own.may_found && theirs.is_blank && record.is_founder;
+            if record.id != 0 {
+                node_founding.found(record.id, record.level, is_founder);
+            }
+            if record.original_store != 0 && positions.is_filled_by_peers() {
+                node_founding.note_copy(Some(record.original_store));
+            }
+        }
+    }
+
+    /// Draws an id if that is due, acts on any change of this node's record, and drops the peers of
+    /// other foundings.
+    pub(super) fn advance(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        positions: &mut PeerPositions,
+        transport: &mut dyn Transport,
+        now: Time,
+    ) {
+        let peers = &mut shared.cluster.peers;
+        (self.statements).retain(|connection, _| peers.by_connection(*connection).is_some());
+        self.draw(shared, positions, now);
+        self.apply(shared, transport);
+        positions.is_founder =
+            self.applied_id != 0 && shared.cluster.node_founding.record().is_founder;
+        let own = statement(shared, positions);
+        if self.stated.replace(own) != Some(own) {
+            for connection in shared.cluster.peers.iter().filter_map(|it| it.connection) {
+                if transport.send(connection, own.encode()).is_err() {
+                    self.stated = None;
+                }
+            }
+        }
+        let is_foreign = |_: &ConnectionId, it: &mut (NodeId, Statement)| own.is_foreign_to(&it.1);
+        for (connection, _) in Vec::from_iter(self.statements.extract_if(.., is_foreign)) {
+            if let Some(peer) = shared.cluster.peers.by_connection(connection) {
+                peer.closed();
+            }
+            // The peer draws the same conclusion from this core's statement, so that must get out.
+            transport.flush();
+            transport.close(connection);
+            self.note_stranger(now);
+            self.withdraw_if_alone(shared, positions, now);
+        }
+    }
+
+    /// Passes the founding id to the transport, and raises the groups to the founding's level.
+    pub(super) fn apply(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        transport: &mut dyn Transport,
+    ) {
+        let node_founding = &shared.cluster.node_founding;
+        if self.applied_id == node_founding.id() {
+            return;
+        }
+        let record = node_founding.record();
+        self.applied_id = record.id;
+        if !is_planted(Mutant::FoundingUnchecked) {
+            transport.change_peers(PeerChange::Founded(record.id));
+        }
+        (shared.groups.replicas.iter_mut()).for_each(|one| one.reach(record.level));
+    }
+
+    /// Returns the nodes whose word a founding, or the first id of an older cluster, still needs.
+    pub(crate) fn awaited(&self, nodes: &[NodeId], own: NodeId, is_new: bool) -> Vec<NodeId> {
+        let has_agreed = |node: NodeId| {
+            let mut statements = self.statements.values();
+            statements.any(|(from, it)| *from == node && (it.may_found || !is_new))
+        };
+        let nodes = nodes.iter().copied();
+        Vec::from_iter(nodes.filter(|node| *node != own && !has_agreed(*node)))
+    }
+
+    fn draw(&self, shared: &SharedState<impl StateMachine>, positions: &PeerPositions, now: Time) {
+        let (setup, node_founding) = (&shared.setup, &shared.cluster.node_founding);
+        let first = shared.groups.replicas.first();
+        let Some(first) = first.filter(|_| setup.core == 0 && node_founding.id() == 0) else {
+            return;
+        };
+        let (own, membership) = (statement(shared, positions), first.known_membership());
+        let mut nodes = Vec::from_iter(membership.members().iter().map(|member| member.node));
+        let is_due = match own.is_blank {
+            true => own.may_found && self.statements.values().all(|(_, it)| it.is_blank),
+            false => {
+                nodes.extend(&setup.nodes);
+                // During a change of members, two nodes could each take themselves for the lowest.
+                first.known_leader().is_some() && !membership.is_joint()
+            }
+        };
+        if is_due
+            && nodes.iter().min() == Some(&setup.node)
+            && self.awaited(&nodes, setup.node, own.is_blank).is_empty()
+        {
+            let id = xxh3_64_with_seed(&now.0.to_le_bytes(), setup.seed).max(1);
+            let level = [LEVEL_MIN, self.first_level][usize::from(own.is_blank)];
+            node_founding.found(id, level, own.is_blank);
+        }
+    }
+
+    /// Takes note of a handshake that has failed because the other node belongs to another founding.
+    pub(super) fn connection_ended(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        positions: &mut PeerPositions,
+        ended: &Ended,
+        now: Time,
+    ) {
+        match (ended.why, ended.dialled) {
+            (End::Refused(Refusal::OtherFounding), Some(_)) => self.note_stranger(now),
+            (End::Told(Refusal::OtherFounding), _) => {
+                self.note_stranger(now);
+                self.withdraw_if_alone(shared, positions, now);
+            }
+            // A node of the previous level knows no ids. It cannot belong to a founding of this process.
+            (End::Refused(Refusal::UnknownVersion { min, .. }), None)
+                if min == u16::from(LEVEL_MAX) && positions.began_blank() =>
+            {
+                self.withdraw_if_alone(shared, positions, now);
+            }
+            _ => {}
+        }
+    }
+
+    fn note_stranger(&mut self, now: Time) {
+        self.strangers.get_or_insert((now, now)).1 = now;
+    }
+
+    /// Stops the groups that this node has founded alone, because a node of another founding takes it
+    /// for a member. That happens if a cluster has grown from one node, which is then formatted again.
+    fn withdraw_if_alone(
+        &mut self,
+        shared: &mut SharedState<impl StateMachine>,
+        positions: &mut PeerPositions,
+        now: Time,
+    ) {
+        let own = shared.setup.node;
+        let is_alone = shared.groups.replicas.iter().all(|one| {
+            let membership = one.raft.membership();
+            membership.generation() == 1 && matches!(membership.members(), [it] if it.node == own)
+        });
+        if !is_alone || shared.groups.replicas.is_empty() || self.refounded_at.is_some() {
+            return;
+        }
+        self.refounded_at = Some(now);
+        positions.is_withdrawn = true;
+        shared.metrics.report(Incident::Refounded);
+        for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
+            replica.raft.withdraw(now);
+            decide::carry(replica, slot, &mut shared.turn, now);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Tests that running replicas notice a state that differs, and that the majority's state survives.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use net::request::Status;
+use raft::ids::GroupId;
+use wal::device::memory::Crash;
+
+use crate::accepted_loss::troubles;
+use crate::world::{SECOND, World, WorldOptions};
+
+fn flip(world: &World, node: u32, bits: u128) {
+    let machine = world.shard(node).machine_of(GroupId(0));
+    machine.expect("it is there").flipped.set(bits);
+}
+
+fn has_diverged(world: &World, node: u32) -> bool {
+    troubles(world, node).contains(&"replica_diverged".to_owned())
+}
+
+/// Starts three nodes with two groups and some payloads. Returns the world and the leader of group 0.
+fn filled(chapter: usize) -> (World, u32) {
+    let mut options = WorldOptions::default();
+    (options.chapter, options.retention.snapshot_bytes) = (chapter, 2_000);
+    let mut world = World::with(3, 2, options);
+    for number in 0..40 {
+        world.add(number % 2, &[number as u8; 100]);
+    }
+    world.run_for(5 * SECOND);
+    let leader = world.elect();
+    (world, leader)
+}
+
+#[test]
+fn an_outvoted_replica_stops_is_set_aside_and_is_rebuilt() {
+    for (chapter, is_leader, is_busy) in [
+        (0, true, false),
+        (0, false, false),
+        (4, true, true),
+        (4, false, true),
+        (4, true, false),
+    ] {
+        let (mut world, leader) = filled(chapter);
+        let odd = if is_leader { leader } else { 1 + leader % 3 };
+        let copies = Arc::new(AtomicU32::new(0));
+        let counted = Arc::clone(&copies);
+        world.shard_mut(odd).set_aside_with(Box::new(move || {
+            // The first attempt fails, as on a full disk.
+            match counted.fetch_add(1, Ordering::Relaxed) {
+                0 => Err("the disk is full".to_owned()),
+                _ => Ok(()),
+            }
+        }));
+        flip(&world, odd, 1);
+        let end = world.now() + 4 * SECOND;
+        while !has_diverged(&world, odd) {
+            assert!(world.now() < end, "nobody compares");
+            if is_busy {
+                world.request(leader, 0, crate::tally::ADD, b"more", false);
+            }
+            world.run_for(SECOND / 5);
+        }
+        world.run_for(3 * SECOND);
+        assert!(
+            world.shard(odd).log_of(GroupId(0)).is_some(),
+            "nothing is discarded yet"
+        );
+        assert_ne!(world.look(odd, 0, true).map(|it| it.0), Some(Status::Ok));
+        let other = 1 + odd % 3;
+        assert!(!has_diverged(&world, other));
+        assert!(
+            world
+                .shard(other)
+                .leader_of(GroupId(0))
+                .is_some_and(|it| it.0 != odd)
+        );
+        let before = world.payloads(other, 0);
+        world.run_for(15 * SECOND);
+        assert_eq!(troubles(&world, odd), [""; 0]);
+        assert_eq!(copies.load(Ordering::Relaxed), 2);
+        assert_eq!(world.settle(0), before);
+        // The rebuilt replica counts again.
+        world.kill(other, Crash::Everything);
+        world.add(0, b"after");
+    }
+}
+
+#[test]
+fn a_difference_without_a_majority_is_reported_until_a_third_replica_decides() {
+    let (mut world, leader) = filled(0);
+    let (odd, absent) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    world.kill(absent, Crash::Everything);
+    world.add(0, b"without the third");
+    flip(&world, odd, 1);
+    world.run_for(5 * SECOND);
+    assert!(has_diverged(&world, leader) && has_diverged(&world, odd));
+    world.start(absent);
+    world.run_for(10 * SECOND);
+    assert!((1..=3).all(|node| !has_diverged(&world, node)));
+    assert_eq!(world.settle(0).len(), 21);
+}
+
+#[test]
+fn three_different_states_are_all_reported_and_none_is_discarded() {
+    let (mut world, _) = filled(0);
+    (1..=3).for_each(|node| flip(&world, node, node.into()));
+    world.run_for(10 * SECOND);
+    assert!((1..=3).all(|node| has_diverged(&world, node) && world.payloads(node, 0).len() == 20));
+}

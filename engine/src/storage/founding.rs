@@ -1,0 +1,104 @@
+//! The file `founding` in a data folder, which says whose data the folder holds.
+//!
+//! It names the state machine and the cluster's founding id, and is written at the first start. A
+//! folder that has lost the file gets the id from its peers.
+
+use std::path::Path;
+
+use shard::founding::{FoundingRecord, NodeFounding};
+
+use crate::config::error::EngineError;
+use crate::config::files::replace_file;
+use crate::storage::folder::{guarded, noted, read_description, unguarded};
+use crate::storage::known_store::KnownStore;
+
+const NAME: &str = "founding";
+
+fn encode(machine: &str, record: FoundingRecord) -> String {
+    let FoundingRecord {
+        id,
+        level,
+        is_founder,
+        original_store,
+    } = record;
+    guarded(format!(
+        "id {id}\nlevel {level}\nfounder {is_founder}\noriginal-store {original_store}\nmachine {machine}\n"
+    ))
+}
+
+fn decode(body: &str) -> Option<(String, FoundingRecord)> {
+    let record = FoundingRecord {
+        id: noted(body, "id ")?,
+        level: noted(body, "level ")?,
+        is_founder: noted(body, "founder ")?,
+        original_store: noted(body, "original-store ")?,
+    };
+    Some((noted(body, "machine ")?, record))
+}
+
+/// Returns the folder's record, or `None` if it has none.
+///
+/// # Errors
+/// Fails if the record is damaged, or names another state machine.
+pub(crate) fn read(dir: &Path, machine: &str) -> Result<Option<FoundingRecord>, EngineError> {
+    let path = dir.join(NAME);
+    if !path
+        .try_exists()
+        .map_err(EngineError::file("open", &path))?
+    {
+        return Ok(None);
+    }
+    let text = read_description(&path)?;
+    match decode(unguarded(&path, &text)?) {
+        Some((found, record)) if found == machine => Ok(Some(record)),
+        Some((found, _)) => Err(EngineError::WrongMachine {
+            dir: dir.to_owned(),
+            found,
+            asked: machine.to_owned(),
+        }),
+        None => Err(EngineError::FolderMalformed { path }),
+    }
+}
+
+/// Returns what the node of a folder knows of its founding. The folder must be locked before any of
+/// that changes.
+///
+/// # Errors
+/// Returns the errors of [`read`].
+pub(crate) fn open(dir: &Path, machine: &'static str) -> Result<NodeFounding, EngineError> {
+    let (record, folder) = (read(dir, machine)?, dir.to_owned());
+    let save = move |record| {
+        let saved = replace_file(&folder, NAME, &encode(machine, record));
+        saved.map_err(|error| match std::error::Error::source(&error) {
+            Some(cause) => format!("{error}: {cause}"),
+            None => error.to_string(),
+        })
+    };
+    Ok(NodeFounding::new(
+        record,
+        KnownStore::last_number(dir),
+        Some(Box::new(save)),
+    ))
+}
+
+#[test]
+fn a_record_is_read_back_only_whole_and_by_its_own_state_machine() {
+    let dir = tempfile::tempdir().unwrap();
+    let record = FoundingRecord {
+        id: u64::MAX,
+        level: 7,
+        is_founder: true,
+        original_store: 9,
+    };
+    let (path, text) = (dir.path().join(NAME), encode("ledger", record));
+    std::fs::write(&path, &text).unwrap();
+    assert_eq!(read(dir.path(), "ledger").unwrap(), Some(record));
+    let refusal = read(dir.path(), "counter");
+    assert!(matches!(refusal, Err(EngineError::WrongMachine { .. })));
+    for at in 0..text.len() {
+        let mut bytes = text.clone().into_bytes();
+        bytes[at] ^= 1;
+        std::fs::write(&path, bytes).unwrap();
+        assert!(read(dir.path(), "ledger").is_err(), "byte {at}");
+    }
+}

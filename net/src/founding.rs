@@ -1,0 +1,47 @@
+//! The founding id, which tells apart two clusters that have the same number.
+//!
+//! The founders of a cluster agree on a random id before they elect a leader. The value 0 stands for
+//! an id that is not known, and matches every other.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::refusal::Refusal;
+
+/// Fails if two sides are known to belong to different foundings.
+pub(crate) const fn compare(own: u64, other: u64) -> Result<(), Refusal> {
+    match own == 0 || other == 0 || own == other {
+        true => Ok(()),
+        false => Err(Refusal::OtherFounding),
+    }
+}
+
+/// The founding id that the connections of a client demand of the nodes. Clones share it.
+///
+/// By default a client learns the id from the first node that it reaches, and nodes of other
+/// foundings refuse it from then on.
+#[derive(Clone, Debug, Default)]
+pub struct ExpectedFounding {
+    id: Arc<AtomicU64>,
+    is_of_node: bool,
+}
+
+impl ExpectedFounding {
+    /// Demands the id that a node keeps in `id`, for the clients within that node.
+    #[must_use]
+    pub const fn of_node(id: Arc<AtomicU64>) -> Self {
+        let is_of_node = true;
+        Self { id, is_of_node }
+    }
+
+    pub(crate) fn get(&self) -> u64 {
+        self.id.load(Ordering::Relaxed)
+    }
+
+    /// Records the id of a node that has accepted the client.
+    pub(crate) fn learn(&self, id: u64) {
+        if id != 0 && !self.is_of_node {
+            self.id.store(id, Ordering::Relaxed);
+        }
+    }
+}

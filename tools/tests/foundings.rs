@@ -1,0 +1,111 @@
+//! Tests on real processes that the histories of two foundings, a copy and its original, or two state
+//! machines never mix.
+
+use std::fs;
+
+use crate::cluster::Cluster;
+use crate::processes::{copy, create_accounts, create_transfers, credits, transfers, until};
+use crate::shell::trouble;
+
+fn paid(nodes: u32, flags: &str, count: u128) -> Cluster {
+    let cluster = Cluster::of(nodes).flags(flags).started();
+    let mut client = cluster.client(1);
+    create_accounts(&mut client);
+    create_transfers(&mut client, &transfers(1, count));
+    cluster.remote().await_health();
+    cluster
+}
+
+fn await_trouble(cluster: &Cluster, kind: &str, words: &str) {
+    (cluster.remote()).status_when(|status| trouble(status, kind, words).is_some());
+}
+
+#[test]
+fn a_node_at_the_address_of_another_clusters_node_is_refused() {
+    let (mut one, mut other) = (paid(3, "", 25), paid(3, "", 3));
+    let mut client = one.client(2);
+    let paid_once = credits(&mut client);
+    let others_credits = credits(&mut other.client(2));
+    one.kill(2);
+    let mut log = other.start(2, &format!("--listen {}", one.address(2)));
+    log.says("another cluster with the same number");
+    create_transfers(&mut client, &transfers(26, 25));
+    assert!(credits(&mut client) > paid_once);
+    other.start(2, "");
+    other.kill(0);
+    assert_eq!(credits(&mut other.client(3)), others_credits);
+}
+
+#[test]
+fn a_founder_whose_store_has_a_history_does_not_begin_again() {
+    let mut cluster = paid(1, "", 1);
+    cluster.start(0, "--cold @store");
+    until("a backup", || {
+        cluster.local().succeeds("backup verify --cold @store")
+    });
+    cluster.kill(0);
+    cluster.format(0);
+    cluster.start(0, "--cold @store");
+    await_trouble(&cluster, "not_founded", "has a history of this cluster");
+    assert_eq!(cluster.group(0)["term"], 0);
+    cluster.start(0, "--cold @empty");
+    cluster.remote().await_health();
+}
+
+#[test]
+fn a_copy_writes_to_the_originals_store_only_when_it_takes_over() {
+    let mut cluster = paid(1, "--cold @store", 1);
+    until("the store is known", || {
+        fs::read_to_string(cluster.path("node-1/cold-store")).is_ok_and(|it| it.contains("origin"))
+    });
+    cluster.stop(&[0]);
+    fs::rename(cluster.path("node-1"), cluster.path("original")).expect("it is ours");
+    copy(cluster.path("original"), cluster.path("node-1"));
+    let objects = |cluster: &Cluster| crate::processes::files_below(&cluster.path("store"));
+    let before = objects(&cluster);
+    // The second start finds a folder that looks like an original.
+    for id in [2, 3] {
+        cluster.start(0, "");
+        create_transfers(&mut cluster.client(id), &transfers(id, 1));
+        await_trouble(&cluster, "store_fails", "--take-over");
+    }
+    assert_eq!(objects(&cluster), before);
+    cluster.start(0, "--take-over");
+    until("an upload", || objects(&cluster).len() > before.len());
+    cluster.start(0, "");
+    cluster.remote().await_health();
+}
+
+#[test]
+fn the_folder_of_another_state_machine_is_left_alone() {
+    use engine::{Admission, Command, Node, Options, Refusal, StateMachine};
+
+    struct Idle;
+    impl StateMachine for Idle {
+        fn admit(&self, _: u8, _: &[u8]) -> Result<Admission, Refusal> {
+            Ok(Admission::Write)
+        }
+        fn apply(&mut self, _: Command<'_>, _: &mut Vec<u8>) {}
+        fn query(&self, _: u8, _: &[u8], _: &mut Vec<u8>) {}
+        fn digest(&self) -> u128 {
+            0
+        }
+    }
+
+    let cluster = Cluster::of(1).formatted();
+    let options = Options {
+        io: engine::config::Io::Threads,
+        ..Options::default()
+    };
+    let node = Node::start(&cluster.path("node-1"), &options, |_, _| Idle).expect("it starts");
+    let written = cluster.client(1).request(engine::GroupId(0), 1, vec![1]);
+    written.expect("it is applied");
+    node.stop().expect("it stops");
+    let files = || {
+        let paths = crate::processes::files_below(&cluster.path("node-1/core-000"));
+        Vec::from_iter(paths.iter().map(|path| fs::read(path).expect("it is ours")))
+    };
+    let before = files();
+    (cluster.local()).refused("start --data-dir @node-1", &["E3006", "`unnamed`"]);
+    assert!(files() == before);
+}
