@@ -168,6 +168,20 @@ fn the_payer_reports_a_restored_payee() {
     until("the dismissed report ends", || !went_back(&bank));
 }
 
+#[test]
+fn reconcile_does_not_book_a_loss_that_was_dismissed() {
+    let mut bank = Bank::open(Plan::SMALL, &TWO_REGIONS, &[]);
+    add_suspense_account(&mut bank);
+    back_up(&mut bank, DE);
+    pay_and_find(&mut bank, 1..4);
+    restore(&mut bank, DE);
+    until("it is reported", || reports(&bank, US, "region_went_back"));
+    bank.document(US, "payments transactions --dismiss=49");
+    let printed = reconcile(&bank, &[], 0);
+    assert_eq!(printed.matches("settled by hand").count(), 3, "{printed}");
+    assert_eq!(balance(&mut bank, US, 9).debits_posted, 0);
+}
+
 /// Pauses a region and sends a payment from `de` that needs it. Returns once the region `reserving`
 /// has reserved its part.
 fn hold(bank: &mut Bank, payment: &[Transfer], paused: usize, reserving: usize) -> Caller {

@@ -12,17 +12,21 @@
 //!   describes a log that has diverged from the stored one.
 //! - Another node can request an immediate restore point by writing a barrier to group 0.
 //! - The maker removes no old objects from the store until it has stored a restore point of its own.
+//! - It scrubs the backup, and publishes no restore point that it knows to depend on a lost object.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each restore point is correct by itself.
 
 mod barrier_writer;
+mod damage;
 mod holdings;
+mod object;
 mod pace;
 mod publisher;
 mod report;
+mod scrub;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::rc::Rc;
 
@@ -33,9 +37,9 @@ use raft::ownership::Split;
 use transaction::Ask;
 
 use self::barrier_writer::BarrierWriter;
+use self::damage::Damage;
 use self::holdings::Summary;
 pub use self::report::{Obstacle, Report};
-use crate::catalog::group::GroupObjects;
 use crate::catalog::newest_moment;
 use crate::error::ObjectError;
 use crate::moment::{Moment, Source, StoredMoment};
@@ -68,7 +72,7 @@ pub struct Settings {
     pub state_every: u64,
     /// The retention of restore points.
     pub policy: Policy,
-    /// The nanoseconds between two removals of old restore points, and two checks of the newest.
+    /// The nanoseconds between two removals of old restore points, which is also the period of the scrub.
     pub thin_every: u64,
 }
 
@@ -114,8 +118,9 @@ struct MakerState<'a> {
     summaries: Vec<Cell<Option<Summary>>>,
     /// For each group, the index of the newest barrier that requested a snapshot.
     snapshots_at: Vec<Cell<u64>>,
-    /// For each group, true if the store has lost one of its objects and no new snapshot was requested yet.
-    are_broken: Vec<Cell<bool>>,
+    damage: Damage,
+    /// The highest format level that a group has reported.
+    level: Cell<u64>,
     report: &'a RefCell<Report>,
     on_report: &'a dyn Fn(&Report),
 }
@@ -163,7 +168,8 @@ async fn make_until_split(
         published: Cell::new(None),
         summaries: vec![Cell::new(None); count],
         snapshots_at: vec![Cell::new(0); count],
-        are_broken: vec![Cell::new(false); count],
+        damage: Damage::default(),
+        level: Cell::new(0),
         report,
         on_report,
     };
@@ -173,7 +179,7 @@ async fn make_until_split(
         store.pause(settings.every.min(2 * SECOND)).await;
     }
     let leaps = LeapWatch::after(shared.report.borrow().newest, store.now());
-    let maintenance = or(tend(&shared), check(&shared));
+    let maintenance = or(tend(&shared), or(scrub::run(&shared), damage::run(&shared)));
     // The publisher is polled after the barrier writer, so it sees a new draft in the same poll.
     or(barrier_writer.run(), async {
         match or(publisher::run(&shared, leaps), maintenance).await {}
@@ -230,29 +236,4 @@ async fn retain(shared: &MakerState<'_>, own: u64) -> Result<(), ObjectError> {
         extend_longest(store, seconds).await?;
     }
     thin_moments(store, policy).await
-}
-
-async fn check(shared: &MakerState<'_>) -> Infallible {
-    loop {
-        // The publisher reports a store that fails, and the next pass checks again.
-        let _ = find_broken_groups(shared).await;
-        shared.store.pause(shared.settings.thin_every).await;
-    }
-}
-
-/// Finds the groups for which the newest restore point lacks an object. Without this check, an idle
-/// group would never replace a lost segment or block, because the publisher reads only the manifests
-/// and the snapshots' tables of blocks.
-async fn find_broken_groups(shared: &MakerState<'_>) -> Result<(), ObjectError> {
-    let (store, lost) = (&shared.store, BTreeSet::new());
-    let Some(time) = newest_moment(store, u64::MAX).await? else {
-        return Ok(());
-    };
-    let restore_point = StoredMoment::get(store, time).await?;
-    let cluster = shared.settings.source.cluster;
-    for ((group, barrier), is_broken) in (0..).zip(restore_point.marks()).zip(&shared.are_broken) {
-        let mut objects = GroupObjects::new(store, &lost, group);
-        is_broken.set(objects.is_broken(cluster, barrier, time).await?);
-    }
-    Ok(())
 }

@@ -17,6 +17,7 @@
 
 mod ages;
 mod locks;
+mod losses;
 mod restore_points;
 mod stored_snapshots;
 
@@ -27,6 +28,8 @@ use cold::store::{Outcome, Task};
 use self::ages::Ages;
 pub(crate) use self::ages::LeapWatch;
 pub(crate) use self::locks::extend_longest;
+pub(crate) use self::losses::record_loss;
+use self::losses::recorded_losses;
 pub use self::restore_points::thin_moments;
 pub use self::stored_snapshots::thin_group;
 pub(crate) use self::stored_snapshots::thin_group_with_grace;

@@ -1,7 +1,8 @@
 //! Uploads a leader's snapshot file and chapters (immutable files of past transfers) as a stored
 //! snapshot.
 //!
-//! - A chapter that the newest stored snapshot has is not read again, unless the store has lost it.
+//! - A chapter that the newest stored snapshot has is read back from the store, and is uploaded again only
+//!   if it is lost there. So a new stored snapshot inherits no damage.
 //! - Only a few blocks are in memory at a time.
 //! - Every file that is read must match the hash in the node's manifest. A chapter is checked before
 //!   it is stored, because a damaged copy would hide an intact one that the store has.
@@ -135,6 +136,8 @@ pub(crate) async fn store_state(
         Owner::Snapshot(_) => state.snapshot = file,
     })
     .await?;
+    // This comes last, so that an attempt which fails earlier downloads nothing.
+    replace_damaged(store, files, manifest, &shared, new).await?;
     shared.extend(new.clone());
     state.chapters = shared.into_values().collect();
     if let Policy::Lock(period) = policy {
@@ -142,6 +145,42 @@ pub(crate) async fn store_state(
     }
     state.put(store).await?;
     Ok(lock_state(store, state.name(), policy).await?)
+}
+
+/// Reads the `shared` chapters back from the store. It stores the damaged ones again, and adds them to `new`.
+async fn replace_damaged(
+    store: &Store,
+    files: &Files,
+    manifest: &Manifest,
+    shared: &BTreeMap<u64, File>,
+    new: &mut BTreeMap<u64, File>,
+) -> Result<(), UploadError> {
+    let mut damaged = Vec::new();
+    for (name, id) in manifest
+        .files()
+        .filter(|(name, _)| name.kind == FileKind::Chapter)
+    {
+        for block in shared
+            .get(&name.number)
+            .into_iter()
+            .flat_map(|file| &file.blocks)
+        {
+            match block.get(store, name.group, owner_of(name)).await {
+                Err(error) if error.is_loss() => {
+                    damaged.push((name, id));
+                    break;
+                }
+                Err(error) if !error.is_of_keys() => return Err(error.into()),
+                _ => {}
+            }
+        }
+    }
+    store_files(store, files, &damaged, |owner, file| {
+        if let Owner::Chapter(number) = owner {
+            new.insert(number, file);
+        }
+    })
+    .await
 }
 
 /// Returns the chapters of a stored snapshot by number, and the end of their locks.

@@ -3,6 +3,7 @@
 mod cluster;
 mod cost;
 mod keeping;
+mod scrub;
 
 use backup::maker::Obstacle;
 use backup::moment::StoredMoment;

@@ -354,6 +354,40 @@ fn a_state_stores_only_the_chapters_that_the_store_lacks_and_never_a_damaged_fil
 }
 
 #[test]
+fn a_new_state_inherits_no_chapter_that_the_store_has_damaged() {
+    let mut leader = Leader::new(Memory::new(), Policy::Keep, 0);
+    leader.request_snapshot(10, 3);
+    assert!(leader.is_state_stored());
+    let damaged = leader.names(&name::chapters_of(0)).remove(1);
+    (leader.uploader.objects()).damage(&damaged, |bytes| *bytes.last_mut().unwrap() ^= 1);
+    leader.request_snapshot(20, 3);
+    assert!(leader.is_state_stored());
+    assert_eq!(
+        leader.read,
+        [snapshot_name(0, Index(20)), chapter_name(0, 1)]
+    );
+    leader.with_store(async |store| {
+        for state in state::list(store, 0).await.unwrap() {
+            let stored = StoredState::get(store, state).await.unwrap();
+            for (owner, block) in stored.archive().blocks() {
+                block.get(store, 0, owner).await.unwrap();
+            }
+        }
+    });
+}
+
+#[test]
+fn merges_continue_after_a_damaged_segment() {
+    let mut leader = Leader::new(Memory::new(), Policy::Keep, 2 << 20);
+    (1..=12).for_each(|index| assert!(leader.upload(segment(index, index))));
+    let damaged = leader.names(&cold::name::segments_of(0)).remove(1);
+    (leader.uploader.objects()).damage(&damaged, |bytes| bytes[99] ^= 1);
+    leader.run_maintenance();
+    assert_eq!(leader.stored_log(), [(1, 1), (2, 2), (3, 12)]);
+    assert_eq!(leader.uploader.counts().chores, 1);
+}
+
+#[test]
 fn a_chapter_that_the_disk_has_damaged_does_not_hide_the_stores_copy() {
     for bytes in [9, BLOCK_BYTES + 9] {
         let mut leader = Leader::new(Memory::new(), Policy::Keep, 0);

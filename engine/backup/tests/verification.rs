@@ -51,7 +51,7 @@ fn damage_to_any_object_is_found_with_and_without_keys() {
 #[test]
 fn damage_is_found_in_every_kind_of_object_that_the_table_has_verified() {
     let verified = TABLE.iter();
-    for row in verified.filter(|row| matches!(row.check, Check::Verify | Check::Scrub)) {
+    for row in verified.filter(|row| row.check == Check::Scrub) {
         let mut fixture = encrypted();
         let volume =
             async |store: &_| old_history::put(store, (0, u64::MAX), b"index", Policy::Keep).await;

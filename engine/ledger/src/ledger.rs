@@ -357,9 +357,7 @@ impl Ledger {
             }
             Write::AcceptLoss(records) => self.accept_loss(records, command.index),
             Write::MarkPartnerPayments(_) if !self.books.features.safe_retries => {}
-            Write::MarkPartnerPayments(all) => all
-                .iter()
-                .for_each(|one| self.books.partners.set_status(one)),
+            Write::MarkPartnerPayments(all) => self.books.partners.mark(all, self.books.features),
             Write::CloseTime(_) => {
                 // Advance the clock past every timestamp that the caller has seen, and reply with
                 // the new time.

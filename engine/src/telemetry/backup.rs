@@ -1,4 +1,5 @@
-//! The age of the backup, as one node knows it, and the trouble that it reports if the age is high.
+//! The age of the backup, as one node knows it, and the trouble that it reports if the backup is old
+//! or damaged.
 //!
 //! The node that creates the restore points measures the age. The other nodes copy the age from that
 //! node's status, and let it grow with time while that node is unreachable. So every node knows the
@@ -24,6 +25,11 @@ const FAILURE_FACTOR: u64 = 6;
 /// The cause that is reported for a late backup when no other is known.
 const SLOW: &str = "the store is slow";
 
+/// The remedies for damage that affects the newest restore point, and for damage to older objects.
+const AWAIT_SNAPSHOT: &str =
+    "wait for the new snapshot that the cluster is storing; if this lasts, check the store";
+const PUT_BACK: &str = "`quorate backup verify` lists the times that can be restored; put the objects back from a replica of the store, or give the cluster a new store";
+
 /// A handle to a node's knowledge of the backup. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct BackupAge(Arc<Mutex<Known>>);
@@ -41,6 +47,10 @@ struct Known {
     is_maker: bool,
     /// The name and the description of the reason why the next restore point is awaited.
     cause: Option<(String, String)>,
+    /// The description of the objects that the scrub has found lost.
+    damage: Option<String>,
+    /// True while that damage keeps the newest restore point from being restored.
+    is_broken: bool,
     stop: Stop,
     /// True if this node's store lacks a restore point that the leader has stored in its own.
     lacks_restore_point: bool,
@@ -70,6 +80,8 @@ impl BackupAge {
             newest: None,
             is_maker: false,
             cause: None,
+            damage: None,
+            is_broken: false,
             stop: Stop::NotRequested,
             lacks_restore_point: false,
             unrebuilt: BTreeMap::new(),
@@ -86,6 +98,7 @@ impl BackupAge {
         if let Some(age) = report.age(now.0) {
             let complete_at = i128::from(now.0) - i128::from(age);
             known.complete_at = match (known.newest, report.is_inherited()) {
+                _ if report.is_broken() => complete_at,
                 (None, false) => complete_at,
                 (None, true) => known.complete_at.min(complete_at),
                 (Some(_), false) => known.complete_at.max(complete_at),
@@ -96,6 +109,7 @@ impl BackupAge {
             known.newest = report.newest;
         }
         (known.is_maker, known.cause) = (true, report.obstacle().map(cause_of));
+        (known.damage, known.is_broken) = (damage_of(report), report.is_broken());
     }
 
     /// Records why this node cannot begin to create restore points.
@@ -129,6 +143,7 @@ impl BackupAge {
                         (i128::from(now.0) - i128::from(age), newest);
                 }
                 let text = |name: &str| reported[name].as_str().map(str::to_owned);
+                (known.damage, known.is_broken) = (text("damage"), reported["is_broken"] == true);
                 text("waits_for").zip(text("cause"))
             }
         };
@@ -188,9 +203,13 @@ impl BackupAge {
         }
     }
 
-    /// Returns the reason why the final restore point is missing, if the node has waited for it in vain.
+    /// Returns the reason why the final restore point is missing, if the node has waited for it in vain or it
+    /// cannot be restored.
     pub(crate) fn cause_of_lack(&self) -> Option<String> {
         let known = self.known();
+        if known.is_broken && known.stop != Stop::NotRequested {
+            return Some(known.breakage().to_owned());
+        }
         let cause = known.cause.as_ref().map_or(SLOW, |(_, cause)| cause);
         matches!(known.stop, Stop::Until(_)).then(|| cause.to_owned())
     }
@@ -208,6 +227,8 @@ impl BackupAge {
             "unrebuilt": Vec::from_iter(known.unrebuilt.values()),
             "waits_for": waits_for,
             "cause": cause,
+            "damage": known.damage,
+            "is_broken": known.is_broken,
             "trouble": known.trouble(age, now),
         })
     }
@@ -215,6 +236,29 @@ impl BackupAge {
 
 impl Known {
     fn trouble(&self, age: u64, now: Time) -> Option<Trouble> {
+        if self.is_broken {
+            let damage = self.breakage();
+            let text = format!(
+                "the last {} s of the backup cannot be restored: {damage}",
+                age / SECOND
+            );
+            return Some(Trouble::failure(kinds::BACKUP_OLD, text, AWAIT_SNAPSHOT));
+        }
+        self.of_age(age, now).or_else(|| {
+            let text = format!(
+                "some earlier times of the backup may be lost: {}",
+                self.damage.as_ref()?
+            );
+            Some(Trouble::warning(kinds::STORE_DAMAGED, text, PUT_BACK))
+        })
+    }
+
+    /// Returns the reason why the backup is broken.
+    fn breakage(&self) -> &str {
+        self.damage.as_deref().unwrap_or("the stored log has a gap")
+    }
+
+    fn of_age(&self, age: u64, now: Time) -> Option<Trouble> {
         // Count only the time since the start, because the backup needs time to catch up after a
         // stop.
         if age.min(now.since(self.started)) < self.old_ns {
@@ -239,6 +283,14 @@ impl Known {
             ..Trouble::warning(kinds::BACKUP_OLD, text, what_to_do)
         })
     }
+}
+
+fn damage_of(report: &Report) -> Option<String> {
+    let (last, others) = report.defects.split_last()?;
+    Some(match others.len() {
+        0 => last.to_string(),
+        count => format!("{last}; further lost objects: {count}"),
+    })
 }
 
 fn cause_of(obstacle: &Obstacle) -> (String, String) {
@@ -272,6 +324,22 @@ mod tests {
             trouble(20)["text"],
             "no restore point of the backup is known: group 3 does not answer"
         );
+    }
+
+    #[test]
+    fn damage_is_a_failure_at_once_and_a_warning_after_its_repair() {
+        let age = BackupAge::new(2 * SECOND, 0, at(0));
+        for (is_broken, kind) in [(true, kinds::BACKUP_OLD), (false, kinds::STORE_DAMAGED)] {
+            let backup = json!({"age_ns": 0, "newest_ns": 77, "damage": "x is missing", "is_broken": is_broken});
+            let reported = json!({"beside": {"backup": backup}});
+            age.record_leader_status(NodeId(2), Some(&reported), at(1));
+            let trouble = age.to_json(at(1))["trouble"].take();
+            assert_eq!(
+                (&trouble["what"], &trouble["is_failure"]),
+                (&json!(kind), &json!(is_broken))
+            );
+            assert!(trouble["text"].to_string().contains("x is missing"));
+        }
     }
 
     #[test]

@@ -107,6 +107,7 @@ impl HistoryCheck {
                 confirmed,
             })
         };
+        let payments = Vec::from_iter(payments.iter().copied().filter(|one| !one.is_settlement()));
         let partners = payments.chunk_by(|one, other| one.partner == other.partner);
         partners.filter_map(inquiry).collect()
     }

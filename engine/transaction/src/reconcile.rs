@@ -7,6 +7,7 @@
 //! ```
 //!
 //! - Every step needs the answers of all groups that it queries. A silent group ends the run.
+//! - It books nothing for a payment that an operator has settled by hand.
 //! - It keeps no state of its own, and every write is idempotent. It may be interrupted, repeated,
 //!   or run twice at once, also while payments flow.
 //! - It holds one page of payments and the cases that it reports, however long the period is.
@@ -18,6 +19,7 @@ mod exchange;
 mod payment;
 mod report;
 mod run;
+mod settlements;
 
 use std::task::Poll;
 

@@ -1,6 +1,7 @@
 //! Tests that reconciliation makes the ledgers of regions agree after clusters have lost data.
 
 use ledger::instruction::operation;
+use ledger::partners::PartnerPayment;
 use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transaction::{Reserve, State};
 use ledger::transfer::{Transfer, TransferFlags};
@@ -290,6 +291,54 @@ fn a_client_that_repeats_a_lost_payment_pays_nobody_twice() {
         assert_eq!(bank.posted(&payment), 1);
         assert!(bank.books_agree());
     }
+}
+
+/// Dismisses the losses that a group reports, as an operator does who has settled them by hand.
+fn dismiss(bank: &mut Bank, location: GroupLocation) {
+    assert!(bank.reports_a_loss());
+    let payments: Vec<PartnerPayment> = bank.call(location, operation::GET_PARTNER_PAYMENTS, &[]);
+    let missing = payments.into_iter().find(PartnerPayment::is_missing);
+    let mut missing = missing.expect("this group reports it");
+    missing.timestamp.set(bank.now);
+    let marks = [PartnerPayment::SETTLED, PartnerPayment::DISMISSED];
+    let marks = marks.map(|mark| missing.marked(mark));
+    bank.call::<u8>(location, operation::MARK_PARTNER_PAYMENTS, marks.as_bytes());
+    assert!(!bank.reports_a_loss());
+}
+
+#[test]
+fn a_loss_that_was_settled_by_hand_is_never_booked_but_a_later_one_is() {
+    for (lost, partner, is_renumbered) in [(DE, US, true), (US, DE, true), (DE, US, false)] {
+        let (mut bank, _) = with_lost_payment(lost, &[US], is_renumbered);
+        dismiss(&mut bank, partner);
+        let report = bank.reconcile();
+        assert!(report.is_settled() && report.cases[0].is_settled_by_hand);
+        assert_eq!(bank.balance(partner.0, SUSPENSE), 0);
+
+        let (log_length, payment) = (bank.log_length(lost.0), bank.payment(DE, &[US], 30));
+        assert_eq!(bank.pay(2, &payment), [S::Created; 2]);
+        bank.restore(lost.0, log_length, is_renumbered);
+        assert!(bank.reports_a_loss());
+        for _ in 0..2 {
+            assert!(bank.reconcile().is_settled() && !bank.reports_a_loss());
+            assert_eq!(bank.balance(partner.0, SUSPENSE).abs(), 30);
+        }
+    }
+}
+
+#[test]
+fn a_settlement_by_hand_does_not_cover_the_loss_of_another_region() {
+    let mut bank = Bank::new([1; 3], false);
+    let log_lengths = [US, IN].map(|location| bank.log_length(location.0));
+    for (payee, amount) in [(IN, 30), (US, 7)] {
+        let payment = bank.payment(DE, &[payee], amount);
+        assert_eq!(bank.pay(1, &payment), [S::Created; 2]);
+    }
+    bank.restore(US.0, log_lengths[0], true);
+    dismiss(&mut bank, DE);
+    bank.restore(IN.0, log_lengths[1], true);
+    assert!(bank.reconcile().is_settled());
+    assert_eq!(bank.balance(DE.0, SUSPENSE), 30);
 }
 
 #[test]

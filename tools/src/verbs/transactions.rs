@@ -46,7 +46,8 @@ pub(crate) struct Arguments {
     pub(crate) nodes: Nodes,
 
     /// Stop reporting the payments that this cluster has lost in a restore, if you have settled
-    /// the difference without `quorate payments reconcile`. This changes no balance
+    /// the difference without `quorate payments reconcile`. This changes no balance, and no later
+    /// reconciliation books those payments
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
     pub(crate) dismiss: Option<u64>,
 
@@ -202,10 +203,12 @@ fn add_missing(
     };
     for payment in payments.iter().filter(|payment| payment.is_missing()) {
         if is_dismissed(payment) {
-            let body = payment
-                .marked(PartnerPayment::DISMISSED)
-                .as_bytes()
-                .to_vec();
+            let mut settlement = payment.marked(PartnerPayment::SETTLED);
+            // The ledger's time may be ahead of this machine's clock.
+            let times = payments.iter().map(|one| one.timestamp.get());
+            (settlement.timestamp).set(times.fold(SystemClock.wall(), u64::max));
+            let marks = [settlement, payment.marked(PartnerPayment::DISMISSED)];
+            let body = marks.as_bytes().to_vec();
             client.request(GroupId(group), operation::MARK_PARTNER_PAYMENTS, body)?;
             report.dismissed = report.dismissed.map(|count| count + 1);
             continue;

@@ -16,6 +16,7 @@
 //!   of a merge are deleted only after the manifest references the merged segment.
 //! - If two leaders merge the same segments, their files may differ in their compressed bytes. The later
 //!   file then replaces the earlier one, which has the same entries.
+//! - A lost segment is not merged, and the merges continue after it.
 //! - A failed run is counted, and is repeated after the next interval.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -234,17 +235,25 @@ impl GroupMaintenance {
         let grace = self.state.lock().plan.grace;
         // The lowest log index in the segments that this run has merged.
         let mut merged: Option<u64> = None;
+        // The last index of the newest segment that this run has found lost.
+        let mut after = 0;
         for merges in 0..MERGES_PER_RUN {
-            let mut manifest = self
-                .scope
-                .read(self.group, Wanted::Joinable(merge_bytes))
-                .await?;
+            let wanted = Wanted::Joinable {
+                bytes: merge_bytes,
+                after,
+            };
+            let mut manifest = self.scope.read(self.group, wanted.clone()).await?;
             let second = self.scope.lock().second;
             if merges == 0 && manifest.has_expired(second) {
-                manifest = self.expire(manifest.segment_count(), merge_bytes).await?;
+                manifest = self.expire(manifest.segment_count(), wanted).await?;
             }
-            let parts = joinable(&manifest, merge_bytes);
-            if parts.is_empty() || !self.merge(parts, &manifest).await? {
+            let parts = joinable(&manifest, merge_bytes, after);
+            let files = self.download(parts).await?;
+            if let Some(lost) = parts.get(files.len()) {
+                after = lost.segment.last;
+                continue;
+            }
+            if parts.is_empty() || !self.merge(parts, files, &manifest).await? {
                 break;
             }
             self.state.lock().counts.joined += parts.len() as u64;
@@ -269,7 +278,7 @@ impl GroupMaintenance {
 
     /// Removes the expired segments from the manifest. `named` is its number of segments before the
     /// removal.
-    async fn expire(&self, named: u64, merge_bytes: u64) -> Result<Manifest, JobError> {
+    async fn expire(&self, named: u64, wanted: Wanted) -> Result<Manifest, JobError> {
         let start = |context: &mut Context| {
             let known = context.known.manifest(self.group);
             let limit = self.state.lock().expiry_limits.get(&self.group).copied();
@@ -278,11 +287,8 @@ impl GroupMaintenance {
                 expires_upto: limit.map_or(u64::MAX, |upto| before_last.min(upto)),
                 ..Bounds::NONE
             };
-            let (change, wanted) = (
-                Change::Expire(context.second),
-                Wanted::Joinable(merge_bytes),
-            );
-            context.jobs.publish(change, known, wanted, bounds)
+            let change = Change::Expire(context.second);
+            context.jobs.publish(change, known, wanted.clone(), bounds)
         };
         let manifest = self.scope.manifest(start).await?;
         self.state.lock().counts.expired += named.saturating_sub(manifest.segment_count());
@@ -290,15 +296,26 @@ impl GroupMaintenance {
         Ok(manifest)
     }
 
-    /// Replaces these segments of `manifest` by one. Returns false if their files cannot be merged,
-    /// or if another writer was faster.
-    async fn merge(&self, parts: &[Stored], manifest: &Manifest) -> Result<bool, JobError> {
+    /// Returns the files of these segments, up to the first one that is lost.
+    async fn download(&self, parts: &[Stored]) -> Result<Vec<Bytes>, JobError> {
         let mut files: Vec<Bytes> = Vec::new();
         for part in parts {
-            files.push(Arc::new(
-                self.scope.download(part.segment, Depth::Keep).await?,
-            ));
+            match self.scope.download(part.segment, Depth::Keep).await {
+                Err(error) if error.is_loss() => break,
+                file => files.push(Arc::new(file?)),
+            }
         }
+        Ok(files)
+    }
+
+    /// Replaces these segments of `manifest` by one. Returns false if their files cannot be merged,
+    /// or if another writer was faster.
+    async fn merge(
+        &self,
+        parts: &[Stored],
+        files: Vec<Bytes>,
+        manifest: &Manifest,
+    ) -> Result<bool, JobError> {
         let Some(file) = (self.state.lock().plan.merge)(&files) else {
             return Ok(false);
         };
@@ -364,7 +381,7 @@ mod tests {
         };
         let found = |parts: Vec<_>, bytes| -> Vec<u64> {
             let manifest = manifest(&parts);
-            let found = joinable(&manifest, bytes);
+            let found = joinable(&manifest, bytes, 0);
             found.iter().map(|one| one.segment.first).collect()
         };
         let (keep, none) = (Retention::Keep, Vec::<u64>::new());

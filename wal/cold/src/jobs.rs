@@ -50,16 +50,19 @@ pub enum JobError {
     /// many lost races with other writers.
     #[error("the store's answer does not match the request")]
     Confused,
-    /// The manifest references the object with this name, which is lost or damaged. The file that was
-    /// offered has some of its indexes, but other bytes.
-    #[error(
-        "the store has lost or damaged {0}, and only the node that uploaded it has the same file; let \
-         that node lead the group, or give the cluster a new store"
-    )]
-    Irreplaceable(String),
     /// The file exceeds this limit in bytes.
     #[error("the file has more than {0} bytes")]
     TooLarge(u64),
+}
+
+impl JobError {
+    /// Returns whether a download has failed because its object is missing or damaged.
+    pub(crate) const fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::Store(StoreError::NotFound) | Self::Object { .. }
+        )
+    }
 }
 
 impl From<KeyError> for JobError {

@@ -53,6 +53,8 @@ pub enum Kind {
     /// An empty object whose name says which files a group shares with the group from which it was
     /// split.
     Split,
+    /// An empty object whose name says that another object was found damaged.
+    Loss,
 }
 
 /// The content of an object, as far as keys and residency are concerned.
@@ -100,10 +102,7 @@ pub enum Check {
     None,
     /// Its content has a checksum, a hash or a tag, which every reader checks.
     Reader,
-    /// `quorate backup verify` reads it as well.
-    Verify,
-    /// The nodes also scrub the object. If it is lost, they store it again under a higher copy
-    /// number, which supersedes the earlier copies.
+    /// The nodes also scrub the object, and `quorate backup verify` reads it.
     Scrub,
 }
 
@@ -171,18 +170,19 @@ table! {
     CreatedOnce      "created-once"          ""                                Plain  None      Nobody    None   Anew;
     ClockProbe       "clock/"                "{hash}"                          Plain  None      Writer    None   Anew;
     RewrappedKey     "keys/"                 "{hash}/{hash}"                   Plain  Longest   Nobody    Reader Anew;
-    Segment          "v1/{group}/segments/"  "{first}-{last}-{hash}[-{copy}]"  Ledger WhileKept Sweep     Verify Anew;
+    Segment          "v1/{group}/segments/"  "{first}-{last}-{hash}[-{copy}]"  Ledger WhileKept Sweep     Scrub  Anew;
     Edit             "v1/{group}/manifest/"  "{number}"                        Plain  None      Nobody    Reader Anew;
     ManifestSnapshot "v1/{group}/snapshots/" "{number}"                        Plain  None      Sweep     Reader Anew;
     Root             "v2/{group}/roots/"     "{number}-{hash}"                 Plain  None      Sweep     Reader Anew;
-    Page             "v2/{group}/pages/"     "{first}-{number}-{hash}[-01]"    Plain  None      Sweep     Verify Anew;
-    Moment           "v2/moments/"           "{hour}/{age}"                    Ledger WhileKept Retention Verify Anew;
+    Page             "v2/{group}/pages/"     "{first}-{number}-{hash}[-01]"    Plain  None      Sweep     Scrub  Anew;
+    Moment           "v2/moments/"           "{hour}/{age}"                    Ledger WhileKept Retention Scrub  Anew;
     Leap             "v2/leaps/"             "{from}-{to}"                     Plain  None      Retention None   Anew;
-    State            "v2/{group}/states/"    "{index}-{time}"                  Ledger WhileKept Retention Verify Anew;
-    Block            "v2/{group}/blocks/"    "{index}-{hash}-{copy}"           Ledger WhileKept Retention Verify Anew;
+    State            "v2/{group}/states/"    "{index}-{time}"                  Ledger WhileKept Retention Scrub  Anew;
+    Block            "v2/{group}/blocks/"    "{index}-{hash}-{copy}"           Ledger WhileKept Retention Scrub  Anew;
     Chapter          "v2/{group}/chapters/"  "{folder}/{file}-{part}-{copy}"   Ledger WhileKept Nobody    Scrub  Copied;
     Volume           "v2/{group}/volumes/"   "{folder}/{file}-{part}-{copy}"   Ledger WhileKept Nobody    Scrub  Copied;
     Split            "v2/splits/"            "{child}-{parent}-{chapter}-{volumes}" Plain None   Nobody    None   Anew;
+    Loss             "v2/losses/"            "{name}"                          Plain  None      Nobody    None   Anew;
 }
 
 impl Kind {
@@ -220,10 +220,10 @@ impl Kind {
     }
 }
 
-/// Returns the name that all copies of a scrubbed object share, and the number of this copy.
+/// Returns the name that all copies of a block of old history share, and the number of this copy.
 #[must_use]
 pub fn copy_of(name: &str) -> Option<(&str, u64)> {
-    Kind::of(name).filter(|kind| kind.row().check == Check::Scrub)?;
+    Kind::of(name).filter(|kind| matches!(kind, Kind::Chapter | Kind::Volume))?;
     let (shared, copy) = name.rsplit_once('-')?;
     Some((shared, copy.parse().ok()?))
 }

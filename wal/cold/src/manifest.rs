@@ -224,6 +224,12 @@ impl Manifest {
             .filter(|stored| stored.segment.first <= index)
     }
 
+    /// Returns the segments that hold any of the indexes `first..=last`, apart from those in unread pages.
+    pub(crate) fn overlapping(&self, first: u64, last: u64) -> impl Iterator<Item = Segment> {
+        let segments = self.segments.iter().map(|line| line.segment);
+        segments.filter(move |one| one.first <= last && first <= one.last)
+    }
+
     /// Returns whether the manifest references this segment, or a larger one that contains its
     /// range.
     #[must_use]

@@ -34,11 +34,12 @@ pub(crate) fn bytes_needed(run: &[Stored]) -> Option<u64> {
     Some(sum.max(largest.checked_mul(factor)?))
 }
 
-/// Returns the first run of segments that can be merged into one file of at most `bytes`. The
-/// result is empty if no run is long enough.
-pub(crate) fn joinable(manifest: &Manifest, bytes: u64) -> &[Stored] {
+/// Returns the first run of segments after the index `after` that can be merged into one file of at most
+/// `bytes`. The result is empty if no run is long enough.
+pub(crate) fn joinable(manifest: &Manifest, bytes: u64, after: u64) -> &[Stored] {
     let fits = |run: &[Stored]| bytes_needed(run).is_some_and(|needed| needed <= bytes);
     let lines = manifest.segments();
+    let lines = &lines[lines.partition_point(|line| line.segment.last <= after)..];
     let Some(from) = lines.windows(MERGE_MIN).position(fits) else {
         return &[];
     };

@@ -5,15 +5,15 @@
 //! read the manifest
 //!   ├─ no segment overlaps the file -> upload -> read back -> publish -> receipt
 //!   └─ a segment overlaps the file -> read that segment back -> receipt for that segment
-//!        └─ it is the same file, but lost or damaged -> upload it as another copy
+//!        └─ it is lost or damaged -> upload the file in its place
 //! ```
 //!
 //! - Entries that the manifest already has are not stored again in another range. The caller gets a
 //!   receipt for the existing, verified segment, and seals the remaining entries again.
 //! - An existing segment may hold the same entries in other compressed bytes, so it is never compared
 //!   with the file. The caller compares entries, and reports the result with [`Offloads::trust_upto`].
-//! - A lost segment is replaced only by the same file, because nothing but its hash is left to show
-//!   which entries it held.
+//! - A lost segment is replaced by the file, even if their bytes or their ranges differ. One edit removes
+//!   the segment and adds the file, after the file has been read back.
 //! - After a crash at any step, a new upload finds the earlier work, because names are derived from
 //!   content.
 //! - A receipt says how far back the manifest reaches without a gap.
@@ -176,7 +176,7 @@ impl<S: ObjectStore> Offloads<S> {
     }
 
     /// Declares that the group's stored log matches the caller's log up to the index `last`. The
-    /// caller's uploads advance that index. After this call an upload replaces no other segment, and
+    /// caller's uploads advance that index. After this call an upload replaces no intact segment, and
     /// fails with [`ManifestError::Overlap`] if somebody else has stored later entries.
     pub fn trust_upto(&mut self, group: u64, last: u64) {
         self.trusted.insert(group, last);
@@ -326,24 +326,20 @@ impl Offload {
     /// Returns a verified segment of the manifest that overlaps the file. Returns `None` if another
     /// writer has published first, or a sweep has released the object.
     async fn attempt(&mut self) -> Result<Option<Segment>, JobError> {
-        self.publish(Change::Read).await?;
+        self.publish(Change::Read, None).await?;
         self.check_trust()?;
         let (first, last) = (self.upload.first, self.upload.last);
-        let mut segments = self.manifest.segments().iter().map(|one| one.segment);
-        let overlapping = segments.find(|one| one.first <= last && first <= one.last);
-        let mut segment = match overlapping {
-            None => self.manifest.free_name(self.segment(), None),
-            Some(existing) => match self.scope.download(existing, Depth::Verify).await {
-                Ok(_) => return Ok(Some(existing)),
-                Err(JobError::Store(StoreError::NotFound) | JobError::Object { .. }) => {
-                    if !existing.is_same_file(&self.segment()) {
-                        return Err(JobError::Irreplaceable(existing.object()));
-                    }
-                    self.manifest.free_name(existing, Some(existing.copy))
-                }
-                Err(error) => return Err(error),
-            },
-        };
+        let overlapping = Vec::from_iter(self.manifest.overlapping(first, last));
+        for &existing in &overlapping {
+            match self.scope.download(existing, Depth::Verify).await {
+                Err(error) if error.is_loss() => {}
+                result => return result.map(|_| Some(existing)),
+            }
+        }
+        let (file, lost) = (self.segment(), overlapping.first());
+        let taken = lost.filter(|lost| lost.is_same_file(&file));
+        let mut segment = self.manifest.free_name(file, taken.map(|lost| lost.copy));
+        let lost_in = lost.map(|_| self.manifest.number);
         let retention = loop {
             let (file, policy) = (self.upload.file.clone(), self.policy);
             match self
@@ -362,7 +358,7 @@ impl Offload {
                 Err(error) => return Err(error),
             }
         };
-        match self.publish(stored(segment, retention)).await {
+        match self.publish(stored(segment, retention), lost_in).await {
             Ok(()) => Ok(self.manifest.names(&segment).then_some(segment)),
             Err(JobError::Manifest {
                 error: ManifestError::Overlap { .. } | ManifestError::Swept,
@@ -372,9 +368,10 @@ impl Offload {
         }
     }
 
-    async fn publish(&mut self, change: Change) -> Result<(), JobError> {
+    async fn publish(&mut self, change: Change, lost_in: Option<u64>) -> Result<(), JobError> {
         let bounds = Bounds {
             replaces: self.trusted.is_none(),
+            lost_in,
             ..Bounds::NONE
         };
         let start = |context: &mut Context| {

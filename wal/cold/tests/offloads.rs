@@ -108,10 +108,12 @@ fn what_another_stored_in_part_is_told_and_read_back() {
         .store
         .borrow_mut()
         .damage(&object, |bytes| bytes[100] ^= 1);
-    let damaged = offer(&mut offloads, 7, 12, 999, &mut random);
-    assert_eq!(damaged, None, "what does not read back is not told");
     let stored = newest(&store.store).segments()[0];
     assert_eq!(stored.retention, Retention::Locked(1_060));
+    let receipt = offer(&mut offloads, 7, 12, 999, &mut random).expect("no faults");
+    let confirmed = (receipt.since, receipt.segment.last);
+    assert_eq!(confirmed, (7, 12), "a damaged segment is not confirmed");
+    assert_eq!(newest(&store.store).segments().len(), 1);
 }
 
 /// Returns the end of the store's lock for each segment in the manifest.

@@ -19,7 +19,7 @@ use crate::state::{self, StoredState};
 use crate::tail::entry_near_end;
 
 /// The reason why a time cannot be restored from a restore point.
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     /// The store never had a base snapshot and the log after it, or has removed them.
     NotKept,
     Object(ObjectError),
@@ -40,6 +40,18 @@ impl Obstacle {
             Self::Object(error) => Err(error),
         }
     }
+}
+
+/// The condition of the objects that restore one group to one time.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Condition {
+    Whole,
+    /// An object is lost, or the log has a gap.
+    Impaired {
+        /// True if no other route leads around the loss.
+        is_broken: bool,
+        cause: Option<ObjectError>,
+    },
 }
 
 /// A base snapshot and the unbroken log after it. A replay of them can reach every barrier with an
@@ -107,7 +119,7 @@ impl<'a> GroupObjects<'a> {
     }
 
     /// Returns the route to this barrier from the newest complete base snapshot for `time`.
-    pub(super) async fn route(
+    pub(crate) async fn route(
         &mut self,
         cluster: u64,
         barrier: Mark,
@@ -228,19 +240,23 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns whether a route to this barrier lacks an object. Missing encryption keys do not count.
-    pub(crate) async fn is_broken(
+    /// Returns whether the best route to this barrier lacks an object. Missing encryption keys do not count.
+    pub(crate) async fn condition(
         &mut self,
         cluster: u64,
         barrier: Mark,
         time: u64,
-    ) -> Result<bool, ObjectError> {
-        let (base, defect) = self.base(cluster, barrier, time).await?;
-        let after = base.map_or(0, |base| base.index);
-        match self.referenced_log(after, barrier.index).await {
-            Ok(_) => Ok(false),
-            Err(obstacle) => Ok((obstacle.into_loss()?.or(defect)).is_none_or(|it| it.is_loss())),
-        }
+    ) -> Result<Condition, ObjectError> {
+        let (is_broken, cause) = match self.route(cluster, barrier, time, false).await {
+            Ok(_) => (false, self.passed_over().find(|it| it.is_loss()).cloned()),
+            Err(obstacle) => (true, obstacle.into_loss()?),
+        };
+        Ok(
+            match cause.as_ref().map_or(is_broken, ObjectError::is_loss) {
+                true => Condition::Impaired { is_broken, cause },
+                false => Condition::Whole,
+            },
+        )
     }
 
     /// Returns the ranges of the group's log that a restore can replay, in order. Each begins at the

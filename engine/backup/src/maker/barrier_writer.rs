@@ -295,6 +295,7 @@ impl<'a> BarrierWriter<'a> {
         self.groups[group].has_changed_by(u64::MAX)
             || state.is_some_and(|state| state.index > self.groups[group].barrier.index)
             || self.wants_snapshot(group)
+            || self.shared.damage.wants_edits(group)
     }
 
     fn wants_snapshot(&self, group: usize) -> bool {
@@ -313,7 +314,8 @@ impl<'a> BarrierWriter<'a> {
         let changed_at = known.barrier_status.changed_at.get();
         let lacks_changes = summary.newest.is_some_and(|state| state.index < changed_at);
         let is_stale = is_old && (lacks_changes || known.has_changed_by(u64::MAX));
-        let is_broken = summary.lacks_base || self.shared.are_broken[group].get();
+        let base = summary.newest.map_or(0, |state| state.index);
+        let is_broken = summary.lacks_base || self.shared.damage.wants_snapshot(group, base);
         !is_coming && (is_broken || summary.is_far_behind || is_stale)
     }
 
@@ -330,6 +332,7 @@ impl<'a> BarrierWriter<'a> {
                 self.shared.snapshots_at[group].set(barrier_status.snapshot_at.get());
             }
             known.barrier_status = barrier_status;
+            (self.shared.level).update(|level| level.max(barrier_status.level.get()));
         }
         Ok(())
     }
@@ -353,9 +356,6 @@ impl<'a> BarrierWriter<'a> {
                 digest: marked.digest.get(),
             };
             (self.groups[group].barrier, self.groups[group].tag) = (barrier, tag);
-            if tag & 1 == 1 {
-                self.shared.are_broken[group].set(false);
-            }
             earliest = earliest.min((barrier.time, group));
         }
         Ok(earliest)

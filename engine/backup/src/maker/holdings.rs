@@ -99,7 +99,7 @@ impl Holdings {
     }
 
     /// Returns the index of the newest base snapshot for a barrier and a time, which is 0 for the empty ledger.
-    fn base(&self, barrier: Mark, time: u64) -> u64 {
+    pub(super) fn base(&self, barrier: Mark, time: u64) -> u64 {
         let mut states = self.states.iter();
         let base = states.rfind(|state| state.index <= barrier.index && state.time <= time);
         base.map_or(0, |state| state.index)

@@ -112,10 +112,7 @@ async fn publish(
             .retain(|later| later.restore_point.time > time);
         shared.published.set(published);
     };
-    let mut all = groups.iter().zip(&draft.restore_point.marks);
-    if let Some(group) =
-        all.position(|(group, barrier)| is_checked && !group.restores(*barrier, time))
-    {
+    if let Some(group) = unrestorable_group(shared, groups, draft).filter(|_| is_checked) {
         finish(None);
         return Err(Obstacle::State(group as u64));
     }
@@ -134,12 +131,29 @@ async fn publish(
     if let Policy::Lock(seconds) = shared.settings.policy {
         store.lock_for(&name::moment(time), seconds).await?;
     }
-    finish(Some(time));
+    // The scrub may have found a loss in the meantime.
+    let base_of = |group: usize| groups[group].base(draft.restore_point.marks[group], time);
+    let is_whole = shared.damage.published(base_of);
+    finish(is_whole.then_some(time));
     shared.report(|report| {
         report.newest = Some(time);
+        report.restorable_at.take_if(|_| is_whole);
         report.complete(draft.complete_at);
     });
     Ok(())
+}
+
+/// Returns a group for which the store has no base snapshot with an intact log up to this draft's barrier.
+fn unrestorable_group(
+    shared: &MakerState<'_>,
+    groups: &[Holdings],
+    draft: &Draft,
+) -> Option<usize> {
+    let time = draft.restore_point.time;
+    let mut all = groups.iter().zip(&draft.restore_point.marks).enumerate();
+    all.position(|(nth, (group, barrier))| {
+        !group.restores(*barrier, time) || shared.damage.breaks(nth, group.base(*barrier, time))
+    })
 }
 
 /// Returns a group whose stored log has another entry at the index of this draft's barrier.
@@ -153,10 +167,10 @@ async fn foreign_group(
     run_all(all.map(|(nth, group)| async move {
         let (index, tag) = (draft.restore_point.marks[nth].index, draft.tags[nth]);
         let is_own = group.recognizes(&shared.store, index, tag).await;
-        // If the barrier's segment is lost, mark the group as broken. An idle group would otherwise
+        // If the barrier's segment is lost, ask for a snapshot. An idle group would otherwise
         // never get a new barrier.
         if is_own.as_ref().is_err_and(ObjectError::is_loss) {
-            shared.are_broken[nth].set(true);
+            shared.damage.request_snapshot(nth, index);
         }
         if !is_own? {
             foreign.set(Some(nth));

@@ -36,6 +36,11 @@ pub struct Report {
     pub newest: Option<u64>,
     /// The error of the last removal of old restore points, if it failed.
     pub thinning_error: Option<ObjectError>,
+    /// The missing and damaged objects that are known, as far as something still refers to them.
+    pub defects: Vec<ObjectError>,
+    /// While a lost object keeps the newest restore point from being restored, the monotonic time up to
+    /// which changes can still be restored.
+    pub(super) restorable_at: Option<i128>,
     /// The newest restore point includes every change that was made before this monotonic time.
     pub(super) complete_at: Option<i128>,
     is_inherited: bool,
@@ -48,7 +53,14 @@ impl Report {
     /// `None` if no restore point is known. It stays small while the newest restore point has everything.
     #[must_use]
     pub fn age(&self, now: u64) -> Option<u64> {
-        Some(u64::try_from(i128::from(now) - self.complete_at?).unwrap_or(0))
+        let complete_at = self.restorable_at.or(self.complete_at)?;
+        Some(u64::try_from(i128::from(now) - complete_at).unwrap_or(0))
+    }
+
+    /// Returns true while a lost object keeps the newest restore point from being restored.
+    #[must_use]
+    pub const fn is_broken(&self) -> bool {
+        self.restorable_at.is_some()
     }
 
     /// Returns the reason for which the maker is waiting, if it is. Short waits are normal.

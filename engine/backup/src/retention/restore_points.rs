@@ -1,10 +1,9 @@
 //! Thins and expires restore points. Any earlier time can be restored from a later restore point, so few suffice.
 
-use std::collections::BTreeSet;
-
 use cold::kinds::Kind;
 use cold::offload::Policy;
 
+use super::recorded_losses;
 use super::{Ages, DAY, HOUR, MINUTE, MONTH, SECOND, cutoff, read_restore_point, remove_all};
 use crate::catalog::group::GroupObjects;
 use crate::catalog::restore_points::page;
@@ -51,7 +50,8 @@ pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectErr
     }
     times.reverse();
     let (expired, kept) = times.split_at(times.partition_point(|time| *time < kept_from));
-    let (mut doomed, lost, mut groups) = (expired.to_vec(), BTreeSet::new(), Vec::new());
+    let (mut doomed, lost, mut groups) =
+        (expired.to_vec(), recorded_losses(store).await?, Vec::new());
     let slot = |time: &u64| {
         let interval = interval(age_of(*time));
         (interval, time / interval)

@@ -8,7 +8,7 @@ use cold::object::object_bytes;
 use cold::offload::{GRACE, Policy};
 
 use super::{Ages, Cutoff, DAY, HOUR, MINUTE, MONTH, SECOND};
-use super::{cutoff, locks, period_of, remove, remove_all};
+use super::{cutoff, locks, period_of, recorded_losses, remove, remove_all};
 use crate::catalog::group::GroupObjects;
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
@@ -63,7 +63,10 @@ pub(crate) async fn thin_group_with_grace(
     grace: u64,
 ) -> Result<u64, ObjectError> {
     let ages = Ages::read(store).await?;
-    let (cutoff, lost) = (cutoff(store, &ages, policy).await?, BTreeSet::new());
+    let (cutoff, lost) = (
+        cutoff(store, &ages, policy).await?,
+        recorded_losses(store).await?,
+    );
     let mut objects = GroupObjects::new(store, &lost, group);
     let states = objects.states().await?;
     // Thinning never removes the first stored snapshot in each `longest_interval`.
@@ -125,7 +128,7 @@ async fn base_of(
 }
 
 async fn has_whole_snapshot(store: &Store, group: u64, until: u64) -> Result<bool, ObjectError> {
-    let lost = BTreeSet::new();
+    let lost = recorded_losses(store).await?;
     let mut objects = GroupObjects::new(store, &lost, group);
     for state in objects.states().await? {
         if state.time <= until && objects.is_whole(state).await? {

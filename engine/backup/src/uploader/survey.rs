@@ -29,6 +29,10 @@ pub(super) async fn survey(
     for line in manifest.segments().iter().rev().take(SEGMENTS_TRIED) {
         let segment = line.segment;
         let entry = match stored_entry(store, segment, segment.last).await {
+            Err(error) if error.is_loss() && segment.last == log.last => {
+                log.lost_after = Some(manifest.index_before(segment.first).unwrap_or(0));
+                continue;
+            }
             Err(error) if error.is_permanent() => continue,
             entry => entry?,
         };

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use backup::catalog;
+use backup::error::ObjectError;
 use backup::maker::{Groups, Report, Settings, make_moments};
 use backup::moment::{Source, StoredMoment};
-use backup::name;
+use backup::name::{self, Owner};
 use backup::runner::{Procedure, Runner, Store};
-use backup::state::State;
+use backup::state::{Block, File, State};
 use cold::jobs::publish::Change;
 use cold::jobs::upload::UploadPlan;
 use cold::manifest::{Manifest, Retention, Stored};
@@ -80,6 +81,8 @@ pub(super) struct Group {
     pub(super) skew: i64,
     pub(super) is_silent: bool,
     pub(super) uploads: bool,
+    /// True while the leader stores no snapshot.
+    pub(super) holds_snapshots: bool,
     /// The index after which the leader uploads entries.
     pub(super) stored: u64,
 }
@@ -143,17 +146,30 @@ async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
             }
         }
         let barrier = group.borrow().ledger.backup_mark();
+        let barrier = barrier.filter(|_| !group.borrow().holds_snapshots);
         if barrier.and_then(|barrier| barrier.snapshot_at) > Some(Index(state.index)) {
             // The snapshot is taken after an entry that changes nothing, like an upload receipt.
             group.borrow_mut().apply(0, op::PULSE, &[]);
             let mut next = State::default();
             (next.cluster, next.group, next.index) = (7, number, group.borrow().log.len() as u64);
             next.time = group.borrow().ledger.audit().timestamp.get();
-            if next.put(&store).await.is_ok() {
+            if put_with_files(&store, &mut next).await.is_ok() {
                 state = next;
             }
         }
     }
+}
+
+/// Stores a snapshot whose file and whose only chapter have one block each.
+async fn put_with_files(store: &Store, state: &mut State) -> Result<(), ObjectError> {
+    let mut chapter = File::default();
+    let snapshot = (Owner::Snapshot(state.index), &mut state.snapshot);
+    for (owner, file) in [snapshot, (Owner::Chapter(0), &mut chapter)] {
+        let block = Block::put(store, state.group, (owner, 0), b"rows").await?;
+        (file.bytes, file.blocks) = (4, vec![block]);
+    }
+    state.chapters = vec![chapter];
+    state.put(store).await
 }
 
 pub(super) struct Maker {
@@ -191,6 +207,7 @@ impl Cluster {
                 skew: 0,
                 is_silent,
                 uploads,
+                holds_snapshots: false,
                 stored: 0,
             }))
         };

@@ -86,21 +86,22 @@ fn a_survey_shows_other_entries_and_not_other_bytes() {
 }
 
 #[test]
-fn a_lost_segment_is_replaced_only_by_the_file_that_was_uploaded() {
-    let mut old = leading(OLD, Memory::new());
-    assert!(old.upload(sealed_with(OLD, 7, 1, 9)));
-    let mut new = leading(NEW, old.take_store());
-    let lost = new.names(&segments_of(0)).remove(0);
-    new.uploader.objects().lose(&lost);
-    for upload in [sealed_with(OLD, 8, 1, 9), sealed_with(NEW, 7, 1, 9)] {
-        assert!(!new.upload(upload));
-        let refusal = new.uploader.refusal().unwrap();
-        assert!(refusal.contains(&lost) && refusal.contains("let that node lead"));
-        assert!(new.names(&segments_of(0)).is_empty());
+fn a_lost_segment_is_replaced_by_a_file_with_other_bytes_and_another_range() {
+    for (last, is_missing) in [(14, true), (19, true), (19, false), (25, false)] {
+        let mut old = leading(OLD, Memory::new());
+        assert!(old.upload(sealed_with(OLD, 7, 1, 9)) && old.upload(sealed_with(OLD, 7, 10, 19)));
+        let lost = old.names(&segments_of(0)).remove(1);
+        match is_missing {
+            true => old.uploader.objects().lose(&lost),
+            false => old.uploader.objects().damage(&lost, |bytes| bytes[99] ^= 1),
+        }
+        assert_eq!(old.survey(CLUSTER).unwrap().lost_after, Some(9));
+        let mut new = leading(NEW, old.take_store());
+        assert!(new.upload(sealed_with(NEW, 7, 10, last)));
+        assert!(new.upload(sealed_with(NEW, 7, last + 1, 30)));
+        assert_eq!(new.uploader.refusal(), None);
+        assert_stored(&mut new, &sealed_with(NEW, 7, 1, 30));
     }
-    // A node keeps its files through an upgrade, so it still has the bytes that it has uploaded.
-    assert!(new.upload(sealed_with(OLD, 7, 1, 9)));
-    assert_stored(&mut new, &sealed_with(NEW, 7, 1, 9));
 }
 
 #[test]

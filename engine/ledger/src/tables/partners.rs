@@ -11,10 +11,13 @@
 //! - If there are too many payments, one is dropped from the busiest period. A burst of payments after
 //!   a restore thus displaces its own payments, and not the lost ones.
 //! - A missing payment stays in the table until an operator dismisses it.
+//! - If the operator has settled the loss by hand, the table records that for good, so that no
+//!   reconciliation books the loss a second time.
 //! - The table is replicated state from format level 5 on, and snapshots contain it.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use raft::levels::Features;
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -27,8 +30,8 @@ const PERIODS_MAX: usize = 256;
 const PAYMENTS_MAX: usize = 4 * PERIODS_MAX;
 /// The maximum number of partners for which a group keeps payments.
 const PARTNERS_MAX: usize = 4096;
-/// The maximum number of payments in one reply. Each partner's newest payment and its missing
-/// payment always fit.
+/// The maximum number of payments in one reply. Each partner's newest payment, its missing payment
+/// and its settlement always fit.
 const REPLY_MAX: usize = 4 * PARTNERS_MAX;
 
 /// A payment that the group has posted together with a partner.
@@ -54,7 +57,8 @@ pub struct PartnerPayment {
     pub partner: U64,
     /// The timestamp at which this group posted the payment.
     pub timestamp: U64,
-    /// The payment's status: 0, [`PartnerPayment::MISSING`] or [`PartnerPayment::DISMISSED`].
+    /// The payment's status: 0, [`PartnerPayment::MISSING`], [`PartnerPayment::DISMISSED`] or
+    /// [`PartnerPayment::SETTLED`].
     pub mark: U64,
 }
 
@@ -64,6 +68,9 @@ impl PartnerPayment {
     /// The status that makes the group forget all payments with this partner so far. It occurs only
     /// in requests.
     pub const DISMISSED: u64 = 2;
+    /// The status of a record that is no payment. It says that an operator has settled by hand all
+    /// payments up to its timestamp that the partner's cluster has lost.
+    pub const SETTLED: u64 = 3;
 
     /// Returns the same payment with this status.
     #[must_use]
@@ -77,6 +84,12 @@ impl PartnerPayment {
     pub fn is_missing(&self) -> bool {
         self.mark.get() == Self::MISSING
     }
+
+    /// Returns true if this is the record of a settlement by hand, and no payment.
+    #[must_use]
+    pub fn is_settlement(&self) -> bool {
+        self.mark.get() == Self::SETTLED
+    }
 }
 
 #[derive(Default)]
@@ -88,6 +101,8 @@ struct Partner {
     /// An upper bound on the number of payments in any period but the newest.
     older_max: usize,
     missing: Option<PartnerPayment>,
+    /// The record of the latest settlement by hand.
+    settlement: Option<PartnerPayment>,
 }
 
 impl Partner {
@@ -128,8 +143,8 @@ impl Partner {
         Some(busiest)
     }
 
-    /// Returns at most `most` payments, oldest first, and then the missing one. If not all fit, it
-    /// takes the same number from each of the newest periods.
+    /// Returns at most `most` payments, oldest first, and then the missing one and the settlement.
+    /// If not all fit, it takes the same number from each of the newest periods.
     fn sample(&self, most: usize) -> impl Iterator<Item = &PartnerPayment> {
         let each = match self.count <= most {
             true => most,
@@ -141,6 +156,7 @@ impl Partner {
         periods
             .flat_map(move |period| period.range(period.len().saturating_sub(each)..))
             .chain(&self.missing)
+            .chain(&self.settlement)
     }
 }
 
@@ -163,7 +179,7 @@ impl Partners {
         });
     }
 
-    /// Adds a payment that is newer than all others with its partner, or one that is missing.
+    /// Adds a payment that is newer than all others with its partner, a missing one or a settlement.
     pub(crate) fn insert(&mut self, payment: PartnerPayment) {
         let address = payment.partner.get();
         if self.0.len() == PARTNERS_MAX && !self.0.contains_key(&address) {
@@ -172,16 +188,31 @@ impl Partners {
         let partner = self.0.entry(address).or_default();
         if payment.is_missing() {
             partner.missing.get_or_insert(payment);
-            return;
+        } else if payment.is_settlement() {
+            let both = partner.settlement.into_iter().chain([payment]);
+            partner.settlement = both.max_by_key(|one| one.timestamp.get());
+        } else {
+            partner.push(payment);
         }
-        partner.push(payment);
+    }
+
+    /// Applies a request that marks payments or records settlements.
+    pub(crate) fn mark(&mut self, all: &[PartnerPayment], features: Features) {
+        for marked in all {
+            match marked.is_settlement() && features.settled_losses {
+                true => self.insert(*marked),
+                false => self.set_status(marked),
+            }
+        }
     }
 
     /// Marks a payment as missing, or dismisses its partner's payments.
-    pub(crate) fn set_status(&mut self, marked: &PartnerPayment) {
+    fn set_status(&mut self, marked: &PartnerPayment) {
         let address = marked.partner.get();
         if marked.mark.get() == PartnerPayment::DISMISSED {
-            self.0.remove(&address);
+            if let Some(settlement) = self.0.remove(&address).and_then(|it| it.settlement) {
+                self.insert(settlement);
+            }
             return;
         }
         // Only a payment that is still in the table is marked, so a check that began before a
@@ -203,7 +234,7 @@ impl Partners {
 
     /// Returns as many of each partner's payments as fit into a reply.
     pub(crate) fn reply(&self) -> impl Iterator<Item = &PartnerPayment> {
-        let most = REPLY_MAX / self.0.len().max(1) - 1;
+        let most = REPLY_MAX / self.0.len().max(1) - 2;
         self.0
             .values()
             .flat_map(move |partner| partner.sample(most))
@@ -269,5 +300,25 @@ mod tests {
         partners.posted(US, 1_000, 1_000 * PERIOD_NS);
         partners.set_status(&payment.marked(PartnerPayment::MISSING));
         assert_eq!(numbers(&partners), [(1_000, false)]);
+    }
+
+    #[test]
+    fn a_settlement_is_recorded_from_its_level_on_and_outlasts_dismissals_and_snapshots() {
+        for (settled_losses, kept) in [(false, 0), (true, 1)] {
+            let features = Features {
+                settled_losses,
+                ..Features::default()
+            };
+            let mut partners = Partners::default();
+            partners.posted(US, 1, 5);
+            let payment = *partners.all().next().expect("it was posted");
+            let marks = [PartnerPayment::SETTLED, PartnerPayment::DISMISSED];
+            let marks = marks.map(|mark| payment.marked(mark));
+            partners.mark(&marks, features);
+            let mut restored = Partners::default();
+            partners.all().for_each(|one| restored.insert(*one));
+            restored.mark(&marks[1..], features);
+            assert_eq!(Vec::from_iter(restored.reply().copied()), marks[..kept]);
+        }
     }
 }

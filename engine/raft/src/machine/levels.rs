@@ -103,6 +103,12 @@ pub struct Features {
     pub ordered_restarts: bool,
     /// Transfers and accounts can have details, such as attachments, and ledgers can be defined.
     pub details: bool,
+    /// A group records that an operator has settled another region's lost payments by hand.
+    pub settled_losses: bool,
+    /// An upload receipt names the object store that it is about.
+    pub receipts_name_store: bool,
+    /// The object store has records of its damaged objects.
+    pub loss_records: bool,
 }
 
 impl Features {
@@ -133,6 +139,9 @@ impl Features {
             last_agent: level >= ORIGINS_LEVEL,
             ordered_restarts: level >= ORIGINS_LEVEL,
             details: level >= ORIGINS_LEVEL,
+            settled_losses: level >= DIGESTS_LEVEL,
+            receipts_name_store: level >= DIGESTS_LEVEL,
+            loss_records: level >= DIGESTS_LEVEL,
         }
     }
 }

@@ -66,7 +66,7 @@ impl GroupFiles {
     /// Records that the entries named by an applied upload receipt are in the object store.
     pub(crate) fn received(&mut self, receipt: &Receipt) {
         let (first, last) = receipt.range();
-        self.sealed.store(first, last);
+        self.sealed.confirm(receipt.store(), first, last);
         self.has_receipt = true;
     }
 

@@ -9,7 +9,7 @@
 //! 16  u64  last    the last entry of the uploaded file
 //! 24  u64  bytes   the length of that file
 //! 32  u64  number  the number of the store's manifest that lists the file
-//! 40  u64  zero
+//! 40  u64  store   the number in the identity of the store, or 0 if the receipt does not name it
 //! 48  32 B hash    BLAKE3 of the file
 //! ```
 
@@ -30,7 +30,7 @@ pub struct Receipt {
     last: U64,
     bytes: U64,
     number: U64,
-    zero: U64,
+    store: U64,
     hash: [u8; 32],
 }
 
@@ -54,7 +54,7 @@ impl Receipt {
             last: last.into(),
             bytes: bytes.into(),
             number: number.into(),
-            zero: 0.into(),
+            store: 0.into(),
             hash,
         }
     }
@@ -66,7 +66,20 @@ impl Receipt {
         let receipt = Self::read_from_bytes(payload).ok()?;
         let (since, first, last) = (receipt.since.get(), receipt.first.get(), receipt.last.get());
         let is_sound = 0 < since && since <= first && first <= last && last < u64::MAX;
-        (is_sound && receipt.zero.get() == 0).then_some(receipt)
+        is_sound.then_some(receipt)
+    }
+
+    /// Returns the same receipt for the store whose identity has this number.
+    #[must_use]
+    pub fn of_store(mut self, store: u64) -> Self {
+        self.store = store.into();
+        self
+    }
+
+    /// Returns the number that identifies the store, or 0 if the receipt does not name it.
+    #[must_use]
+    pub const fn store(&self) -> u64 {
+        self.store.get()
     }
 
     /// Extends the receipt back over the adjoining entries that earlier receipts have `confirmed`.

@@ -5,11 +5,14 @@
 //! - `stored` holds the entries that the group's log confirms to be in the object store. Only the
 //!   local copies of these entries may be deleted, unless there is no object store and the local
 //!   files exceed their limit.
+//! - A receipt that names a store counts only if that is this node's store. After a move to another
+//!   store, the node's copy may be the only one from which the new store can get the entries.
 //! - Files may overlap for a while, because a replacement becomes durable before the files that it
 //!   replaces are deleted.
 
 mod index_ranges;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use sealed::{Codec, Damage, OwnedEntry, SegmentReader};
@@ -112,6 +115,10 @@ impl SealedSegment {
 pub struct SealedSegments {
     files: Vec<SealedSegment>,
     stored: IndexRanges,
+    /// The number that identifies this node's object store, or 0 while it is unknown.
+    own_store: u64,
+    /// The entries that receipts confirm in stores other than `own_store`, by the number of the store.
+    elsewhere: BTreeMap<u64, IndexRanges>,
     /// Ranges of entries that will never be sealed on this node, because no node has them or
     /// retention deleted them.
     passed: IndexRanges,
@@ -142,14 +149,39 @@ impl SealedSegments {
         &self.stored
     }
 
-    /// Records that the entries `first..=last` are in the object store.
-    pub(crate) fn store(&mut self, first: u64, last: u64) {
-        self.stored.insert(first, last);
+    /// Records that the entries `first..=last` are in the object store with this number. The number 0
+    /// stands for whichever store the node has.
+    pub(crate) fn confirm(&mut self, store: u64, first: u64, last: u64) {
+        let ranges = match store == 0 || store == self.own_store {
+            true => &mut self.stored,
+            false => self.elsewhere.entry(store).or_default(),
+        };
+        ranges.insert(first, last);
+    }
+
+    /// Sets the number of this node's object store, so that the receipts which name it count. Returns
+    /// true if there were any.
+    pub(crate) fn set_store(&mut self, store: u64) -> bool {
+        self.own_store = store;
+        let confirmed = self.elsewhere.remove(&store).unwrap_or_default();
+        for &(first, last) in confirmed.all() {
+            self.stored.insert(first, last);
+        }
+        !confirmed.all().is_empty()
+    }
+
+    /// Returns the highest index that a receipt confirms in any store, or 0.
+    pub(crate) fn last_uploaded(&self) -> u64 {
+        let all = self.elsewhere.values().chain([&self.stored]);
+        let ends = all.filter_map(|ranges| ranges.all().last());
+        ends.map(|(_, last)| *last).max().unwrap_or(0)
     }
 
     /// Forgets the upload receipts for the entries after `last`, which the present store lacks.
     pub(crate) fn forget_stored_after(&mut self, last: u64) {
-        self.stored.remove(last + 1, u64::MAX);
+        for ranges in self.elsewhere.values_mut().chain([&mut self.stored]) {
+            ranges.remove(last + 1, u64::MAX);
+        }
     }
 
     /// Returns the highest index that is sealed or in the object store, or 0.
@@ -365,7 +397,7 @@ mod tests {
             .for_each(|&(first, last)| sealed.insert(file(first, last)));
         stored
             .iter()
-            .for_each(|&(first, last)| sealed.store(first, last));
+            .for_each(|&(first, last)| sealed.confirm(0, first, last));
         sealed
     }
 

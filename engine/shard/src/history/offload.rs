@@ -10,7 +10,7 @@
 //!   shows how far its predecessor got and whether the two logs have diverged.
 //! - A leader without encryption keys uploads nothing while any peer encrypts its uploads.
 //! - The confirmation of an upload, called a *receipt*, is an ordinary log entry. A replica may delete
-//!   its local copies only after it has applied the receipt.
+//!   its local copies only after it has applied the receipt, and only if the receipt is for its own store.
 //! - A step that fails or whose reply is lost is repeated. That is idempotent, because an upload
 //!   first looks for its entries in the store's manifest.
 //! - Nodes may compress the same entries to different bytes, so replicas compare entries and never files.
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
+use raft::levels::Features;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use wal::Device;
@@ -267,6 +268,15 @@ impl Offloading {
         }
     }
 
+    /// Tells every replica which store this node has.
+    fn announce_store<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
+        for replica in &mut context.groups.replicas {
+            if replica.files.sealed.set_store(self.standing.store) {
+                (self.look_again, context.turn.look_at_log) = (true, true);
+            }
+        }
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.under_way.is_empty()
             && !self.look_again
@@ -307,6 +317,8 @@ impl ArchivedLogs {
             return;
         }
         self.offloading.look_again = false;
+        // This covers the replicas that have joined the core since the store was identified.
+        self.offloading.announce_store(context);
         self.remove_all_unneeded(context, now);
         let first = self.offloading.first_slot;
         let slots = context.groups.replicas.len() as u32;
@@ -339,7 +351,12 @@ impl ArchivedLogs {
                     self.remove_sealed(context, slot, first, now);
                 }
             }
-            Event::Identified(standing) => self.offloading.standing = standing,
+            Event::Identified(standing) => {
+                let before = std::mem::replace(&mut self.offloading.standing, standing);
+                if before.store != self.offloading.standing.store {
+                    self.offloading.announce_store(context);
+                }
+            }
             Event::Old(token, answer) => self.offloading.old_answers.push((token, answer)),
             event => self.offloading.state_events.push((slot, event)),
         }
@@ -518,7 +535,10 @@ impl ArchivedLogs {
         now: Time,
     ) {
         let replica = &mut context.groups[slot];
-        let receipt = receipt.including(replica.files.sealed.stored());
+        let mut receipt = receipt.including(replica.files.sealed.stored());
+        if Features::of(replica.level).receipts_name_store {
+            receipt = receipt.of_store(self.offloading.standing.store);
+        }
         let payload = Bytes::copy_from_slice(receipt.as_bytes());
         let is_proposed = decide::propose_receipt(replica, slot, payload, context.turn, now);
         if is_proposed {

@@ -47,6 +47,8 @@ pub struct StoredLog {
     pub is_new: bool,
     /// The index and the fingerprint of the last entry that could be read.
     pub entry: Option<(u64, Fingerprint)>,
+    /// If the newest segment is missing or damaged, the last index of the log without that segment, or 0.
+    pub lost_after: Option<u64>,
     /// The receipt for the newest segment, if that segment could be read.
     pub receipt: Option<Receipt>,
     /// The index of the newest stored snapshot, or 0 if there is none.

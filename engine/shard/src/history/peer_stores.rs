@@ -1,7 +1,7 @@
 //! Compares a leader's object store with those of its group's other voters.
 //!
-//! An upload receipt makes every replica delete its local copies, whichever store the leader uploaded
-//! to. If the leader's store lacks earlier uploads, either the cluster is moving to a new store or this
+//! The log that a leader uploads to a wrong store is missing from the right one, and a receipt that
+//! names no store even makes every replica delete its copies. If the leader's store lacks earlier uploads, either the cluster is moving to a new store or this
 //! node is misconfigured. Only the other nodes can tell which, so the leader asks them before it
 //! uploads there.
 //!

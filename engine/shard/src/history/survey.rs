@@ -10,6 +10,8 @@
 //!   that a predecessor can have uploaded, and every upload receipt.
 //! - If the last stored entry matches the leader's entry at that index, so do all earlier ones.
 //! - If no copy of that entry is left on this node, only its term can be checked.
+//! - If the newest segment is lost and has no receipt, the leader uploads its own entries in its place,
+//!   unless a stored snapshot shows that another cluster has confirmed that segment.
 //! - Upload receipts for entries beyond the end of the stored log refer to another store, and are
 //!   forgotten once the other voters have accepted the change of stores.
 
@@ -257,7 +259,7 @@ impl ArchivedLogs {
 /// Returns whether entries after the end of the stored log seem to have been uploaded to another store.
 fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) -> bool {
     let (sealed, next) = (&replica.files.sealed, log.last + 1);
-    let has_receipt = (sealed.stored().all().last()).is_some_and(|(_, last)| *last >= next);
+    let has_receipt = sealed.last_uploaded() >= next;
     let has_next = (wal.entries(replica.group.0)).is_some_and(|(first, _)| first <= next)
         || sealed.files().iter().any(|file| file.holds(next));
     // A replica that has loaded a snapshot may have missed upload receipts, so the lack of a receipt
@@ -275,11 +277,20 @@ fn mismatch<M>(
         let (stored, own) = (log.last, replica.applied.0);
         return Some(Mismatch::Beyond { stored, own });
     }
-    let Some((index, stored)) = log.entry else {
-        let is_confirmed =
-            log.last == 0 || replica.files.sealed.stored().holding(log.last).is_some();
-        return (!is_confirmed).then_some(Mismatch::Unreadable(log.last));
+    let sealed = &replica.files.sealed;
+    let is_confirmed = |index| index == 0 || sealed.stored().holding(index).is_some();
+    let is_end_own = match log.lost_after.filter(|_| !is_confirmed(log.last)) {
+        // A snapshot is stored only after the receipt for its entries, so the leader must have missed it.
+        Some(end) if log.newest_state > end => {
+            log.entry.is_some() && sealed.skipped_upto > log.last
+        }
+        Some(end) => log.entry.is_some() || is_confirmed(end),
+        None => log.entry.is_some() || is_confirmed(log.last),
     };
+    if !is_end_own {
+        return Some(Mismatch::Unreadable(log.last));
+    }
+    let (index, stored) = log.entry?;
     let is_own = match (own, replica.raft.term_at(Index(index))) {
         (Some(own), _) => own == stored,
         (None, Some(term)) => term.0 == stored.term,

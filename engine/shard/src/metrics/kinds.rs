@@ -32,7 +32,7 @@ kinds! {
     DISK_FULL = "disk_full", Watch, "A disk is full";
     FILES_FAIL = "files_fail", Watch, "Snapshots and chapters cannot be written";
     STORE_FAILS = "store_fails", Engine, "The object store accepts no files";
-    STORE_DAMAGED = "store_damaged", Engine, "The object store has lost files that a node still has";
+    STORE_DAMAGED = "store_damaged", Engine, "The object store has lost or damaged files";
     OUTSIDE_RESIDENCY = "outside_residency", Engine, "The rules forbid a node or a store";
     COPIES_WAIT = "copies_wait", Engine, "Payments wait for copies at more sites";
     LOG_FULL = "log_full", Engine, "A log is full";

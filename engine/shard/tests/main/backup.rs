@@ -225,6 +225,66 @@ fn a_leader_changes_stores_only_together_with_a_majority() {
 }
 
 #[test]
+fn a_lagging_node_keeps_the_entries_that_only_the_former_store_has() {
+    let (old, new) = (Vault::identified(7), Vault::identified(8));
+    let mut world = cluster(3, ROOMY, &old);
+    world.run_for(2 * SECOND);
+    let lagging = world.elect() % 3 + 1;
+    world.kill(lagging, Crash::Everything);
+    add_many(&mut world, 0..10, 1_000);
+    let index = write_barrier(&mut world, false);
+    await_stored(&mut world, &old, index);
+    world.run_for(SECOND);
+
+    world.vault = Some(new.clone());
+    world.start(lagging);
+    world.run_for(3 * SECOND);
+    let may_delete = |world: &World| {
+        let sealed = world.shard(lagging).sealed_of(GroupId(0)).unwrap();
+        sealed.stored().holding(index).is_some()
+    };
+    assert!(world.shard(lagging).seal_counts().receipts > 0 && !may_delete(&world));
+    world.restart(lagging, Crash::Everything);
+    world.run_for(3 * SECOND);
+    assert!(
+        !may_delete(&world),
+        "nor do the receipts that a start finds count"
+    );
+
+    for node in (1..=3).filter(|node| *node != lagging) {
+        world.restart(node, Crash::Everything);
+    }
+    write_barrier(&mut world, false);
+    world.run_until(20 * SECOND, "the new store has the entry", may_delete);
+    assert!(is_unbroken(&new) && new.entry(0, index).is_some());
+}
+
+#[test]
+fn a_leader_uploads_in_place_of_a_lost_segment_unless_a_snapshot_rests_on_it() {
+    for has_snapshot in [false, true] {
+        let vault = Vault::default();
+        let mut world = cluster(1, ROOMY, &vault);
+        let mut copy = world.after_crash(Crash::Everything, 0, 0);
+        write_barrier(&mut world, has_snapshot);
+        world.run_for(2 * SECOND);
+        drop(world);
+        vault.lose_all();
+
+        // The copy has no receipt for the lost segments.
+        copy.vault = Some(Vault::default());
+        copy.start(1);
+        copy.elect();
+        add_many(&mut copy, 0..20, 1_000);
+        copy.kill(1, Crash::Everything);
+        copy.vault = Some(vault.clone());
+        copy.start(1);
+        copy.run_for(5 * SECOND);
+        let is_refused = matches!(vault.mismatches()[..], [Mismatch::Unreadable(_), ..]);
+        assert_eq!(is_refused, has_snapshot);
+    }
+}
+
+#[test]
 fn the_stored_log_passes_a_barrier_that_went_to_another_store() {
     // Stores without identities cannot be told apart.
     let (wrong, right) = (Vault::default(), Vault::default());

@@ -35,7 +35,8 @@ fn the_receipt_of_the_example() {
     assert_eq!(receipt.as_bytes(), bytes);
     assert_eq!(Receipt::parse(&bytes), Some(receipt));
     assert_eq!(receipt.range(), (1, 12));
-    let wrong = [(0, 0), (0, 11), (8, 13), (16, 9), (40, 1)];
+    assert_eq!(receipt.of_store(9).as_bytes()[40], 9);
+    let wrong = [(0, 0), (0, 11), (8, 13), (16, 9)];
     for (at, value) in wrong {
         let mut bytes = bytes.clone();
         bytes[at] = value;

@@ -40,6 +40,8 @@ struct Inner {
     mismatches: Vec<Mismatch>,
     /// The number in the store's identity, or 0 if it has none.
     identity: u64,
+    /// True if a survey can read none of the files.
+    has_lost_all: bool,
 }
 
 /// A handle to the in-memory object store. All clones share the same store.
@@ -135,6 +137,11 @@ impl Vault {
         inner.files.retain(|(of, _), (last, _)| is_kept(*of, *last));
     }
 
+    /// Makes surveys find the stored files listed, but missing.
+    pub(crate) fn lose_all(&self) {
+        self.0.borrow_mut().has_lost_all = true;
+    }
+
     pub(crate) fn states(&self) -> Vec<u64> {
         self.0.borrow().states.clone()
     }
@@ -207,6 +214,9 @@ impl Inner {
             let fingerprint = Fingerprint::of(entry.term, &entry.head, entry.payload_crc);
             (log.last, log.entry) = (*last, Some((*last, fingerprint)));
             log.receipt = Some(self.receipt(group, *first));
+            if self.has_lost_all {
+                (log.entry, log.receipt, log.lost_after) = (None, None, Some(first - 1));
+            }
         }
         log
     }

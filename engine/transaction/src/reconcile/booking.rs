@@ -227,7 +227,8 @@ impl Bookkeeper {
         })
     }
 
-    /// Books the counter-entries of partial payments.
+    /// Books the counter-entries of partial payments. Those that were settled by hand only get the entries of
+    /// earlier runs attached.
     pub(super) async fn book(
         &self,
         mut cases: Vec<(&mut Case, &Payment)>,
@@ -248,12 +249,13 @@ impl Bookkeeper {
                         waits: 0,
                     }));
                 }
+                Err(_) if case.is_settled_by_hand => {}
                 Err(obstacle) => case.obstacle = Some(obstacle),
             }
         }
         let mut cases: Vec<&mut Case> = cases.into_iter().map(|(case, _)| case).collect();
         self.find_earlier(&mut cases, &mut dues).await?;
-        dues.retain(|due| due.sides.contains(&true));
+        dues.retain(|due| due.sides.contains(&true) && !cases[due.case].is_settled_by_hand);
         while !dues.is_empty() {
             dues = self.attempt(&mut cases, dues).await?;
         }

@@ -1,6 +1,6 @@
 //! The parts of one payment as all groups have reported them, and the repair that follows from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::payment::PaymentPart;
 use ledger::transaction::{Resolve, State};
@@ -12,6 +12,12 @@ use crate::resolver::EXPIRED;
 /// The parts of one payment, by the current address of their group.
 #[derive(Clone, Default)]
 pub(super) struct Payment(pub(super) BTreeMap<u64, PaymentPart>);
+
+/// Returns the addresses of all groups of the map's clusters.
+pub(super) fn all_groups(map: &Regions) -> impl Iterator<Item = u64> {
+    let regions = map.all.iter();
+    regions.flat_map(|region| (0..region.groups).map(|group| address::of(region.cluster, group)))
+}
 
 /// Returns whether a group keeps ledgers, as opposed to only recording decisions.
 pub(super) fn keeps_ledgers(map: &Regions, group: u64) -> bool {
@@ -63,6 +69,21 @@ impl Payment {
         // none, and a coordinator with an old map of regions states too few.
         let groups = posted().map(|(_, part)| part.groups.get()).max();
         (groups.unwrap_or(0) as usize).saturating_sub(posted().count())
+    }
+
+    /// Returns the clusters in which the lacking parts may have been. A part names only two other groups,
+    /// so a further one may be in any cluster that has a group without a post.
+    pub(super) fn possible_losers(&self, map: &Regions) -> BTreeSet<u32> {
+        let lacks_post = |group: &u64| {
+            keeps_ledgers(map, *group) && self.0.get(group).is_none_or(|it| !it.is(State::Posted))
+        };
+        let named = (self.parts(State::Posted)).flat_map(|(_, part)| named_groups(part));
+        let named = named.filter_map(|group| map.current_address(group));
+        let mut groups = BTreeSet::from_iter(named.filter(lacks_post));
+        if groups.len() < self.lacking(map) {
+            groups.extend(all_groups(map).filter(lacks_post));
+        }
+        groups.into_iter().map(address::cluster).collect()
     }
 
     /// Returns whether the payment has an open part that no coordinator is about to end.

@@ -30,7 +30,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns whether every payment is whole, absent, or booked to suspense accounts.
+    /// Returns whether every payment is whole, absent, booked to suspense accounts or settled by hand.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.missed.is_none()
@@ -51,6 +51,9 @@ pub struct Case {
     pub outcome: Outcome,
     /// The transfers that were posted or, if the payment was voided, those that were reserved.
     pub legs: Vec<Leg>,
+    /// True if the payment is partial, and an operator has declared its loss settled by hand. It then gets
+    /// no new counter-entry.
+    pub is_settled_by_hand: bool,
     /// The reason why the repair is incomplete.
     pub obstacle: Option<Obstacle>,
 }

@@ -15,7 +15,10 @@ use zerocopy::IntoBytes;
 
 use crate::reconcile::booking::Bookkeeper;
 use crate::reconcile::exchange::{ByGroup, Exchange};
-use crate::reconcile::payment::{Payment, is_comparable, keeps_ledgers, named_groups, strangers};
+use crate::reconcile::payment::{
+    Payment, all_groups, is_comparable, keeps_ledgers, named_groups, strangers,
+};
+use crate::reconcile::settlements::Settlements;
 use crate::reconcile::{Case, Interrupted, Leg, Obstacle, Options, Outcome, Report};
 use crate::regions::Regions;
 use crate::{Ask, address};
@@ -47,17 +50,14 @@ pub(super) struct ReconciliationRun {
     /// The addresses of all groups, and of those that keep ledgers.
     groups: Vec<u64>,
     ledger_groups: Vec<u64>,
+    settlements: Settlements,
     cases: BTreeMap<u128, Case>,
     report: Report,
 }
 
 impl ReconciliationRun {
     pub(super) fn new(map: Regions, options: Options, exchange: Exchange) -> Self {
-        let groups = map
-            .all
-            .iter()
-            .flat_map(|region| (0..region.groups).map(|group| address::of(region.cluster, group)));
-        let groups: Vec<u64> = groups.collect();
+        let groups = Vec::from_iter(all_groups(&map));
         let ledger_groups = groups.iter().filter(|group| keeps_ledgers(&map, **group));
         Self {
             ledger_groups: ledger_groups.copied().collect(),
@@ -65,6 +65,7 @@ impl ReconciliationRun {
             map,
             options,
             exchange,
+            settlements: Settlements::default(),
             cases: BTreeMap::new(),
             report: Report::default(),
         }
@@ -73,6 +74,8 @@ impl ReconciliationRun {
     pub(super) async fn finish(mut self) -> Result<Report, Interrupted> {
         let bookkeeper =
             Bookkeeper::new(&self.map, &self.exchange, self.options.is_dry_run).await?;
+        self.settlements =
+            Settlements::read(&self.map, &self.exchange, &self.ledger_groups).await?;
         // List the open parts before the posted ones, so that a part that a resolver posts
         // meanwhile appears in at least one list.
         for group in self.groups.clone() {
@@ -280,6 +283,8 @@ impl ReconciliationRun {
             timestamp: times.min().unwrap_or(0),
             outcome,
             legs: Vec::new(),
+            is_settled_by_hand: outcome == Outcome::Partial
+                && self.settlements.cover(&self.map, payment),
             obstacle: unknown.or(is_stuck.then_some(Obstacle::Full)),
         })
     }
@@ -372,6 +377,7 @@ impl ReconciliationRun {
         for &group in &self.groups {
             let list = operation::GET_PARTNER_PAYMENTS;
             let mut recent: Vec<PartnerPayment> = self.exchange.one(group, list, &[]).await?;
+            recent.retain(|one| !one.is_settlement());
             let partner = |one: &PartnerPayment| self.map.current_address(one.partner.get());
             let mut queries = ByGroup::new();
             for (partner, one) in recent.iter().filter_map(|one| Some((partner(one)?, one))) {

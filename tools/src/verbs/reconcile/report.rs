@@ -35,6 +35,8 @@ struct Payment {
     number: String,
     time: String,
     outcome: &'static str,
+    /// True if the loss was dismissed with `quorate payments transactions --dismiss`.
+    settled_by_hand: bool,
     obstacle: Option<String>,
     transfers: Vec<Leg>,
 }
@@ -96,6 +98,7 @@ impl ReconcileReport {
                 Outcome::Voided => "voided",
                 _ => "partial",
             },
+            settled_by_hand: case.is_settled_by_hand,
             obstacle: case.obstacle.as_ref().map(ToString::to_string),
             transfers: case.legs.iter().map(leg).collect(),
         };
@@ -137,30 +140,7 @@ pub(super) fn render(report: &ReconcileReport) -> String {
     let mut payments: Vec<&Payment> = report.payments.iter().collect();
     payments.sort_by_key(|payment| payment.obstacle.is_none());
     for payment in payments.iter().take(CASES_MAX) {
-        _ = writeln!(
-            text,
-            "{}  payment {}: {}",
-            payment.time, payment.number, payment.outcome
-        );
-        for leg in &payment.transfers {
-            _ = writeln!(text, "  {}: transfer {}", leg.region, leg.transfer.text());
-            if let Some(entry) = &leg.counter_entry {
-                let when = if entry.new == Some(true) {
-                    ""
-                } else {
-                    ", booked earlier"
-                };
-                _ = writeln!(
-                    text,
-                    "  {}: counter-entry {}{when}",
-                    leg.region,
-                    entry.text()
-                );
-            }
-        }
-        if let Some(obstacle) = &payment.obstacle {
-            _ = writeln!(text, "  not settled: {obstacle}");
-        }
+        render_payment(&mut text, payment);
     }
     if let more @ 1.. = payments.len().saturating_sub(CASES_MAX) {
         _ = writeln!(text, "and {more} more payments; --output json lists all");
@@ -198,5 +178,35 @@ pub(super) fn render(report: &ReconcileReport) -> String {
         (true, _) => "all is settled\n",
         (false, true) => "not settled: this was a dry run, which changed nothing\n",
         (false, false) => "not settled: remove the causes above, and run the same command again\n",
+    }
+}
+
+fn render_payment(text: &mut String, payment: &Payment) {
+    _ = writeln!(
+        text,
+        "{}  payment {}: {}",
+        payment.time, payment.number, payment.outcome
+    );
+    for leg in &payment.transfers {
+        _ = writeln!(text, "  {}: transfer {}", leg.region, leg.transfer.text());
+        if let Some(entry) = &leg.counter_entry {
+            let when = if entry.new == Some(true) {
+                ""
+            } else {
+                ", booked earlier"
+            };
+            _ = writeln!(
+                text,
+                "  {}: counter-entry {}{when}",
+                leg.region,
+                entry.text()
+            );
+        }
+    }
+    if payment.settled_by_hand {
+        *text += "  not booked: its loss was dismissed as settled by hand\n";
+    }
+    if let Some(obstacle) = &payment.obstacle {
+        _ = writeln!(text, "  not settled: {obstacle}");
     }
 }

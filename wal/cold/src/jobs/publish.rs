@@ -59,12 +59,16 @@ pub(crate) struct Bounds {
     pub(crate) expires_upto: u64,
     /// False if a new segment may replace only another copy of the same file.
     pub(crate) replaces: bool,
+    /// The number of a manifest in which all segments that overlap the new one were found to be lost. In
+    /// that manifest the new segment replaces them, whatever their ranges are.
+    pub(crate) lost_in: Option<u64>,
 }
 
 impl Bounds {
     pub(crate) const NONE: Self = Self {
         expires_upto: u64::MAX,
         replaces: true,
+        lost_in: None,
     };
 }
 
@@ -104,6 +108,10 @@ impl Change {
     fn edit(&self, manifest: &Manifest, bounds: Bounds) -> Option<Edit> {
         match self {
             Self::Read => None,
+            Self::Put(stored) if bounds.lost_in == Some(manifest.number) => {
+                let lost = manifest.overlapping(stored.segment.first, stored.segment.last);
+                Some(manifest.edit(Some(*stored), lost.map(|one| one.first).collect()))
+            }
             Self::Put(stored) if manifest.covers(&stored.segment) => None,
             Self::Put(stored) => Some(manifest.edit(Some(*stored), Vec::new())),
             Self::Expire(_) | Self::Truncate { .. } => {
@@ -147,8 +155,8 @@ pub(crate) enum Wanted {
     Range(u64, u64),
     /// The segments that hold these indexes.
     Holding(BTreeSet<u64>),
-    /// The first segments that can be merged into a file of this size.
-    Joinable(u64),
+    /// The first segments after the index `after` that can be merged into a file of this size.
+    Joinable { bytes: u64, after: u64 },
 }
 
 impl From<RangeInclusive<u64>> for Wanted {
@@ -165,10 +173,10 @@ impl Wanted {
             Self::Nothing => None,
             Self::Range(first, last) => manifest.link_in(*first, *last),
             Self::Holding(indexes) => link_of_any(manifest, indexes),
-            Self::Joinable(bytes) => {
+            Self::Joinable { bytes, after } => {
                 let mut links = manifest.links().iter().copied();
-                let link = links.find(|link| link.merge_bytes <= *bytes)?;
-                let found = joinable(manifest, *bytes).first();
+                let link = links.find(|link| link.merge_bytes <= *bytes && link.last > *after)?;
+                let found = joinable(manifest, *bytes, *after).first();
                 let is_earlier = found.is_none_or(|found| link.first < found.segment.first);
                 is_earlier.then_some(link)
             }
@@ -188,6 +196,20 @@ impl StorePort {
     ) -> Result<Manifest, JobError> {
         let publisher = Publisher::new(Change::Read, known, indexes.into(), None);
         Box::pin(publisher.run(self)).await
+    }
+
+    /// Acts as [`Self::manifest`], and stores the pages again that it finds missing or damaged.
+    ///
+    /// # Errors
+    /// Fails like [`Self::manifest`].
+    pub async fn repair_manifest(
+        &self,
+        known: Manifest,
+        indexes: RangeInclusive<u64>,
+    ) -> Result<Manifest, JobError> {
+        let mut reader = Publisher::new(Change::Read, known, indexes.into(), None);
+        reader.opener = Opener::new(OnDamage::Repair);
+        Box::pin(reader.run(self)).await
     }
 
     /// Acts as [`Self::manifest`], as if the edits from the number `end` on did not exist.
@@ -461,9 +483,9 @@ impl Publisher {
     fn check_overlap(&self, edit: &Edit, manifest: &Manifest) -> Result<(), JobError> {
         if let Some(put) = edit.put.filter(|_| !self.bounds.replaces) {
             let (first, last) = (put.segment.first, put.segment.last);
-            let others = manifest.segments().iter().map(|line| line.segment);
-            let mut overlapping = others.filter(|other| other.first <= last && first <= other.last);
-            if overlapping.any(|other| !other.is_same_file(&put.segment)) {
+            let overlapping = manifest.overlapping(first, last);
+            let mut staying = overlapping.filter(|other| !edit.gone.contains(&other.first));
+            if staying.any(|other| !other.is_same_file(&put.segment)) {
                 return Err(self.failure(edit.number, ManifestError::Overlap { first, last }));
             }
         }

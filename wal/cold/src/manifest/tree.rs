@@ -92,6 +92,15 @@ impl Manifest {
         line.max(self.links.last().map_or(0, |link| link.last))
     }
 
+    /// Returns the highest index below `end` that a segment holds, or that a page which was not read spans.
+    #[must_use]
+    pub fn index_before(&self, end: u64) -> Option<u64> {
+        let lines = self.segments.iter().map(range_of_line);
+        let ranges = lines.chain(self.links.iter().map(range_of_link));
+        let earlier = ranges.filter(|(first, ..)| *first < end);
+        earlier.map(|(.., last)| last.min(end - 1)).max()
+    }
+
     /// Returns the names of the pages that were missing or damaged when this manifest was read.
     /// Their lines came from other objects instead.
     #[must_use]

@@ -1,0 +1,104 @@
+//! An object of the backup as the scrub sees it: how it is read, and whether anything still needs it.
+
+use cold::manifest::Manifest;
+use cold::name::{Segment, edits_of};
+
+use crate::error::ObjectError;
+use crate::moment::StoredMoment;
+use crate::name::{Owner, StateName};
+use crate::runner::Store;
+use crate::state::{self, Block, StoredState};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Object {
+    /// The restore point of this time.
+    RestorePoint(u64),
+    /// The edits and pages of a group's manifest that lead to the segment with this index.
+    Manifest {
+        group: u64,
+        index: u64,
+    },
+    Segment(Segment),
+    /// A stored snapshot's own object, which lists its blocks.
+    State(StateName),
+    /// A block of a stored snapshot's file or of one of its chapters.
+    Block(StateName, Owner, Block),
+}
+
+impl Object {
+    /// Returns the stored snapshot's own object and then its blocks, if it can be read.
+    pub(super) async fn of_state(store: &Store, state: StateName) -> Vec<Self> {
+        // The caller meets the error again when it checks the first object.
+        let stored = StoredState::get(store, state).await.ok();
+        let blocks = stored.iter().flat_map(|stored| stored.archive().blocks());
+        let blocks = blocks.map(|(owner, block)| Self::Block(state, owner, block));
+        [Self::State(state)].into_iter().chain(blocks).collect()
+    }
+
+    /// Returns the bytes that a check reads, or 0 for the kinds of objects that are always small.
+    pub(super) const fn bytes(self) -> u64 {
+        match self {
+            Self::Segment(segment) => segment.bytes,
+            Self::Block(.., block) => block.stored_bytes as u64,
+            Self::RestorePoint(_) | Self::Manifest { .. } | Self::State(_) => 0,
+        }
+    }
+
+    /// Reads the whole object, and returns its defect if it is lost although it is needed. An object that
+    /// cannot be decrypted has no defect.
+    pub(super) async fn defect(self, store: &Store) -> Result<Option<ObjectError>, ObjectError> {
+        match self.read(store).await {
+            Err(error) if error.is_loss() => {
+                Ok(self.is_needed(store, &error).await?.then_some(error))
+            }
+            Err(error) if !error.is_of_keys() => Err(error),
+            _ => Ok(None),
+        }
+    }
+
+    async fn read(self, store: &Store) -> Result<(), ObjectError> {
+        match self {
+            Self::RestorePoint(time) => StoredMoment::get(store, time).await.map(drop),
+            Self::Manifest { group, index } => manifest_around(store, group, index).await.map(drop),
+            Self::Segment(segment) => store.segment(segment).await.map(drop),
+            Self::State(state) => StoredState::get(store, state).await.map(drop),
+            Self::Block(state, owner, block) => {
+                block.get(store, state.group, owner).await.map(drop)
+            }
+        }
+    }
+
+    /// Returns false if retention, a merge or a repair has done away with the object.
+    async fn is_needed(self, store: &Store, defect: &ObjectError) -> Result<bool, ObjectError> {
+        match self {
+            // Only a listing names these, so a missing one cannot be told from one that was removed.
+            Self::RestorePoint(_) | Self::State(_) => {
+                Ok(!matches!(defect, ObjectError::Missing(_)))
+            }
+            Self::Manifest { .. } => Ok(true),
+            Self::Segment(segment) => {
+                match manifest_around(store, segment.group, segment.first).await {
+                    Err(error) if error.is_loss() => Ok(true),
+                    manifest => Ok(manifest?.names(&segment)),
+                }
+            }
+            // A newer stored snapshot has read the chapter back, or has left it to the old history, which
+            // has a scrub of its own.
+            Self::Block(state, Owner::Chapter(_), _) => {
+                Ok(state::list(store, state.group).await?.last() == Some(&state))
+            }
+            Self::Block(state, ..) => store.has(&state.object()).await,
+        }
+    }
+}
+
+/// Reads a group's manifest, which then lists the segment with this index. Lost pages on the way to that
+/// segment are stored again.
+pub(super) async fn manifest_around(
+    store: &Store,
+    group: u64,
+    index: u64,
+) -> Result<Manifest, ObjectError> {
+    let manifest = (store.port).repair_manifest(Manifest::empty(group), index..=index);
+    (manifest.await).map_err(|error| ObjectError::of_job(&edits_of(group), error))
+}
