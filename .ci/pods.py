@@ -33,7 +33,7 @@ def shell(script: str) -> None:
 
 def render(*flags: str) -> dict[str, Any]:
     """Checks the chart with these values, and returns its objects by kind and name."""
-    flags = ("--set=cluster=7", *flags)
+    flags = ("--set=cluster=7,secrets.nodeTls=quorate-node", *flags)
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART, *flags], check=True)
     objects = [
         one
@@ -140,13 +140,15 @@ def check() -> None:
     for values in (
         "secrets.tokens=a",
         "http.behindProxy=true",
-        "networkPolicy=false",
+        "settings.trust_network=false",
         "nodeNumbers.0=2",
         "replica=5",
         "cluster=null",
     ):
         assert subprocess.run(
-            ["helm", "template", "bank", CHART, f"--set=cluster=7,{values}"], capture_output=True, check=False
+            ["helm", "template", "bank", CHART, f"--set=cluster=7,settings.trust_network=true,{values}"],
+            capture_output=True,
+            check=False,
         ).returncode, values
 
     blocks = re.findall(r"```\w+\n(.*?)```", MANUAL, re.DOTALL)

@@ -69,6 +69,9 @@ def check_the_refusals(pay: Callable[..., httpx.Response]) -> None:
         ("not signed", bearer(SHARED_SECRET, "HS256")),
         ("issuer", bearer(iss="https://other.example")),
         ("not valid yet", bearer(nbf=now + 600)),
+        ("ID token", bearer(nonce="n")),
+        ("logout token", bearer(events={})),
+        ("bound to a key", bearer(cnf={"jkt": "k"})),
         *(
             (f"`{claim}`", bearer(RSA, "RS256", **{claim: None}))
             for claim in ("exp", "aud", "iss", "sub", "scope")

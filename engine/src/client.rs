@@ -205,6 +205,9 @@ impl Client {
         consistency: Consistency,
         only: Option<NodeId>,
     ) -> Result<Bytes, ClientError> {
+        if body.len() > net::limits::CLIENT_BULK_BYTES_MAX {
+            return Err(ClientError::Refused(Status::TooLarge));
+        }
         let head = self.begin_request(group, operation, consistency);
         let timeout = nanos(self.timeout);
         let deadline = SystemClock.now().plus(timeout);

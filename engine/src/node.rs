@@ -222,7 +222,7 @@ impl Start<'_> {
         security.check(dir, layout, node)?;
         log_start(&notices, layout, listen, options, dir);
         let gateway = options.tigerbeetle.as_ref();
-        let mut report = SecurityReport::new(&security, layout, listen, gateway, &counters);
+        let mut report = SecurityReport::new(&security, gateway, &counters);
         report.backup = self.backup;
         report.log_at_start(&notices);
         let lookup = look_up(&addresses, node, notices)?;

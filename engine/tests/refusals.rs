@@ -1,7 +1,11 @@
 //! Tests with real nodes on the loopback: a full log is reported, and peers and folders that do not fit are
 //! refused.
 
-use engine::{ByteSize, EngineError, FormatOptions, GroupId, Io, NodeId, format};
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+use engine::{ByteSize, ClientError, EngineError, FormatOptions, GroupId, Io, NodeId, format};
+use net::request::Status;
 
 use crate::counter::{READ, add, number, summing};
 use crate::full_disks::fill;
@@ -42,6 +46,30 @@ fn a_folder_of_a_newer_format_is_refused() {
         matches!(started, Err(EngineError::FolderNewer { found: 9, .. })),
         "{started:?}"
     );
+}
+
+#[test]
+fn a_body_that_no_frame_holds_is_refused_and_the_client_goes_on() {
+    let mut cluster = summing(Io::Threads, 1, None);
+    cluster.start_all();
+    let mut client = cluster.client();
+    let refused = client.request(GroupId(0), READ, vec![0; 8 << 20]);
+    assert!(
+        matches!(refused, Err(ClientError::Refused(Status::TooLarge))),
+        "{refused:?}"
+    );
+    assert_eq!(add(&mut client, 0, 5).expect("it is small"), 5);
+}
+
+#[test]
+fn other_users_lose_their_access_to_a_folder_when_it_is_formatted_or_started() {
+    let mut cluster = summing(Io::Threads, 1, None);
+    let dir = cluster.dir(1);
+    let mode = || dir.metadata().expect("it is formatted").mode() & 0o777;
+    assert_eq!(mode() & 0o007, 0);
+    std::fs::set_permissions(&dir, Permissions::from_mode(0o755)).expect("ours");
+    cluster.start_all();
+    assert_eq!(mode(), 0o750);
 }
 
 on_both_drivers! {

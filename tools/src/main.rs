@@ -24,6 +24,7 @@ mod nodes;
 mod out_file;
 mod panics;
 mod polling;
+mod private;
 mod quantity;
 mod refusal;
 mod relay;

@@ -15,6 +15,17 @@ use crate::failure::Failure;
 
 const ENOSPC: i32 = 28;
 
+/// Returns the ways to let a node of this cluster listen beyond the loopback.
+fn port_fix(cluster: u64, nodes: u32) -> Vec<String> {
+    vec![
+        format!(
+            "make certificates once:  quorate cert new --domain bank.example --cluster {cluster} --node-count {nodes} --out tls"
+        ),
+        "copy tls/node-N to node N, and start it with  --tls tls/node-N".to_owned(),
+        "or, if everybody who can reach the port may move money:  --trust-network".to_owned(),
+    ]
+}
+
 pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
     if let Some(shortage) = error.shortage() {
         return Failure::of_shortage(shortage, &error.to_string(), location);
@@ -28,6 +39,7 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::ColdStore { .. } => &cold::COLD_UNREACHABLE,
         EngineError::TlsForgotten { .. } => &cluster::TLS_FORGOTTEN,
         EngineError::CertificateOfAnother { .. } => &cluster::CERTIFICATE,
+        EngineError::PortOpen { .. } => &usage::PORT_OPEN,
         EngineError::DoorElsewhere { .. } => &usage::GATEWAY_OPEN,
         EngineError::Door { .. } => &cluster::CANNOT_LISTEN,
         EngineError::FolderNotEmpty { dir } | EngineError::FolderNotFormatted { dir, .. }
@@ -71,6 +83,9 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
     };
     let failure = Failure::new(entry, error.to_string(), location);
     match error {
+        EngineError::PortOpen { cluster, nodes, .. } => {
+            failure.with_fix(port_fix(*cluster, *nodes))
+        }
         EngineError::Region { source, .. } => failure.with_fix(vec![source.remedy()]),
         EngineError::Config(engine::config::ConfigError::CpusMismatch { .. }) => {
             failure.also_at("--cpus")

@@ -60,13 +60,31 @@ impl Cell {
             } else {
                 "'"
             };
-            return format!("\"{apostrophe}{}\"", text.replace('"', "\"\""));
+            return format!(
+                "\"{apostrophe}{}\"",
+                without_formulas(&text).replace('"', "\"\"")
+            );
         }
         match self.is_number() && text.trim_start_matches('-').len() > SPREADSHEET_DIGITS {
             true => format!("'{text}"),
             false => text,
         }
     }
+}
+
+/// Puts an apostrophe where a formula would begin in a spreadsheet that separates at semicolons or tabs. Such a
+/// spreadsheet does not see the cell's quotes, because they follow a comma.
+fn without_formulas(text: &str) -> String {
+    let mut parts = text.split_inclusive([';', '\t', '\r', '\n']);
+    let mut safe = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let first = part.trim_start_matches(|letter: char| letter == '"' || letter.is_whitespace());
+        if first.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) {
+            safe.push('\'');
+        }
+        safe.push_str(part);
+    }
+    safe
 }
 
 impl Display for Cell {
@@ -268,4 +286,17 @@ pub(crate) fn columns<const N: usize>(rows: &[[String; N]]) -> String {
         Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
     };
     rows.iter().map(line).collect()
+}
+
+#[test]
+fn no_part_of_a_text_becomes_a_formula_whatever_the_separator() {
+    for (text, expected) in [
+        ("=1+1", "\"'=1+1\""),
+        ("Thanks;=1+1;", "\"Thanks;'=1+1;\""),
+        ("a\n@b\t -c", "\"a\n'@b\t' -c\""),
+        ("a;\"+b", "\"a;'\"\"+b\""),
+        ("Rent; May - June", "\"Rent; May - June\""),
+    ] {
+        assert_eq!(Cell::Text(text.to_owned()).to_csv(), expected);
+    }
 }

@@ -183,7 +183,9 @@ fn mistakes_and_web_pages_are_refused_with_their_cause_and_change_nothing() {
     for header in ["Origin: https://shop.example", "Sec-Fetch-Site: cross-site"] {
         refuses(pay, &with(header), &valid, 403, "a web page");
     }
-    refuses(pay, &with("Host: a.example"), &valid, 403, "`a.example`");
+    for host in ["a.example", "portal", "portal:8400", "localhost.example"] {
+        refuses(pay, &with(&format!("Host: {host}")), &valid, 403, host);
+    }
     refuses(
         pay,
         &with("Content-Encoding: gzip"),

@@ -55,6 +55,7 @@ mod peers;
 mod ports;
 mod prefault;
 mod processes;
+mod protections;
 mod regions;
 mod repairs;
 mod restarts;

@@ -264,22 +264,27 @@ fn run_in_own_network(script: &str, folder: &Path) -> std::io::Result<std::proce
 }
 
 #[test]
-fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
+fn a_node_that_others_reach_starts_without_certificates_only_on_a_trusted_network() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let script = r#"ip link set lo up || exit
         "$0" format --data-dir n --cluster 7 --node 1 --nodes 1=127.0.0.1:4000 --segment 4MiB
-        "$0" start --data-dir n --listen 0.0.0.0:4000 --reserve-transfers 0 2>log &
-        for _ in $(seq 600); do "$0" status --cluster 7 --addresses 127.0.0.1:4000 >status && break; sleep 0.1; done
+        "$0" start --data-dir n --listen 0.0.0.0:4000 --reserve-transfers 0 2>log
+        "$0" start --data-dir n --listen 0.0.0.0:4000 --reserve-transfers 0 --trust-network &
+        "$0" status --cluster 7 --addresses 127.0.0.1:4000 --until healthy >status
         kill $!; wait"#;
     // The node runs in its own network namespace, so that nothing can actually reach it.
     let output = run_in_own_network(script, base.path());
     if !base.path().join("status").exists() {
         return crate::skipping::skip("namespaces", format!("{output:?}"));
     }
-    for file in ["log", "status"] {
-        let printed = std::fs::read_to_string(base.path().join(file)).expect("text");
-        assert_contains!(printed, "0.0.0.0:4000 can read", "quorate cert new");
-    }
+    let read = |file| std::fs::read_to_string(base.path().join(file)).expect("text");
+    assert_contains!(
+        read("log"),
+        "E1007",
+        "0.0.0.0:4000",
+        "--cluster 7 --node-count 1"
+    );
+    assert_contains!(read("status"), "healthy");
 }
 
 #[test]
@@ -309,5 +314,4 @@ fn a_gateway_on_all_addresses_asks_for_tls_except_from_its_own_user_on_the_loopb
         let has_both = |line: &str| parts.iter().all(|part| line.contains(part));
         assert!(log.lines().any(has_both), "{parts:?}: {log}");
     }
-    assert!(!log.contains("every user of this machine"), "{log}");
 }

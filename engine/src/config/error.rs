@@ -51,6 +51,16 @@ pub enum EngineError {
         /// The node's data folder.
         dir: PathBuf,
     },
+    /// The node would listen beyond the loopback without TLS, and the network is not declared trusted.
+    #[error("without TLS, whoever reaches {address} could read the ledger and move money")]
+    PortOpen {
+        /// The address on which the node would listen.
+        address: SocketAddr,
+        /// The node's cluster.
+        cluster: u64,
+        /// The highest id among the cluster's nodes, which is the number of certificates to make.
+        nodes: u32,
+    },
     /// The node's certificate was issued to someone else.
     #[error("{path} is the certificate of {found}; this is node {node} of cluster {cluster}")]
     CertificateOfAnother {

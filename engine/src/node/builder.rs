@@ -110,7 +110,7 @@ impl NodeBuilder {
     /// which the snapshot and the log are then restored. Returns when all cores are running.
     ///
     /// # Errors
-    /// Returns the errors of [`Node::start`], `Addresses`, `TlsForgotten` and
+    /// Returns the errors of [`Node::start`], `Addresses`, `PortOpen`, `TlsForgotten` and
     /// `CertificateOfAnother`.
     pub fn start<M: StateMachine + 'static>(
         self,

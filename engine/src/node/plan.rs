@@ -57,8 +57,10 @@ impl Plan {
         layout.cores = cores;
         layout.check_ports_of(node)?;
         options.check(&layout)?;
+        let listen = addresses.listen(&layout, node)?;
+        security.check_port(listen, &layout)?;
         Ok(Self {
-            listen: addresses.listen(&layout, node)?,
+            listen,
             remote: security.remote_regions(&layout)?,
             of_gateway,
             addresses,

@@ -2,8 +2,8 @@
 //!
 //! - A node that once had TLS does not start without it, unless the operator declares the network
 //!   trusted.
-//! - A node that never had certificates starts without them. If other machines can reach it, it
-//!   warns and says what to do.
+//! - Without TLS, a node listens beyond the loopback only if the operator declares the network
+//!   trusted.
 
 use std::fs::File;
 use std::io::Write;
@@ -69,8 +69,8 @@ impl Security {
         self
     }
 
-    /// States that the network is trusted: the node may start without TLS although it had it
-    /// before, and open ports are not reported.
+    /// States that the network is trusted: without TLS, the node may listen beyond the loopback, and
+    /// may start although it had TLS before.
     #[must_use]
     pub fn trusting_network(mut self, trusts_network: bool) -> Self {
         self.trusts_network = trusts_network;
@@ -143,9 +143,8 @@ impl Security {
     }
 
     /// Returns the rules by which the gateway admits clients. The gateway also accepts plain TCP from
-    /// local users, because TigerBeetle's clients do not support TLS. If no users are listed, a gateway
-    /// on a loopback address admits all local users, and any other gateway admits only root and the
-    /// node's own user.
+    /// local users, because TigerBeetle's clients do not support TLS. If no users are listed, a node
+    /// with TLS admits only root and its own user.
     ///
     /// # Errors
     /// Returns `DoorElsewhere` if the gateway would listen on a non-loopback address without
@@ -161,7 +160,7 @@ impl Security {
         if cores.is_none() {
             options.check()?;
         }
-        let is_open = options.address.ip().is_loopback() || options.anywhere;
+        let is_open = cores.is_none() || options.anywhere;
         let usual = || (!is_open).then(|| LocalUsers::new(&[]));
         let users = self.gateway_users.clone().or_else(usual);
         let clients = cores.clone().map(|cores| Reception {
@@ -172,6 +171,22 @@ impl Security {
             clients,
             cores,
             users,
+        })
+    }
+
+    /// Checks whether the node may listen at this address.
+    pub(crate) fn check_port(
+        &self,
+        address: SocketAddr,
+        layout: &Layout,
+    ) -> Result<(), EngineError> {
+        if self.tls.is_some() || self.trusts_network || address.ip().is_loopback() {
+            return Ok(());
+        }
+        Err(EngineError::PortOpen {
+            address,
+            cluster: layout.cluster,
+            nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
         })
     }
 
@@ -236,13 +251,8 @@ impl Security {
 #[derive(Clone, Debug)]
 pub(crate) struct SecurityReport {
     security: Security,
-    /// The addresses on which other machines can connect without authentication.
-    open: Vec<String>,
-    /// The gateway's address, if every local user can connect there although the node uses TLS.
-    open_locally: Option<SocketAddr>,
-    cluster: u64,
-    /// The highest node id, used in the suggested `quorate cert new` command.
-    nodes: u32,
+    /// The gateway's address, if other machines can connect there without authentication.
+    open: Option<SocketAddr>,
     gateway: Option<Arc<Counters>>,
     pub(super) backup: Option<BackupAge>,
 }
@@ -250,30 +260,14 @@ pub(crate) struct SecurityReport {
 impl SecurityReport {
     pub(crate) fn new(
         security: &Security,
-        layout: &Layout,
-        listen: SocketAddr,
         gateway: Option<&GatewayOptions>,
         counters: &Arc<Counters>,
     ) -> Self {
-        let has_tls = security.tls.is_some();
-        // With TLS, the gateway accepts remote clients without a certificate only if `anywhere` is
-        // set.
-        let unchecked = gateway.filter(|_| security.gateway_users.is_none());
-        let gateway_port = unchecked.filter(|gateway| !has_tls || gateway.anywhere);
-        let open_locally = unchecked.filter(|_| has_tls && !security.trusts_network);
-        let open_locally = open_locally.map(|gateway| gateway.address);
-        let ports = [
-            (!has_tls).then_some(listen),
-            gateway_port.map(|gateway| gateway.address),
-        ];
-        let ports = ports.into_iter().flatten();
-        let open = ports.filter(|port| !security.trusts_network && !port.ip().is_loopback());
+        let is_checked = security.gateway_users.is_some() || security.trusts_network;
+        let open = gateway.filter(|gateway| gateway.anywhere && !is_checked);
         Self {
             security: security.clone(),
-            open: open.map(|port| port.to_string()).collect(),
-            open_locally: open_locally.filter(|address| address.ip().is_loopback()),
-            cluster: layout.cluster,
-            nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
+            open: (open.map(|gateway| gateway.address)).filter(|open| !open.ip().is_loopback()),
             gateway: gateway.map(|_| Arc::clone(counters)),
             backup: None,
         }
@@ -296,15 +290,14 @@ impl SecurityReport {
         }
     }
 
-    /// Returns whether this report has any content. It has none without a gateway, a backup,
-    /// security settings or open ports.
+    /// Returns whether this report has any content. It has none without a gateway, a backup or
+    /// security settings.
     pub(crate) fn has_news(&self) -> bool {
         let has_security = self.security.tls.is_some() || self.security.region.is_some();
         self.gateway.is_some()
             || self.backup.is_some()
             || has_security
             || self.security.keys.is_some()
-            || !self.open.is_empty()
     }
 
     pub(crate) fn region(&self) -> Option<&Region> {
@@ -349,23 +342,14 @@ impl SecurityReport {
 
     fn troubles(&self) -> Vec<Trouble> {
         let mut found = Vec::new();
-        if !self.open.is_empty() {
+        if let Some(address) = self.open {
             let text = format!(
-                "whoever reaches {} can read the ledger and move money: the port accepts anybody, without certificates",
-                self.open.join(" and ")
+                "whoever reaches {address} can read the ledger and move money: the port accepts anybody, without certificates"
             );
-            let fix = match self.security.tls {
-                Some(_) => "start without --tigerbeetle-anywhere: clients on other machines use quorate proxy"
-                    .to_owned(),
-                None => format!(
-                    "quorate cert new --domain bank.example --cluster {} --node-count {} --out tls, then start each node with \
-                     --tls (docs/operating.md, \"Certificates\"); or say --trust-network",
-                    self.cluster, self.nodes
-                ),
-            };
-            found.push(Trouble::warning(kinds::OPEN_PORT, text, &fix));
+            let fix = "start without --tigerbeetle-anywhere, and let clients on other machines use quorate proxy; \
+                or say --trust-network";
+            found.push(Trouble::warning(kinds::OPEN_PORT, text, fix));
         }
-        found.extend(self.open_locally.map(open_locally));
         if let Some(region) = &self.security.region {
             of_certificate(region.tls(), "its region's certificate", &mut found);
             found.extend(region.troubles());
@@ -382,17 +366,6 @@ impl SecurityReport {
         }
         found
     }
-}
-
-/// Reports a gateway to which every local user can connect without a certificate.
-fn open_locally(address: SocketAddr) -> Trouble {
-    Trouble::warning(
-        kinds::OPEN_PORT,
-        format!(
-            "every user of this machine can read the ledger and move money at {address}, without a certificate"
-        ),
-        "name the users that may: quorate start --tigerbeetle-users UID",
-    )
 }
 
 /// Reports certificate files that have changed but cannot be loaded, and a certificate that expires

@@ -24,6 +24,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use raft::ids::NodeId;
@@ -221,8 +222,8 @@ pub(super) fn remains(dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
 }
 
 impl Folder {
-    /// Opens and locks the data folder at `dir`. It writes the process id into `LOCK`, and completes a
-    /// change of cores that was interrupted after it had taken effect. Nothing else is changed.
+    /// Opens and locks the data folder at `dir`. It writes the process id into `LOCK`, closes the folder to other
+    /// users, and completes a change of cores that was interrupted after it had taken effect. Nothing else is changed.
     ///
     /// # Errors
     /// Returns `FolderNotFormatted`, `FolderInUse`, `FolderNewer`, `FolderDamaged`,
@@ -529,7 +530,7 @@ impl Drop for Lock {
     }
 }
 
-/// Takes the folder's lock and records this process's id in the lock file.
+/// Takes the folder's lock, records this process's id in the lock file, and closes the folder to other users.
 pub(crate) fn lock(dir: &Path) -> Result<Lock, EngineError> {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     let path = dir.join(LOCK);
@@ -537,7 +538,9 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock, EngineError> {
     let options = options.read(true).write(true).create(true).truncate(false);
     // A read-only folder can still be locked for inspection, without recording the process id. A
     // node would fail later, when it opens its log.
-    let opened = options.open(&path).or_else(|error| match error.kind() {
+    let opened = options.open(&path);
+    let is_writable = opened.is_ok();
+    let opened = opened.or_else(|error| match error.kind() {
         PermissionDenied | ReadOnlyFilesystem => File::open(&path).map_err(|_| error),
         _ => Err(error),
     });
@@ -562,7 +565,18 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock, EngineError> {
     let _ = file
         .write_all(name.as_bytes())
         .and_then(|()| file.set_len(name.len() as u64));
+    if is_writable {
+        close_to_others(dir).map_err(EngineError::file("take other users' access from", dir))?;
+    }
     Ok(Lock(file))
+}
+
+/// Takes all permissions on a folder from the users that are neither its owner nor in its group.
+fn close_to_others(dir: &Path) -> io::Result<()> {
+    match dir.metadata()?.mode() & 0o7777 {
+        mode if mode & 0o007 == 0 => Ok(()),
+        mode => fs::set_permissions(dir, fs::Permissions::from_mode(mode & !0o007)),
+    }
 }
 
 /// Parses the rest of the first line of a description that begins with `start`.

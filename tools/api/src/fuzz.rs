@@ -58,6 +58,23 @@ pub fn check(bytes: &[u8]) {
     }
 }
 
+#[test]
+fn a_key_that_is_not_for_signatures_is_not_used() {
+    let file = TokenFile::parse("provider = { issuer = 'a', audience = 'b', keys = 'c' }");
+    let provider = file
+        .ok()
+        .and_then(|file| file.provider)
+        .expect("it is valid");
+    let is_used = |purpose: &str| {
+        let key =
+            r#""kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo""#;
+        let set = format!(r#"{{"keys": [{{{key}, {purpose}}}]}}"#);
+        provider.parse_keys(set.as_bytes()).is_ok()
+    };
+    assert!(is_used(r#""key_ops": ["verify"]"#));
+    assert!(!is_used(r#""key_ops": ["encrypt", "wrapKey"]"#) && !is_used(r#""use": "enc""#));
+}
+
 /// Reads the text as a file of tokens, as a provider's keys, and as a token, which must not be accepted.
 pub(crate) fn check_tokens(text: &str) {
     const KEYS: &str = r#"{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;

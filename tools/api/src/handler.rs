@@ -688,17 +688,17 @@ pub(crate) fn refuse_web_pages(request: &Parts, needs_credential: bool) -> Resul
     if is_of_a_page || request.headers.contains_key(ORIGIN) {
         return Err(FORBIDDEN.because("a web page may not use this API; call it from a server"));
     }
-    // Prevent DNS rebinding, in which a web page points its own host name at the loopback. Such a
-    // name has a dot. Names without one pass, because nginx sends its `upstream` block's name.
+    // Prevent DNS rebinding, in which a web page points its own host name at the loopback.
     let host = header(request, HOST.as_str()).unwrap_or("localhost");
     let name = host
         .rsplit_once(':')
         .filter(|(_, port)| !port.ends_with(']'));
     let name = name.map_or(host, |(name, _)| name).trim_matches(['[', ']']);
-    match needs_credential || !name.contains('.') || name.parse::<IpAddr>().is_ok() {
+    let is_local = name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok();
+    match needs_credential || is_local {
         true => Ok(()),
         false => Err(FORBIDDEN.because(format!(
-            "the host {} is refused without TLS; use localhost or an IP address, and let a proxy send  Host: localhost",
+            "the host {} is refused without TLS or tokens; use localhost or an IP address, and let a proxy forward its client's Host header",
             quoted(host)
         ))),
     }

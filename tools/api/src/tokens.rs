@@ -6,6 +6,7 @@
 mod certificate;
 pub mod file;
 pub(crate) mod provider;
+mod purpose;
 mod signatures;
 
 use std::collections::BTreeMap;

@@ -19,6 +19,7 @@ mod reading;
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::{Details, Transfer, TransferFlags};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -148,7 +149,10 @@ impl Chain {
     }
 }
 
-/// The members of a body, with its legs apart.
+/// More members than a valid body has.
+const MEMBERS_MAX: usize = 16;
+
+/// The first members of a body, with its legs apart.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> serde::de::Visitor<'de> for Members<'de> {
@@ -159,9 +163,11 @@ impl<'de> serde::de::Visitor<'de> for Members<'de> {
     }
 
     fn visit_map<A: serde::de::MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose())
-            .collect::<Result<_, _>>()
-            .map(Self)
+        let members = std::iter::from_fn(|| map.next_entry().transpose());
+        let members = members.take(MEMBERS_MAX).collect::<Result<_, _>>()?;
+        // The rest is skipped without being stored. One of the stored members is unknown or repeated then.
+        while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+        Ok(Self(members))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use parquet::basic::{Compression, Type};
@@ -63,7 +64,10 @@ impl Folder {
                 && !field.name().starts_with("timestamp");
             properties = properties.set_column_dictionary_enabled(field.name().into(), repeats);
         }
-        let file = File::create(&path).map_err(ExportError::at(&path))?;
+        let mut options = File::options();
+        // Other users must not read the ledger.
+        options.write(true).create(true).truncate(true).mode(0o660);
+        let file = options.open(&path).map_err(ExportError::at(&path))?;
         let file = SerializedFileWriter::new(file, schema.into(), properties.build().into());
         Ok(Writer {
             folder: &self.path,

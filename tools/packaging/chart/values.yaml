@@ -42,6 +42,7 @@ secrets:
   # A TLS secret with the server certificate of the HTTP API.
   httpTls: ""
   # The start of the names of the nodes' certificates: with `quorate-node`, node 1 has the secret `quorate-node-1`.
+  # It is required, unless `settings.trust_network` is true.
   nodeTls: ""
   # Its key `keys` encrypts the volumes and the backup.
   keys: ""

@@ -29,6 +29,17 @@ entries! {
         explanation: "TigerBeetle's client protocol has no authentication and no encryption: anybody who can connect to the port \
             can create accounts and move money, and anybody on the way can read and change everything. So the gateway \
             listens on the loopback only, unless --tigerbeetle-anywhere is given." }
+    PORT_OPEN { code: "E1007", title: "the node's port would be open to others", exit: Usage,
+        fix: ["make certificates with  quorate cert new,  and start each node with  --tls DIR",
+              "or, if everybody who can reach the port may move money:  --trust-network"],
+        explanation: "Without TLS, a node cannot tell who connects to its own port, even if its HTTP API demands tokens. \
+            Anybody who reaches the port could read the ledger, move money and change the cluster's members. So a node \
+            listens beyond the loopback only with --tls, or if its operator declares the network trusted." }
+    PROTECTION_FORGOTTEN { code: "E1008", title: "a protection that the node has had is missing", exit: Usage,
+        fix: ["give the flag as before", "or, if that is intended, delete the marker file that the message names"],
+        explanation: "A node records in its data folder that it has run with --http-tokens, --admin-token-file or \
+            --tigerbeetle-users. It refuses to open the same port without that flag later, because an old settings file \
+            or a forgotten flag would let everybody in." }
     ADMIN_TOKEN { code: "E1060", title: "the admin port needs a token", exit: Usage,
         fix: ["make one:  head -c 24 /dev/urandom | base64 > admin.token,  and give --admin-token-file admin.token",
               "or listen on the loopback:  --admin 127.0.0.1:9640"],

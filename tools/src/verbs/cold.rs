@@ -511,7 +511,7 @@ impl Session {
             Err(error) => return Err(self.failure(&error)),
         };
         self.check_cluster(&file, &stored)?;
-        write_new(to, &file).map_err(|error| {
+        crate::private::write_new(to, &file).map_err(|error| {
             let location = to.display().to_string();
             Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), location)
         })?;
@@ -590,13 +590,6 @@ impl StoreReport {
             (false, _) => "DAMAGED",
         }
     }
-}
-
-fn write_new(path: &PathBuf, bytes: &[u8]) -> std::io::Result<()> {
-    use std::io::Write;
-    let mut file = std::fs::File::create_new(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
 }
 
 fn line(stored: &Stored, damage: Option<String>) -> SegmentLine {

@@ -332,9 +332,7 @@ impl Backup {
 fn temporary_folder() -> Result<TempDir, Failure> {
     let make = || {
         let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM])?;
-        let folder = tempfile::Builder::new()
-            .prefix("quorate-export-")
-            .tempdir()?;
+        let folder = crate::private::temporary_folder("quorate-export-")?;
         let path = folder.path().to_owned();
         thread::Builder::new()
             .name("signals".to_owned())

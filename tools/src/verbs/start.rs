@@ -3,6 +3,7 @@
 pub(crate) mod http;
 pub(crate) mod operation;
 mod options;
+mod protections;
 mod reload;
 mod values;
 
@@ -288,8 +289,8 @@ pub(crate) struct Arguments {
     )]
     pub(crate) peering: Option<Place>,
 
-    /// Declare the network trusted: the node may start without --tls although it used TLS before,
-    /// and it does not report unprotected ports
+    /// Declare the network trusted: without --tls, the node may listen beyond the loopback, and may
+    /// start although it used TLS before
     #[arg(long)]
     pub(crate) trust_network: bool,
 
@@ -342,6 +343,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 /// not in it, because opening them changes the data folder.
 fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Failure> {
     let (mut options, security) = (options(arguments)?, security(arguments)?);
+    protections::check(arguments)?;
     let security = http::with_gateway(arguments, &mut options, security)?;
     let builder = match &arguments.accounts_dir {
         None => builder,
@@ -451,6 +453,7 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
     let (admin, api) = (operated.admin.clone(), http::address(arguments, &security)?);
     let tokens = http::tokens(arguments, admin.clone())?;
+    protections::remember(arguments)?;
     let scheme = tokens.as_ref().and_then(api::Tokens::scheme);
     let no_api = |error| http::cannot_listen(&error, arguments);
     let listener = api.map(TcpListener::bind).transpose().map_err(no_api)?;

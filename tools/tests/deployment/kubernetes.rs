@@ -66,7 +66,7 @@ fn block(pod: usize, start: &str) -> String {
         "template",
         "quorate",
         CHART,
-        "--set=cluster=7,tigerbeetle=true",
+        "--set=cluster=7,tigerbeetle=true,settings.trust_network=true",
         if pod < 3 {
             "--set=replicas=3"
         } else {

@@ -166,11 +166,12 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
             "{line}: {problem}"
         );
     }
-    let from_nginx = format!("{JSON}Host: quorate\r\n");
-    let (_, results) = http.request(
-        "POST /v1/transfers",
-        &from_nginx,
-        &with("flags", Value::Null),
+    let crowded = format!("{{{}\"id\":1}}", "\"a\":0,".repeat(1000));
+    let (status, problem) = http.request("POST /v1/transactions", JSON, &crowded);
+    assert!(
+        status == 400 && problem.to_string().contains("`a`"),
+        "{problem}"
     );
+    let (_, results) = http.request("POST /v1/transfers", JSON, &with("flags", Value::Null));
     assert_eq!(results[0]["status"], "created");
 }

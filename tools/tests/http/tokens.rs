@@ -137,7 +137,7 @@ fn strangers_keep_nobody_out_and_a_broken_file_is_reported_and_changes_nothing()
         assert_eq!(read(&mut admitted), status);
     }
     cluster.kill(0);
-    cluster.start(0, "").says("has asked for tokens before");
+    cluster.start(0, "").says("with --http-tokens before");
 }
 
 #[test]

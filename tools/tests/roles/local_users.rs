@@ -25,13 +25,28 @@ fn connect_as(user: u32, address: SocketAddr) -> Option<TcpStream> {
 }
 
 #[test]
-fn a_gateway_with_tls_warns_unless_it_serves_only_the_listed_users() {
-    let warning = "--tigerbeetle-users";
-    let status = |bank: &Bank| bank.run_as("operator-admin", "status --until healthy");
-    assert!(status(&Bank::open(&[], Security::default())).contains(warning));
+fn a_gateway_with_tls_refuses_other_users_by_default() {
+    let bank = Bank::open(&[], Security::default());
+    let mut caller = Caller::connect(bank.gateway(), 1);
+    caller.envelope.cluster = CLUSTER.into();
+    caller.ping();
+    is_refused_as_another_user(&mut caller, bank.gateway());
+}
+
+fn is_refused_as_another_user(caller: &mut Caller, gateway: SocketAddr) {
+    let Some(stream) = connect_as(OTHER, gateway) else {
+        return skip("root", "only root can give a socket to another user");
+    };
+    caller.stream = stream;
+    let register = caller.bytes_of(0, net::tigerbeetle::operation::REGISTER, &[0; 256]);
+    caller.send(&register);
+    assert!(caller.receive().is_none(), "it is closed unanswered");
+}
+
+#[test]
+fn a_gateway_with_tls_serves_only_the_listed_users() {
     let security = Security::default().with_gateway_users(LocalUsers::new(&[ALLOWED]));
     let bank = Bank::open(&[], security);
-    assert!(!status(&bank).contains(warning));
     let caller = |client| {
         let mut caller = Caller::connect(bank.gateway(), client);
         caller.envelope.cluster = CLUSTER.into();
@@ -47,11 +62,7 @@ fn a_gateway_with_tls_warns_unless_it_serves_only_the_listed_users() {
     };
     callers[0].stream = stream;
     callers[0].register();
-    let stranger = &mut callers[1];
-    stranger.stream = connect_as(OTHER, bank.gateway()).expect("it worked before");
-    let register = stranger.bytes_of(0, net::tigerbeetle::operation::REGISTER, &[0; 256]);
-    stranger.send(&register);
-    assert!(stranger.receive().is_none(), "it is closed unanswered");
+    is_refused_as_another_user(&mut callers[1], bank.gateway());
 }
 
 /// A listener that stands in for a node's gateway.

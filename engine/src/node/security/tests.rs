@@ -3,19 +3,8 @@
 use super::*;
 use crate::config::NodeAddress;
 
-fn troubles(address: &str, security: &Security) -> Vec<String> {
-    let address: SocketAddr = address.parse().expect("an address");
-    let nodes = (1..=3).map(|id| NodeAddress { id, address }).collect();
-    let layout = Layout::new(7, nodes, 1, 1);
-    let gateway = GatewayOptions {
-        address: SocketAddr::from(([10, 0, 0, 1], 3000)),
-        anywhere: true,
-    };
-    let gateway = (!address.ip().is_loopback()).then_some(&gateway);
-    let report = SecurityReport::new(security, &layout, address, gateway, &Arc::default());
-    let reported = report.to_json();
-    let reported = reported["troubles"].as_array().cloned().unwrap_or_default();
-    reported.iter().map(ToString::to_string).collect()
+fn address(text: &str) -> SocketAddr {
+    text.parse().expect("an address")
 }
 
 #[test]
@@ -30,18 +19,35 @@ fn a_clock_before_the_own_certificate_is_told() {
 }
 
 #[test]
-fn ports_that_others_reach_are_told_with_the_command_that_closes_them() {
-    let open = troubles("10.0.0.1:4000", &Security::default());
-    assert_eq!(open.len(), 1);
-    for part in [
-        "open_port",
-        "10.0.0.1:4000 and 10.0.0.1:3000",
-        "quorate cert new --domain bank.example --cluster 7 --node-count 3 --out tls",
-    ] {
-        assert!(open[0].contains(part), "{part}: {}", open[0]);
-    }
-    let none: [String; 0] = [];
-    assert_eq!(troubles("127.0.0.1:4000", &Security::default()), none);
+fn a_port_beyond_the_loopback_needs_tls_or_a_trusted_network() {
+    let node = |id| NodeAddress {
+        id,
+        address: address("127.0.0.1:4000"),
+    };
+    let layout = Layout::new(7, (1..=3).map(node).collect(), 1, 1);
     let trusting = Security::default().trusting_network(true);
-    assert_eq!(troubles("10.0.0.1:4000", &trusting), none);
+    for open in ["10.0.0.1:4000", "0.0.0.0:4000", "[::]:4000"].map(address) {
+        let refused = Security::default().check_port(open, &layout);
+        assert!(matches!(
+            refused,
+            Err(EngineError::PortOpen { nodes: 3, .. })
+        ));
+        assert!(trusting.check_port(open, &layout).is_ok());
+    }
+    for local in ["127.0.0.9:4000", "[::1]:4000"].map(address) {
+        assert!(Security::default().check_port(local, &layout).is_ok());
+    }
+}
+
+#[test]
+fn a_gateway_that_was_opened_to_all_is_reported_unless_the_network_is_trusted() {
+    let gateway = GatewayOptions {
+        address: address("10.0.0.1:3000"),
+        anywhere: true,
+    };
+    let troubles =
+        |security| SecurityReport::new(&security, Some(&gateway), &Arc::default()).troubles();
+    let open = troubles(Security::default());
+    assert!(open.len() == 1 && open[0].text.contains("10.0.0.1:3000"));
+    assert!(troubles(Security::default().trusting_network(true)).is_empty());
 }

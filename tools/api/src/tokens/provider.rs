@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine::Holder;
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::{Jwk, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
 use net::tls::name::Label;
 use serde::Deserialize;
@@ -16,7 +16,7 @@ use serde_json::Value;
 use url::{Host, Url};
 
 use super::file::{Grant, ROLES};
-use super::{failure, read_text, signatures};
+use super::{failure, purpose, read_text, signatures};
 use crate::problem::quoted;
 
 pub(super) const EXPIRED: &str = "the token has expired; get a new one";
@@ -169,7 +169,9 @@ impl Provider {
                 jwk.common.public_key_use,
                 None | Some(PublicKeyUse::Signature)
             );
-            (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
+            let operations = jwk.common.key_operations.as_ref();
+            let verifies = operations.is_none_or(|all| all.contains(&KeyOperations::Verify));
+            (signs && verifies && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
         };
         let keys = Vec::from_iter(all.iter().filter_map(usable));
         if keys.is_empty() && !all.is_empty() {
@@ -288,6 +290,7 @@ impl KeySet {
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => continue,
                 Err(error) => return Err(provider.explain(&error)),
             };
+            purpose::check(header.typ.as_deref(), &claims)?;
             let seconds =
                 (claims["exp"].as_f64().unwrap_or(0.0) as u64).saturating_add(LEEWAY_SECONDS);
             return Ok(Some(Grant {

@@ -8,8 +8,8 @@
   {{- fail "secrets.httpTls and http.behindProxy need secrets.tokens" }}
 {{- else if and $secrets.tokens (not (or $secrets.httpTls $secrets.nodeTls .Values.http.behindProxy)) }}
   {{- fail "tokens would cross the network unprotected; give secrets.httpTls, or http.behindProxy=true if an ingress ends TLS" }}
-{{- else if not (or $secrets.nodeTls .Values.networkPolicy .Values.settings.trust_network) }}
-  {{- fail "every pod could move money; keep networkPolicy, give secrets.nodeTls, or set settings.trust_network=true" }}
+{{- else if not (or $secrets.nodeTls .Values.settings.trust_network) }}
+  {{- fail "other pods could move money, because not every network enforces policies; give secrets.nodeTls, or set settings.trust_network=true" }}
 {{- end }}
 {{- if or $secrets.tokens $secrets.nodeTls }}{{ $_ := set $all "http" "0.0.0.0:8400" }}{{ end }}
 {{- if $secrets.tokens }}{{ $_ := set $all "http_tokens" "/run/quorate/tokens/tokens.toml" }}{{ end }}

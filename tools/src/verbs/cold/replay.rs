@@ -77,7 +77,7 @@ impl Session {
         let location = std::env::temp_dir().display().to_string();
         let parts = (0..).zip(&route.groups);
         for (group, part) in parts.filter(|(group, _)| only.is_none_or(|only| only == *group)) {
-            let dir = tempfile::Builder::new().prefix("quorate-replay-").tempdir();
+            let dir = crate::private::temporary_folder("quorate-replay-");
             let dir = dir.map_err(|error| {
                 let fix = vec!["set TMPDIR to a folder with room for the largest group".to_owned()];
                 Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), &location).with_fix(fix)

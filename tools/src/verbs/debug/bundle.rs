@@ -71,7 +71,7 @@ pub(super) fn run(bundle: &Arguments, output: Output) -> Result<Answer, Failure>
     let digits: String = now.chars().filter(char::is_ascii_digit).take(14).collect();
     let path =
         (bundle.out.clone()).unwrap_or_else(|| format!("quorate-bundle-{digits}.json").into());
-    let written = File::create_new(&path).and_then(|mut file| file.write_all(text.as_bytes()));
+    let written = crate::private::write_new(&path, text.as_bytes());
     written.map_err(|error| {
         let cause = format!("{} cannot be created: {error}", path.display());
         let fix = "name a new file in a folder that you may write to".to_owned();

@@ -1,6 +1,5 @@
 //! Opens the port of the HTTP API for `quorate start --http`.
 
-use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
@@ -8,7 +7,6 @@ use admin::service::Admin;
 use api::{Api, Tokens};
 use clap::Args;
 use engine::Options;
-use engine::folder::Folder;
 use engine::gateway::GatewayOptions;
 use engine::local_users::LocalUsers;
 use engine::security::Security;
@@ -16,9 +14,6 @@ use engine::security::Security;
 use super::Arguments;
 use crate::catalogue::{cluster, usage};
 use crate::failure::Failure;
-
-/// The empty file in a data folder that says that the node has run with tokens.
-const TOKENS_MARKER: &str = "tokens-used";
 
 /// The flags for bearer tokens.
 #[derive(Clone, Debug, Args)]
@@ -55,6 +50,10 @@ impl TokenFlags {
         }))
     }
 
+    pub(super) const fn is_given(&self) -> bool {
+        self.http_tokens.is_some()
+    }
+
     /// Fails unless the API may listen at this address.
     pub(crate) fn check(&self, address: SocketAddr, security: &Security) -> Result<(), Failure> {
         let cause = match self.http_tokens {
@@ -73,20 +72,9 @@ impl TokenFlags {
     }
 }
 
-/// Opens the tokens of a starting node, and records in its folder that it has them.
+/// Opens the tokens of a starting node.
 pub(super) fn tokens(arguments: &Arguments, admin: Admin) -> Result<Option<Tokens>, Failure> {
-    let (tokens, folder) = (arguments.tokens.open()?, &arguments.data_dir);
-    let marker = folder.join(TOKENS_MARKER);
-    if tokens.is_some() && !marker.exists() && Folder::peek(folder, arguments.cluster).is_ok() {
-        let written = File::create(&marker).and_then(|_| File::open(folder)?.sync_all());
-        written.map_err(|error| {
-            Failure::new(
-                &usage::TOKENS,
-                error.to_string(),
-                marker.display().to_string(),
-            )
-        })?;
-    }
+    let tokens = arguments.tokens.open()?;
     Ok(tokens.map(|tokens| {
         tokens.reporting(move |causes, is_failure| admin.report_api(causes, is_failure))
     }))
@@ -100,15 +88,6 @@ pub(super) fn address(
     let Some(host) = &arguments.http else {
         return Ok(None);
     };
-    let marker = arguments.data_dir.join(TOKENS_MARKER);
-    if arguments.tokens.http_tokens.is_none() && security.tls().is_none() && marker.exists() {
-        let cause = "this node has asked for tokens before, and would now serve everybody who comes through its proxy";
-        let fix = vec![
-            "give --http-tokens".to_owned(),
-            format!("or, if that is intended, delete {}", marker.display()),
-        ];
-        return Err(Failure::new(&usage::HTTP_OPEN, cause, "--http").with_fix(fix));
-    }
     let found = host
         .resolve()
         .map_err(|error| cannot_listen(&error, arguments))?;

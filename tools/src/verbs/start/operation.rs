@@ -231,6 +231,15 @@ impl Operation {
         }
     }
 
+    pub(super) const fn has_token(&self) -> bool {
+        self.admin_token_file.is_some()
+    }
+
+    /// Returns whether the node tries to open an admin port.
+    pub(super) const fn has_port(&self) -> bool {
+        !matches!(self.admin, Some(AdminPort::None))
+    }
+
     /// Returns the configuration of an admin port at `address`. Fails if the token file is invalid,
     /// or if the address is not on the loopback and there is no token.
     pub(super) fn profile(&self, address: Option<SocketAddr>) -> Result<Profile, Failure> {

@@ -16,7 +16,7 @@ use log::Level;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::{Arguments, operation};
+use super::{Arguments, operation, protections};
 use crate::catalogue::environment;
 use crate::failure::Failure;
 use crate::settings::given::{Setting, Settings};
@@ -116,6 +116,8 @@ impl Operated {
             .profile(self.address)
             .map_err(|failure| new.blame(failure))?;
         self.check_for_restart(&arguments)?;
+        protections::check(&arguments)?;
+        protections::remember(&arguments)?;
         let mut in_force = self.in_force();
         let turns_snapshots =
             (options.image_after_bytes.0 == 0) != (in_force.options.image_after_bytes.0 == 0);

@@ -114,7 +114,7 @@ fn write(
     deadline: &Deadline,
 ) -> io::Result<()> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let mut file = File::from(fs::openat(directory, name, flags, 0o666.into())?);
+    let mut file = File::from(fs::openat(directory, name, flags, 0o660.into())?);
     let mut bytes = 0;
     for piece in pieces {
         go_on(deadline, time_to_write(piece.len() as u64))?;
@@ -231,7 +231,7 @@ pub(super) fn open_directory(
 }
 
 pub(super) fn make_directory(parent: BorrowedFd<'_>, name: &OsStr) -> Result<(), Errno> {
-    match fs::mkdirat(parent, name, 0o777.into()) {
+    match fs::mkdirat(parent, name, 0o770.into()) {
         Err(Errno::EXIST) => Ok(()),
         result => result,
     }

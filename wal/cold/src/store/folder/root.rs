@@ -7,10 +7,10 @@
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
-use rustix::fs::{AtFlags, CWD, statat};
+use rustix::fs::{AtFlags, CWD, Mode, fchmod, fstat, statat};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::files::{self, existing};
@@ -23,6 +23,7 @@ pub(super) struct Root {
     path: PathBuf,
     owner: OnceLock<Bytes>,
     identity: OnceLock<Bytes>,
+    closed: Once,
 }
 
 impl Root {
@@ -31,6 +32,7 @@ impl Root {
             path,
             owner: OnceLock::new(),
             identity: OnceLock::new(),
+            closed: Once::new(),
         }
     }
 
@@ -49,6 +51,9 @@ impl Root {
             None => return Ok(None),
         };
         self.check(root.as_fd(), task)?;
+        if matches!(task, Task::Create { .. }) {
+            self.closed.call_once(|| close_to_others(root.as_fd()));
+        }
         Ok(Some(root))
     }
 
@@ -77,6 +82,19 @@ impl Root {
             ))),
             (None, _) => Ok(()),
         }
+    }
+}
+
+/// Takes other users' access from a store's folder, which hides the objects that were created with it.
+fn close_to_others(root: BorrowedFd<'_>) {
+    let mode = fstat(root).map(|about| Mode::from_raw_mode(about.st_mode));
+    // A sticky folder is shared with other programs.
+    if let Ok(mode) = mode
+        && mode.intersects(Mode::RWXO)
+        && !mode.contains(Mode::SVTX)
+    {
+        // Only the owner may do this, and some shares have no permissions. New objects are closed anyway.
+        let _ = fchmod(root, mode - Mode::RWXO);
     }
 }
 
