@@ -32,9 +32,9 @@ pub use crate::node::plan::try_port;
 use crate::node::security::{Security, SecurityReport};
 use crate::runtime::core::{Cores, Stopper};
 use crate::runtime::cpus::{self, reservations::CpuReservations};
-use crate::runtime::descriptors;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
+use crate::runtime::{descriptors, memory};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{Gateway, GatewaySetup};
 use crate::storage::folder::Folder;
@@ -212,6 +212,7 @@ impl Start<'_> {
             ..
         } = self;
         descriptors::raise_limit();
+        memory::limit_chapters();
         let folder = Folder::open(dir, options.cluster)?;
         let (node, notices) = (folder.node(), writer.notices());
         counters.log_to(notices.clone());

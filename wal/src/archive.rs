@@ -17,7 +17,7 @@
 //!
 //! | implementation | where the files are |
 //! |---|---|
-//! | [`folder`] | one folder per core, served by background threads and mapped into memory |
+//! | [`folder`] | one folder per core, served by background threads |
 //! | [`memory`] | in memory, with simulated time, crashes and faults, for tests |
 
 pub mod encrypting;
@@ -26,10 +26,6 @@ mod leaving;
 #[cfg(feature = "testing")]
 pub mod memory;
 pub mod retired;
-mod unchanged;
-
-#[cfg(feature = "testing")]
-pub use unchanged::check_unchanged;
 
 use std::fmt;
 use std::ops::Range;
@@ -116,6 +112,9 @@ impl Name {
 
 /// A file's bytes, read in place. They stay valid while a reader holds them, even if the file is
 /// removed.
+///
+/// The bytes of a chapter never change unless [`Archive::has_lost`] says so, and it is therefore enough
+/// to verify them once. Those of other files may come from the disk again at each access.
 pub type Contents = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
 /// The reason why an archive operation failed.
@@ -261,22 +260,9 @@ pub trait Archive {
         Ok(contents)
     }
 
-    /// Returns the contents of a chapter if its file has not changed since it was last verified
-    /// completely. The caller can then skip the verification.
-    fn open_unchanged(&mut self, name: Name) -> Option<Contents> {
-        let _ = name;
-        None
-    }
-
-    /// Records whether a chapter was found intact when the caller verified it.
-    fn judge(&mut self, name: Name, is_sound: bool) {
-        let _ = (name, is_sound);
-    }
-
-    /// Returns the chapter whose last verification is the oldest, as far as the archive knows.
-    fn longest_unread(&mut self) -> Option<Name> {
-        None
-    }
+    /// Returns the bytes that the readers of a chapter hold, if all of them are in memory. A damaged
+    /// file can be written again from them.
+    fn copy_in_memory(&mut self, name: Name) -> Option<Contents>;
 
     /// Removes a file before it returns. The removal is not durable, so the file may reappear after
     /// a crash.
@@ -404,13 +390,13 @@ pub trait Archive {
         Ok(())
     }
 
-    /// Hints that a mapped file will rarely be read, so that its pages can be evicted from memory.
+    /// Hints that the next read of a file should come from the disk, and not from the page cache.
     fn cool(&mut self, now_ns: u64, name: Name) {
         let _ = (now_ns, name);
     }
 
-    /// Returns whether a page of a mapped chapter was unreadable and was read as zeros. In that
-    /// case no result based on the chapter may leave the node, and the state must be restored.
+    /// Returns whether a part of a chapter that had left memory was damaged on the disk, and was read
+    /// as zeros. In that case no result may leave the node any more, and the state must be restored.
     fn has_lost(&mut self) -> bool {
         false
     }

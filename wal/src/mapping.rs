@@ -6,17 +6,19 @@
 //!   a handler maps a page of memory at the address.
 //! - If the page is still readable, it is copied first. No data is lost, and the page stays in
 //!   memory ([`pages_moved`]).
-//! - If the page is unreadable, it is replaced by zeros, and its mapping counts as damaged. Unless
-//!   the data has its own checksum, callers must check for this ([`Watch::has_lost`]) before a
-//!   result based on mapped data leaves the node.
-//! - The same handler decrypts the pages of encrypted files on demand ([`decrypted`]).
+//! - If the page is unreadable, it is replaced by zeros. Unless the data has its own checksum, callers
+//!   must check for this ([`Watch::has_lost`]) before a result based on mapped data leaves the node.
+//! - The kernel may read a page of a mapped file again at any time, and verifies nothing. Chapters are
+//!   therefore not mapped from the disk, but have verified copies in a [`cache`]. The same handler pages
+//!   in what that cache has evicted.
 //! - The process may have other uses for SIGBUS. [`handler`] describes how the signal is shared.
 //!
 //! Only Linux reports the cause and the address reliably. On other systems a failed page ends the
 //! process.
 #![expect(unsafe_code, reason = "mappings and signal handlers have no safe form")]
 
-pub mod decrypted;
+pub mod cache;
+pub(crate) mod draft;
 pub mod handler;
 
 use std::fs::File;
@@ -28,12 +30,11 @@ use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError};
 use libc::c_void;
 use memmap2::{Mmap, MmapMut};
 
+use self::cache::{CachedFile, Origin, Stored};
 use crate::cipher::file::Decryptor;
 
 /// The number of mappings in one row of the registry.
 const ROW: usize = 128;
-/// The owner id of writable mappings. Every `Watch` is notified when such a mapping loses a page.
-const ANYBODY: usize = 0;
 
 /// The address range of a registered mapping. It is changed only under the lock of `FREE`, but the
 /// signal handler may read it at any time.
@@ -42,9 +43,9 @@ struct MappedRange {
     /// that sees the same start twice has read the matching end.
     start: AtomicUsize,
     end: AtomicUsize,
-    owner: AtomicUsize,
     is_written: AtomicBool,
-    has_lost: AtomicBool,
+    /// True if every `Watch` is notified when the mapping loses a page.
+    is_watched: AtomicBool,
 }
 
 /// A row of the registry of mappings. Rows are added but never moved or freed, so the signal
@@ -62,9 +63,8 @@ static PAGE_BYTES: AtomicUsize = AtomicUsize::new(4096);
 static COPIES: AtomicI32 = AtomicI32::new(-1);
 static COPIES_END: AtomicU64 = AtomicU64::new(0);
 static MOVED: AtomicU64 = AtomicU64::new(0);
+/// The number of pages that watched mappings have lost.
 static LOST: AtomicU64 = AtomicU64::new(0);
-static LOST_OF_ANYBODY: AtomicU64 = AtomicU64::new(0);
-static OWNERS: AtomicUsize = AtomicUsize::new(ANYBODY + 1);
 
 impl Row {
     const fn new() -> Self {
@@ -73,9 +73,8 @@ impl Row {
                 MappedRange {
                     start: AtomicUsize::new(0),
                     end: AtomicUsize::new(0),
-                    owner: AtomicUsize::new(ANYBODY),
                     is_written: AtomicBool::new(false),
-                    has_lost: AtomicBool::new(false),
+                    is_watched: AtomicBool::new(false),
                 }
             }; ROW],
             next: OnceLock::new(),
@@ -99,7 +98,7 @@ impl MappedRange {
 
     /// Registers a mapping. Overlapping entries are removed, because writable mappings are not
     /// unregistered when they are unmapped.
-    fn enter(start: usize, bytes: usize, owner: usize, is_written: bool) -> &'static Self {
+    fn enter(start: usize, bytes: usize, is_written: bool, is_watched: bool) -> &'static Self {
         install();
         let end = start + bytes;
         let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -127,9 +126,8 @@ impl MappedRange {
             free.extend(&row.entries);
         }
         let entry = free.pop().expect("a row was added");
-        entry.owner.store(owner, SeqCst);
         entry.is_written.store(is_written, SeqCst);
-        entry.has_lost.store(false, SeqCst);
+        entry.is_watched.store(is_watched, SeqCst);
         entry.end.store(end, SeqCst);
         entry.start.store(start, SeqCst);
         entry
@@ -148,45 +146,36 @@ impl MappedRange {
 /// size.
 const PART_BYTES: usize = 8 << 20;
 
-/// A read-only mapping of a finished file.
-pub struct Mapping {
-    map: Mmap,
-    /// The length of the file's content. The mapping of an encrypted file is longer, because it
-    /// consists of full chunks.
-    bytes: usize,
-    encrypted: Option<Arc<Decryptor>>,
-    entry: &'static MappedRange,
+/// The content of a finished file at fixed addresses.
+pub struct Mapping(Content);
+
+enum Content {
+    /// The kernel provides the pages.
+    File(Mmap, &'static MappedRange),
+    Cached(CachedFile),
 }
 
 impl std::fmt::Debug for Mapping {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Mapping")
-            .field("has_lost", &self.entry.has_lost)
-            .finish_non_exhaustive()
+        write!(f, "Mapping({} bytes)", self.as_ref().len())
     }
 }
 
 impl Mapping {
-    /// Reads the entire file from the disk, to find out whether all of it is readable.
+    /// Reads the entire file from the disk, to find out whether all of it is readable. Calls `has_read`
+    /// with the size of each part.
     ///
     /// # Errors
     /// Fails if a part is unreadable. Some systems do not report this.
-    pub fn read_through(&self) -> io::Result<()> {
-        self.read_on(&mut |_| {})
-    }
-
-    /// Reads the entire file like `read_through`, and calls `has_read` with the size of each part.
-    ///
-    /// # Errors
-    /// The same as for `read_through`.
-    pub(crate) fn read_on(&self, has_read: &mut dyn FnMut(u64)) -> io::Result<()> {
-        if let Some(file) = &self.encrypted {
-            return file.verify(has_read);
-        }
-        for start in (0..self.map.len()).step_by(PART_BYTES) {
-            let bytes = PART_BYTES.min(self.map.len() - start);
+    pub fn read_through(&self, has_read: &mut dyn FnMut(u64)) -> io::Result<()> {
+        let map = match &self.0 {
+            Content::File(map, _) => map,
+            Content::Cached(file) => return file.read_through(has_read),
+        };
+        for start in (0..map.len()).step_by(PART_BYTES) {
+            let bytes = PART_BYTES.min(map.len() - start);
             #[cfg(target_os = "linux")]
-            if let Err(error) = (self.map).advise_range(memmap2::Advice::PopulateRead, start, bytes)
+            if let Err(error) = map.advise_range(memmap2::Advice::PopulateRead, start, bytes)
                 && matches!(
                     error.raw_os_error(),
                     Some(libc::EFAULT | libc::EHWPOISON | libc::EIO)
@@ -199,49 +188,42 @@ impl Mapping {
         Ok(())
     }
 
-    /// Drops the mapping's pages from memory. A later access loads them from the file again.
-    ///
-    /// # Errors
-    /// Fails if the kernel refuses the request.
-    pub fn cool(&self) -> io::Result<()> {
-        if self.encrypted.is_some() {
-            decrypted::cool(&self.map);
-            return Ok(());
-        }
-        // SAFETY: the mapping is of a file, shared and never written: a dropped page comes back
-        // with the same bytes.
-        unsafe {
-            self.map
-                .unchecked_advise(memmap2::UncheckedAdvice::DontNeed)
+    /// Returns whether all bytes are in memory, so that they do not depend on the disk.
+    pub(crate) fn is_in_memory(&self) -> bool {
+        matches!(&self.0, Content::Cached(file) if file.is_whole())
+    }
+
+    /// Evicts the file from the cache, as if that were full.
+    #[cfg(feature = "testing")]
+    pub fn evict(&self) {
+        if let Content::Cached(file) = &self.0 {
+            file.evict();
         }
     }
 }
 
 impl AsRef<[u8]> for Mapping {
     fn as_ref(&self) -> &[u8] {
-        if self.encrypted.is_some() {
-            handler::unblock();
+        match &self.0 {
+            Content::File(map, _) => map,
+            Content::Cached(file) => file.bytes(),
         }
-        &self.map[..self.bytes]
     }
 }
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        if self.encrypted.is_some() {
-            decrypted::forget(&self.map);
+        if let Content::File(map, entry) = &self.0 {
+            entry.leave(map.as_ptr() as usize);
         }
-        self.entry.leave(self.map.as_ptr() as usize);
     }
 }
 
-/// Detects when the mappings of one owner lose pages. Each archive has one watch.
-#[derive(Debug)]
+/// Detects when a reader was given zeros instead of lost bytes. Each archive has one watch, which its
+/// clones share.
+#[derive(Clone, Debug)]
 pub struct Watch {
-    owner: usize,
-    /// The process-wide count of lost pages at the last check that found this owner's mappings
-    /// intact.
-    seen: u64,
+    has_lost_chunk: Arc<AtomicBool>,
     /// The count of lost pages in writable mappings when this watch was created.
     before: u64,
 }
@@ -249,91 +231,62 @@ pub struct Watch {
 impl Default for Watch {
     fn default() -> Self {
         Self {
-            owner: OWNERS.fetch_add(1, SeqCst),
-            seen: 0,
-            before: LOST_OF_ANYBODY.load(SeqCst),
+            has_lost_chunk: Arc::default(),
+            before: LOST.load(SeqCst),
         }
     }
 }
 
 impl Watch {
-    /// Returns the owner id, which assigns a mapping to this watch when it is passed to `map`.
+    /// Returns whether a chapter of this watch, or any writable mapping, has ever lost a part.
     #[must_use]
-    pub const fn owner(&self) -> usize {
-        self.owner
+    pub fn has_lost(&self) -> bool {
+        self.has_lost_chunk.load(SeqCst) || LOST.load(SeqCst) != self.before
     }
 
-    /// Returns whether the kernel has failed to provide a page of a mapping that this watch covers,
-    /// or of any writable mapping. The check is cheap as long as no page has failed.
-    pub fn has_lost(&mut self) -> bool {
-        let lost = LOST.load(SeqCst);
-        if lost == self.seen {
-            return false;
-        }
-        let is_ours = |entry: &MappedRange| {
-            entry.start.load(SeqCst) != 0
-                && entry.owner.load(SeqCst) == self.owner
-                && entry.has_lost.load(SeqCst)
-        };
-        if LOST_OF_ANYBODY.load(SeqCst) != self.before || entries().any(is_ours) {
-            return true;
-        }
-        self.seen = lost;
-        false
+    fn notify(&self) {
+        self.has_lost_chunk.store(true, SeqCst);
     }
 }
 
-/// Maps a finished file, which nobody may write to any more. `owner` ([`Watch::owner`]) is notified
-/// of lost pages. Pass `None` if readers verify what they read.
+/// Maps a finished file, which nobody may write to any more. Its readers must verify what they read.
 ///
 /// # Errors
 /// Fails if the kernel cannot map the file.
-pub fn map(file: &File, owner: Option<usize>) -> io::Result<Mapping> {
+pub fn map(file: &File) -> io::Result<Mapping> {
     // SAFETY: the caller's file is finished: none of our processes writes to it, and it is
     // truncated only when no mapping is left. Damage by the disk changes bytes, which every reader
     // expects, and never ends the process.
     let map = unsafe { Mmap::map(file) }?;
-    Ok(register(map.len(), map, None, owner))
+    let entry = MappedRange::enter(map.as_ptr() as usize, map.len(), false, false);
+    Ok(Mapping(Content::File(map, entry)))
 }
 
-/// Maps the plaintext of an encrypted file, like [`map`]. A chunk that fails authentication is
-/// treated as unreadable.
+/// Maps the plaintext of an encrypted file, like [`map`]. A chunk that fails authentication reads as
+/// zeros.
 ///
 /// # Errors
 /// Fails if the kernel cannot create the mapping.
-pub fn map_encrypted(file: Decryptor, owner: Option<usize>) -> io::Result<Mapping> {
-    let file = Arc::new(file);
-    let map = decrypted::reserve(Arc::clone(&file))?;
-    Ok(register(file.bytes() as usize, map, Some(file), owner))
-}
-
-fn register(
-    bytes: usize,
-    map: Mmap,
-    encrypted: Option<Arc<Decryptor>>,
-    owner: Option<usize>,
-) -> Mapping {
-    // No watch has the id `usize::MAX`, so nobody is notified.
-    let owner = owner.unwrap_or(usize::MAX);
-    let entry = MappedRange::enter(map.as_ptr() as usize, map.len(), owner, false);
-    Mapping {
-        map,
-        bytes,
-        encrypted,
-        entry,
-    }
+pub fn map_encrypted(file: Decryptor) -> io::Result<Mapping> {
+    let origin = Origin {
+        bytes: file.bytes() as usize,
+        file: Stored::Encrypted(Box::new(file)),
+        checksums: Vec::new(),
+        watch: None,
+    };
+    Ok(Mapping(Content::Cached(CachedFile::new(origin, None)?)))
 }
 
 /// Protects a writable mapping against SIGBUS for as long as it exists. Every watch is notified if
 /// it loses a page.
 pub fn guard(map: &MmapMut) {
-    MappedRange::enter(map.as_ptr() as usize, map.len(), ANYBODY, true);
+    MappedRange::enter(map.as_ptr() as usize, map.len(), true, true);
 }
 
 /// Protects a writable mapping whose readers verify what they read. No watch is notified if it
 /// loses a page.
 pub(crate) fn guard_checked(map: &MmapMut) {
-    MappedRange::enter(map.as_ptr() as usize, map.len(), usize::MAX, true);
+    MappedRange::enter(map.as_ptr() as usize, map.len(), true, false);
 }
 
 /// Returns the number of pages of writable mappings that were moved to memory because their disk
@@ -365,10 +318,10 @@ fn install() {
 
 /// Provides the page at an address that has faulted. Returns false if the address is in none of our
 /// mappings. The signal handler calls it, so it allocates nothing and takes no lock except that of
-/// [`decrypted`].
+/// the [`cache`].
 fn provide(address: usize) -> bool {
     let entry = || entries().find(|entry| entry.holds(address));
-    decrypted::bring(address).is_some() || entry().is_some_and(|entry| put_memory(entry, address))
+    cache::page_in(address).is_some() || entry().is_some_and(|entry| put_memory(entry, address))
 }
 
 /// Replaces a faulting page of this mapping by a page of memory. Returns whether that succeeded.
@@ -404,13 +357,9 @@ fn put_memory(entry: &MappedRange, address: usize) -> bool {
         }
     }
     let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-    // The flag is set before the page is replaced, so that any thread that reads the zeros also
-    // sees the flag.
-    entry.has_lost.store(true, SeqCst);
-    if entry.owner.load(SeqCst) == ANYBODY {
-        LOST_OF_ANYBODY.fetch_add(1, SeqCst);
-    }
-    LOST.fetch_add(1, SeqCst);
+    // The loss is counted before the page is replaced, so that any thread that reads the zeros also
+    // sees the count.
+    LOST.fetch_add(entry.is_watched.load(SeqCst).into(), SeqCst);
     // SAFETY: the page is in a registered mapping that this thread is using, and none of its bytes
     // were readable.
     unsafe { libc::mmap(page, bytes, protection, flags, -1, 0) != libc::MAP_FAILED }
@@ -435,41 +384,25 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_the_disk_does_not_give_is_one_of_zeros_and_is_told() {
+    fn a_page_that_the_disk_does_not_give_is_one_of_zeros() {
         let _turn = ONE_BY_ONE.lock();
-        let (mut watch, mut other) = (Watch::default(), Watch::default());
-        let file = file_of_sevens();
-        let map = map(&file, Some(watch.owner())).expect("a mapping");
-        map.read_through().expect("all of it is there");
-        assert!(!watch.has_lost());
+        let (watch, file) = (Watch::default(), file_of_sevens());
+        let map = map(&file).expect("a mapping");
+        map.read_through(&mut |_| {}).expect("all of it is there");
         // Truncating a mapped file causes the same fault as a bad sector.
         file.set_len(PART as u64).expect("it can be cut");
-        let failed = map.read_through().map_err(|error| error.raw_os_error());
-        assert_eq!(failed, Err(Some(libc::EIO)));
-        assert!(!watch.has_lost(), "nobody read it yet");
+        let failed = map.read_through(&mut |_| {});
+        assert_eq!(failed.map_err(|it| it.raw_os_error()), Err(Some(libc::EIO)));
         let bytes: &[u8] = map.as_ref();
         assert!(bytes[..PART].iter().all(|&byte| byte == 7));
         assert!(bytes[PART..].iter().all(|&byte| byte == 0));
-        assert!(watch.has_lost() && !other.has_lost());
-        drop(map);
-        assert!(!watch.has_lost(), "nothing is decided by it any more");
-    }
-
-    #[test]
-    fn who_checks_what_he_reads_is_not_watched() {
-        let _turn = ONE_BY_ONE.lock();
-        let mut watch = Watch::default();
-        let file = file_of_sevens();
-        let map = map(&file, None).expect("a mapping");
-        file.set_len(0).expect("it can be cut");
-        assert_eq!(map.as_ref()[0], 0);
-        assert!(!watch.has_lost());
+        assert!(!watch.has_lost(), "its readers verify what they read");
     }
 
     #[test]
     fn a_page_that_was_written_and_is_gone_is_told_to_all_who_were_there() {
         let _turn = ONE_BY_ONE.lock();
-        let mut watch = Watch::default();
+        let watch = Watch::default();
         let file = file_of_sevens();
         // SAFETY: only this test uses the file, and losing its pages is what it tests.
         let mut map = unsafe { MmapMut::map_mut(&file) }.expect("a mapping");

@@ -30,6 +30,8 @@ pub enum Mutant {
     CopyTrusted,
     /// A file is recycled at once, before a durable block has declared it unneeded.
     RetiredTooEarly,
+    /// The readers of a chapter see the bytes on the disk, as through a mapping of its file.
+    ChaptersMapped,
 }
 
 foundation::mutant_switch!(pub(crate));

@@ -1,5 +1,6 @@
 //! The log's guarantees, tested on every device and against every crash and fault of the simulated disk.
 
+mod chapters;
 mod common_promises;
 mod corruption;
 mod crash;

@@ -227,6 +227,8 @@ impl<S: ObjectStore> Uploader<S> {
             contents: file,
         } = upload;
         self.is_ready = true;
+        // A mapped file may be read from the disk again, so the upload gets the copy that is verified.
+        let file: wal::archive::Contents = std::sync::Arc::new((*file).as_ref().to_vec());
         if let Err(damage) = SegmentReader::open((*file).as_ref()).and_then(|it| it.verify_stored())
         {
             let cause = format!(

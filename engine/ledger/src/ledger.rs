@@ -96,7 +96,7 @@ pub struct Ledger {
     digest: Digest,
     undo_log: UndoLog,
     snapshot: Option<Box<Snapshot>>,
-    restore: Option<Box<Restore>>,
+    pub(crate) restore: Option<Box<Restore>>,
     /// The input collected so far for the next chapter (an immutable file of history), and the row
     /// index at which collection continues.
     gathering: Option<(Box<Gathered>, usize)>,
@@ -1057,17 +1057,6 @@ impl StateMachine for Ledger {
         Ok(())
     }
 
-    fn attach_unchanged(
-        &mut self,
-        chapter: u64,
-        bytes: Arc<dyn ChapterBytes>,
-    ) -> Result<(), RestoreError> {
-        match &mut self.restore {
-            Some(restore) => restore.attach_chapter(chapter, Chapter::open(bytes)?),
-            None => self.attach_chapter(chapter, bytes),
-        }
-    }
-
     fn replace_chapter(
         &mut self,
         chapter: u64,
@@ -1089,11 +1078,6 @@ impl StateMachine for Ledger {
             return Err(RestoreError::Malformed(0));
         }
         self.books.transfers.replace_chapter(bytes)
-    }
-
-    fn reads_again(&self, chapter: u64) -> bool {
-        let chapter_set = self.books.transfers.rows().chapter_set();
-        chapter_set.shape().joins_later(chapter)
     }
 
     fn old_history(&self) -> Option<&dyn OldHistory> {

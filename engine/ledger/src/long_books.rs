@@ -9,7 +9,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::chapter::chapter_order::Shape;
 use crate::chapter::packed_rows::PackedRows;
-use crate::chapter::{CHAPTER_VERSION, Footer, MAGIC, Section};
+use crate::chapter::{CHAPTER_VERSION, Chapter, Footer, MAGIC, Section};
 use crate::commands::{attach_due, command, execute, query, take_snapshot};
 use crate::instruction::operation as op;
 use crate::ledger::Ledger;
@@ -46,8 +46,10 @@ fn restored(snapshot: &[u8], first: u64, chapters: &[Arc<Vec<u8>>]) -> Ledger {
     ledger.begin_restore();
     ledger.restore_piece(snapshot).expect("a whole snapshot");
     for (number, bytes) in (first..).zip(chapters) {
-        let attached = ledger.attach_unchanged(number, Arc::clone(bytes) as _);
-        attached.expect("a sound footer");
+        // The stubs have no content that could be verified.
+        let stub = Chapter::open(Arc::clone(bytes) as _).expect("a sound footer");
+        let restore = ledger.restore.as_mut().expect("it has begun");
+        restore.attach_chapter(number, stub).expect("its number");
     }
     ledger.end_restore().expect("everything is there");
     ledger

@@ -134,10 +134,6 @@ pub(crate) const MAINTENANCE_BYTES_PER_TURN: usize = 1024 * 1024;
 /// The remaining groups wait for the next turn.
 pub(crate) const RELOCATED_BYTES_PER_TURN: u64 = 8 << 20;
 
-/// The number of a group's newest chapters that stay in the page cache. It is twice the number of
-/// chapters that are indexed together.
-pub(crate) const CHAPTERS_WARM: u64 = 64;
-
 /// The time that an otherwise idle turn spends on chapters, snapshots and restores, in nanoseconds.
 pub(crate) const MAINTENANCE_NS_IDLE: u64 = 200_000;
 

@@ -113,6 +113,8 @@ pub enum Mutant {
     CopiesUnconfirmed,
     /// A node keeps the files of a group that has moved away.
     FilesLeftBehind,
+    /// The scrub counts a damaged chapter file, and leaves it as it is.
+    ChapterUnrepaired,
 }
 
 foundation::mutant_switch!(pub(crate));

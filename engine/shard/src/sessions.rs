@@ -710,10 +710,6 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.backlog()
     }
 
-    fn reads_again(&self, chapter: u64) -> bool {
-        self.inner.reads_again(chapter)
-    }
-
     fn next_chapter_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
         self.inner.next_chapter_piece(budget, piece)
     }
@@ -724,14 +720,6 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         bytes: Arc<dyn ChapterBytes>,
     ) -> Result<(), RestoreError> {
         self.inner.attach_chapter(chapter, bytes)
-    }
-
-    fn attach_unchanged(
-        &mut self,
-        chapter: u64,
-        bytes: Arc<dyn ChapterBytes>,
-    ) -> Result<(), RestoreError> {
-        self.inner.attach_unchanged(chapter, bytes)
     }
 
     fn replace_chapter(

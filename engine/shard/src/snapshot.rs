@@ -1,6 +1,7 @@
 //! Writes and verifies the snapshots and chapters of groups, and transfers them between nodes.
 //! A *chapter* is an immutable file with a finished part of a group's state.
 
+mod chapter_repair;
 pub(crate) mod chapter_scrub;
 pub(crate) mod fetch;
 pub mod maintenance;

@@ -335,7 +335,6 @@ impl<M: StateMachine + 'static> Host<M> {
         };
         let archive = archive
             .map_err(unopened)?
-            .trusting_unchanged(scrub > 0)
             .among(archives(&self.path, self.layout.cores));
         let recovery = self.notices.recovery(core);
         let nodes = self.layout.nodes.iter();

@@ -23,6 +23,7 @@ pub use shard::metrics::{ANNEX, kinds, slow};
 use shard::setup::RetentionOptions;
 pub use shard::status_document;
 use wal::Device;
+pub use wal::mapping::cache::memory_bytes as chapter_memory_bytes;
 
 use crate::config::Options;
 use crate::config::clock::SystemClock;

@@ -12,6 +12,14 @@ use std::path::{Path, PathBuf};
 /// slowed down.
 const LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
+/// The copies of chapters use at most `1 / CHAPTER_SHARE` of the memory.
+const CHAPTER_SHARE: u64 = 8;
+
+/// Sets the limit on the memory that holds the copies of chapters.
+pub(crate) fn limit_chapters() {
+    wal::mapping::cache::limit_memory((bytes() / CHAPTER_SHARE) as usize);
+}
+
 /// Returns the bytes of memory that this process may use.
 pub(crate) fn bytes() -> u64 {
     let machine = rustix::system::sysinfo();

@@ -235,7 +235,7 @@ impl Rebuilding {
         let key = is_secret.then(cipher::random).transpose()?;
         let keys = key.map(|key| DataKeys::new(&key, &[]));
         let archive = FolderArchive::open_with_keys(dir, ArchiveThread::start(|| {})?, None, keys);
-        Ok(archive?.trusting_unchanged(true))
+        Ok(archive?)
     }
 
     fn machine(&self, group: u64) -> Sessions<Ledger> {

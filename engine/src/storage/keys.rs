@@ -20,9 +20,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::thread;
-use std::time::Duration;
 
 use wal::archive::encrypting;
 use wal::archive::folder::OFFERED;
@@ -39,14 +36,8 @@ pub use self::keyring_files::damaged_keyrings;
 pub use self::provider::Provider;
 pub(crate) use self::provider::read_cold_keys;
 use crate::config::error::EngineError;
-use crate::runtime::memory;
 use crate::storage::folder::{self, Folder};
 use crate::storage::set_aside;
-
-/// Decrypted parts of files use at most `1 / MEMORY_SHARE` of the memory.
-const MEMORY_SHARE: u64 = 8;
-/// The interval at which a thread checks that the handler which decrypts files is still installed.
-const HANDLER_CHECK: Duration = Duration::from_millis(100);
 
 /// The open keys of one data folder, for [`crate::security::Security::with_keys`].
 #[derive(Clone, Debug)]
@@ -56,8 +47,6 @@ pub struct FolderKeys {
     keyring: Keyring,
     /// The number of unencrypted records that the logs contained when they were opened.
     clear_records: Arc<AtomicU64>,
-    /// Dropping the last clone of this sender ends the thread that reinstalls the SIGBUS handler.
-    _alive: Sender<()>,
 }
 
 impl FolderKeys {
@@ -94,13 +83,11 @@ impl FolderKeys {
     }
 
     fn with_keyring(dir: &Path, provider: Provider, keyring: Keyring) -> Result<Self, KeysError> {
-        wal::mapping::decrypted::limit_memory((memory::bytes() / MEMORY_SHARE) as usize);
         Ok(Self {
             dir: dir.canonicalize().map_err(EngineError::file("open", dir))?,
             provider,
             keyring,
             clear_records: Arc::default(),
-            _alive: keep_handler()?,
         })
     }
 
@@ -152,22 +139,6 @@ impl FolderKeys {
             let _ = files.write(&keyring);
         }
     }
-}
-
-/// Starts the thread that reinstalls our SIGBUS handler if the host program has replaced it. A core
-/// reinstalls the handler itself before each turn of its event loop, but a core that faults under the
-/// other handler is stuck and never gets that far.
-fn keep_handler() -> Result<Sender<()>, EngineError> {
-    let (alive, end) = channel();
-    let keep = move || {
-        while end.recv_timeout(HANDLER_CHECK) == Err(RecvTimeoutError::Timeout) {
-            wal::mapping::handler::keep();
-        }
-    };
-    let thread = thread::Builder::new().name("quorate-sigbus".to_owned());
-    let spawned = thread.spawn(keep);
-    spawned.map_err(|source| EngineError::Start { core: 0, source })?;
-    Ok(alive)
 }
 
 /// Returns whether a data folder was ever started with keys.

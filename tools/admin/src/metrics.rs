@@ -7,7 +7,7 @@ use std::fmt::{Display, Write};
 use std::fs;
 
 use engine::monitor::front_ends::RequestKind;
-use engine::monitor::{BUCKET_BOUNDS_NS, STAGES, Stage};
+use engine::monitor::{BUCKET_BOUNDS_NS, STAGES, Stage, chapter_memory_bytes};
 use engine::region::bank::{Bank, RegionView};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
@@ -79,6 +79,7 @@ const METRICS: &[Metric] = &[
     ("quorate_history_disk_bytes", "", "Bytes of old history on the disk, which --cold-disk limits", |w, s| s.one(w.reading.counters.history_disk_bytes)),
     ("quorate_history_cache_hits_total", "", "Accesses to old history that its cache served", |w, s| s.one(w.reading.counters.history_cache_hits)),
     ("quorate_history_cache_misses_total", "", "Reads of old history from the disk, a store or a peer", |w, s| s.one(w.reading.counters.history_cache_misses)),
+    ("quorate_chapter_memory_bytes", "", "Memory that holds verified copies of chapters, which is at most an eighth of all", |_, s| s.one(chapter_memory_bytes())),
     ("quorate_store_requests_total", "", "Requests sent to the object store", |w, s| s.one(w.reading.counters.store_requests)),
     ("quorate_store_jobs_failed_total", "", "Object store jobs that failed and will be retried", |w, s| s.one(w.reading.counters.store_jobs_failed)),
     ("quorate_store_sent_bytes_total", "", "Bytes uploaded to the object store", |w, s| s.one(w.reading.counters.store_sent_bytes)),

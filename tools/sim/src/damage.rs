@@ -303,6 +303,7 @@ impl World {
                 && self.is_whole(node)
                 && !has_hole
                 && !self.has_silent_corruption(node)
+                && !self.has_rotten_chapter(node)
             {
                 self.suspects.remove(&node);
             }

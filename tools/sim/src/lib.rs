@@ -41,6 +41,7 @@ pub mod actions;
 pub mod archived_log_judge;
 pub mod atlas;
 pub mod bank;
+mod bit_rot;
 mod budgets;
 pub mod chance;
 pub mod chronicle;

@@ -105,6 +105,11 @@ pub(crate) const GROUPS: &[Group] = groups! {
     [SMALL, STORM, "--with small-chapters"] {
         "books-forget-ids-in-chapters": Books(B::IdsOfChaptersForgotten), 0;
     }
+    [SMALL, "--with small-chapters --faults quiet-corruption,transfer --all-on",
+        "--rate 200 --minutes 0.3"] {
+        "chapters-are-read-from-the-disk": Log(L::ChaptersMapped), 0;
+        "chapters-stay-damaged": Turn(T::ChapterUnrepaired), 0;
+    }
     [SMALL, STORM, "--workload register"] {
         "demands-read-before-the-quorums-entries": Turn(T::QuorumReadTooEarly), 1;
         "demands-await-no-copies": Turn(T::CopiesNotAwaited), 1;

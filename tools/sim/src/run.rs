@@ -175,6 +175,7 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
         },
     )?;
     world.judge_old_history()?;
+    world.judge_chapters()?;
     world.logs()?;
     world.judge_pasts()?;
     world.judge_levels()?;

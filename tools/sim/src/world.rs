@@ -17,6 +17,7 @@ use wal::archive::memory::MemoryStore;
 use wal::device::memory::{Fault, MemoryDisk};
 
 use crate::actions::{self, Actions};
+use crate::bit_rot::RottenChapter;
 use crate::chance::Chance;
 use crate::chronicle::{Chronicle, Flaw, Watched};
 use crate::client::{Client, ClientSetup};
@@ -126,6 +127,8 @@ pub struct World {
     pub(crate) remembering: BTreeSet<usize>,
     /// The bits that were flipped on the disks of running nodes.
     pub(crate) rotting: Vec<SilentCorruption>,
+    /// The chapters in which bits were flipped.
+    pub(crate) rotten_chapters: Vec<RottenChapter>,
     /// The copies of disks that wait for a rollback, by the number of the fault.
     pub(crate) aside: BTreeMap<u64, (Vec<Disk>, Vec<SilentCorruption>)>,
     /// Recently requested configurations.
@@ -185,6 +188,7 @@ impl World {
             scattered: BTreeSet::new(),
             remembering: BTreeSet::new(),
             rotting: Vec::new(),
+            rotten_chapters: Vec::new(),
             aside: BTreeMap::new(),
             granted: BTreeMap::new(),
             rosters: Rosters::default(),
@@ -659,6 +663,7 @@ impl World {
         if !self.plan.has(Trait::StoreLosses) {
             self.within_reach()?;
             self.watch_old_history()?;
+            self.flip_bits();
         }
         self.cover();
         // Long logs are compared less often, so that the checks take a bounded share of the time.

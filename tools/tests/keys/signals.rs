@@ -130,12 +130,12 @@ fn encrypted() -> Mapping {
     let mut encryptor = Encryptor::new(&keys, name).expect("a salt");
     encryptor.write(b"clear", true, &mut file).expect("room");
     let file = EncryptedFile::open(file, Some(name)).and_then(|file| file.with_keys(&keys));
-    mapping::map_encrypted(file.expect("it is sound"), None).expect("a mapping")
+    mapping::map_encrypted(file.expect("it is sound")).expect("a mapping")
 }
 
 /// Reads the file so that it must be decrypted again.
 fn read(map: &Mapping) {
-    map.cool().expect("it is ours");
+    map.evict();
     assert_eq!(map.as_ref(), b"clear");
 }
 

@@ -7,13 +7,11 @@
 //!   is reported as finished.
 //! - If a step fails, the new file is removed, because nobody can know what a failed flush wrote. A
 //!   name that referred to a file before the failure still refers to a file afterwards.
-//! - Finished files are mapped read-only and never change. Readers keep the bytes of a removed
-//!   file.
-//! - Before the core's event loop starts, the files of a group's state are read completely, and a file
-//!   with an unreadable part fails to open. If a page becomes unreadable later, the core detects this
-//!   before it sends any result that depends on the page.
-//! - If the scrubber is enabled, that first read skips chapters that have not changed since their
-//!   last verification.
+//! - Finished files never change, and readers keep the bytes of a removed file.
+//! - The readers of a chapter get its [copy in memory](crate::mapping::cache), which is the buffer
+//!   from which it was written, or into which it was read completely. Later damage on the disk never
+//!   changes these bytes unnoticed.
+//! - Snapshots and sealed segments are mapped, and their readers verify what they read.
 //! - Files are written and deleted in small steps, because the log writes that clients wait for go
 //!   to the same disk.
 //! - With keys, every file is encrypted. Callers see plaintext bytes and lengths.
@@ -22,11 +20,12 @@
 mod idle;
 mod inheriting;
 mod making;
+mod partial;
 
 pub use inheriting::OFFERED;
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -40,18 +39,20 @@ use rustc_hash::FxHashMap;
 
 use self::idle::Idle;
 use self::making::{Piece, ProducerCommand};
+use self::partial::Partial;
 use crate::archive::leaving::Departures;
 use crate::archive::retired;
-use crate::archive::unchanged::Unchanged;
 use crate::archive::{
     Archive, ArchiveError, Completion, Contents, FileKind, Inheritance, Maker, Name,
     PIECE_BYTES_MAX, Place, QUEUE_BYTES_MAX, READS_MAX,
 };
 use crate::cipher::DataKeys;
-use crate::cipher::file::{Decryptor, EncryptedFile, Encryptor, clear_bytes};
+use crate::cipher::file::{Decryptor, EncryptedFile, clear_bytes};
 use crate::device::Errno;
 use crate::device::file::Waker;
 use crate::limits::MANIFEST_BYTES_MAX;
+use crate::mapping::cache::Stored;
+use crate::mapping::draft::Draft;
 use crate::mapping::{self, Mapping, Watch};
 use crate::shortage::Shortage;
 
@@ -60,10 +61,6 @@ pub const UNFINISHED: &str = "partial";
 /// The subfolder for files that are taken out of the archive but kept for the operator. The node never
 /// reads or removes them.
 const SET_ASIDE: &str = "set-aside";
-/// The number of bytes after which written data is pushed to the disk. Small steps keep the
-/// device's cache nearly empty, which matters because the log's next durable write must flush that
-/// cache.
-const FLUSH_BYTES: u64 = 256 << 10;
 /// The limit on queued bytes for low-priority writes. It is small because all other jobs of the I/O
 /// thread wait behind these writes.
 const LEISURE_BYTES_MAX: usize = 512 << 10;
@@ -72,8 +69,9 @@ const LEISURE_BYTES_MAX: usize = 512 << 10;
 const MAKING_PAUSE_MAX: Duration = Duration::from_millis(5);
 /// The pause between two truncation steps of deleted files while the I/O thread has no other job.
 const CUT_PAUSE: Duration = Duration::from_millis(1);
-/// The pause before the next check when all deleted files still have readers.
-const READERS_PAUSE: Duration = Duration::from_millis(200);
+/// The pause after which an idle I/O thread checks the SIGBUS handler, and whether deleted files still
+/// have readers.
+const IDLE_PAUSE: Duration = Duration::from_millis(100);
 
 fn fault(error: &io::Error) -> ArchiveError {
     const EIO: i32 = 5;
@@ -165,9 +163,7 @@ struct FolderState {
     read: Mutex<FxHashMap<Name, Weak<Mapping>>>,
     /// A counter that makes the temporary names of deleted files unique.
     gone: AtomicU64,
-    /// The id of the `Watch` that is notified when a page of a chapter cannot be read.
-    owner: usize,
-    unchanged: Mutex<Unchanged>,
+    watch: Watch,
     keys: Option<DataKeys>,
 }
 
@@ -176,12 +172,6 @@ type Readers<'a> = MutexGuard<'a, FxHashMap<Name, Weak<Mapping>>>;
 impl FolderState {
     fn readers(&self) -> Readers<'_> {
         self.read.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn unchanged(&self) -> MutexGuard<'_, Unchanged> {
-        self.unchanged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn hurries(&self) -> bool {
@@ -214,7 +204,6 @@ impl FolderState {
 
     fn retire(&self, name: Name) -> io::Result<()> {
         self.readers().remove(&name);
-        self.unchanged().forget(name);
         retired::retire(&self.path, name)
     }
 
@@ -244,28 +233,42 @@ impl FolderState {
         self.keys.as_ref().map(open).transpose()
     }
 
-    /// Maps the file; all readers share one mapping.
-    fn open(&self, name: Name) -> io::Result<Arc<Mapping>> {
+    /// Returns the mapping of a finished file, which all its readers share. Reads all of a chapter or
+    /// a snapshot, and reports the progress to `has_read`.
+    fn open(&self, name: Name, has_read: &mut dyn FnMut(u64)) -> io::Result<Arc<Mapping>> {
         let mut readers = self.readers();
-        if let Some(map) = readers.get(&name).and_then(Weak::upgrade) {
-            return Ok(map);
-        }
-        let map = self.map(&self.found_path(name), name)?;
+        let map = match readers.get(&name).and_then(Weak::upgrade) {
+            Some(map) => map,
+            None => {
+                let file = self.stored(&self.found_path(name), name)?;
+                let read = || Draft::read(&file, has_read);
+                let draft = (name.kind == FileKind::Chapter).then(read).transpose()?;
+                self.map(file, draft)?
+            }
+        };
         readers.insert(name, Arc::downgrade(&map));
+        drop(readers);
+        if name.kind == FileKind::Snapshot {
+            map.read_through(has_read)?;
+        }
         Ok(map)
     }
 
-    /// Maps the file at `path`, which has this name or is about to get it.
-    fn map(&self, path: &Path, name: Name) -> io::Result<Arc<Mapping>> {
-        // Only chapters are watched for lost pages. Readers of other files verify every read.
-        let owner = (name.kind == FileKind::Chapter).then_some(self.owner);
+    /// Opens the file at `path`, which has this name or is about to get it.
+    fn stored(&self, path: &Path, name: Name) -> io::Result<Stored> {
         let file = File::open(path)?;
-        Ok(Arc::new(match &self.keys {
-            Some(keys) => {
-                let file = EncryptedFile::open(file, Some(name))?.with_keys(keys)?;
-                mapping::map_encrypted(file, owner)?
-            }
-            None => mapping::map(&file, owner)?,
+        let Some(keys) = &self.keys else {
+            return Ok(Stored::Plain(file));
+        };
+        let file = EncryptedFile::open(file, Some(name))?.with_keys(keys)?;
+        Ok(Stored::Encrypted(Box::new(file)))
+    }
+
+    fn map(&self, file: Stored, draft: Option<Draft>) -> io::Result<Arc<Mapping>> {
+        Ok(Arc::new(match (file, draft) {
+            (file, Some(draft)) => draft.finish(file, &self.watch)?,
+            (Stored::Encrypted(file), None) => mapping::map_encrypted(*file)?,
+            (Stored::Plain(file), None) => mapping::map(&file)?,
         }))
     }
 }
@@ -287,8 +290,6 @@ enum Command {
     RemoveGroup(u64),
     /// Offers files to a newly split group, whose archive is at this path.
     HandDown(PathBuf, Name, Option<Inheritance>),
-    /// Records whether a chapter passed its verification.
-    Judge(Name, bool),
 }
 
 struct Job {
@@ -302,8 +303,6 @@ pub struct FolderArchive {
     state: Arc<FolderState>,
     answers: Receiver<Completion>,
     reads: usize,
-    watch: Watch,
-    trusts_unchanged: bool,
     /// The archives of all cores of the node, in their order.
     all_cores: Vec<PathBuf>,
     offers_seen: Option<u64>,
@@ -334,7 +333,6 @@ impl FolderArchive {
             }
         }
         let (sender, answers) = channel();
-        let watch = Watch::default();
         let state = FolderState {
             path: path.to_owned(),
             waiting: AtomicUsize::new(0),
@@ -343,8 +341,7 @@ impl FolderArchive {
             wake,
             read: Mutex::default(),
             gone: AtomicU64::new(0),
-            owner: watch.owner(),
-            unchanged: Mutex::new(Unchanged::of(path)),
+            watch: Watch::default(),
             keys,
         };
         Ok(Self {
@@ -352,19 +349,9 @@ impl FolderArchive {
             state: Arc::new(state),
             answers,
             reads: 0,
-            watch,
-            trusts_unchanged: false,
             all_cores: vec![path.to_owned()],
             offers_seen: None,
         })
-    }
-
-    /// Sets whether a start may skip the verification of unchanged chapters. Enable this only if a
-    /// scrubber verifies them later.
-    #[must_use]
-    pub const fn trusting_unchanged(mut self, trusts: bool) -> Self {
-        self.trusts_unchanged = trusts;
-        self
     }
 
     /// Sets the archives of all cores of the node, of which there is at least one.
@@ -449,29 +436,12 @@ impl Archive for FolderArchive {
             };
             return Ok(Arc::new(bytes.map_err(failed)?));
         }
-        let map = self.state.open(name).map_err(failed)?;
-        if name.kind != FileKind::Sealed {
-            map.read_on(has_read).map_err(failed)?;
-        }
-        Ok(map)
+        Ok(self.state.open(name, has_read).map_err(failed)?)
     }
 
-    fn open_unchanged(&mut self, name: Name) -> Option<Contents> {
-        if !self.trusts_unchanged || name.kind != FileKind::Chapter {
-            return None;
-        }
-        let file = fs::metadata(self.state.path_of(name)).ok()?;
-        let is_known = self.state.unchanged().has(name, &file);
-        let map = is_known.then(|| self.state.open(name).ok())??;
-        Some(map)
-    }
-
-    fn judge(&mut self, name: Name, is_sound: bool) {
-        self.command(Command::Judge(name, is_sound));
-    }
-
-    fn longest_unread(&mut self) -> Option<Name> {
-        self.state.unchanged().oldest()
+    fn copy_in_memory(&mut self, name: Name) -> Option<Contents> {
+        let map = self.state.readers().get(&name)?.upgrade()?;
+        map.is_in_memory().then_some(map)
     }
 
     fn remove_now(&mut self, name: Name) -> Result<(), ArchiveError> {
@@ -581,12 +551,7 @@ impl Archive for FolderArchive {
     }
 
     fn has_lost(&mut self) -> bool {
-        let has_lost = self.watch.has_lost();
-        if has_lost {
-            // It is not known which chapter is damaged, so the next start must verify all chapters.
-            self.state.unchanged().clear();
-        }
-        has_lost
+        self.state.watch.has_lost()
     }
 
     fn poll(&mut self, _now_ns: u64, completions: &mut Vec<Completion>) {
@@ -597,33 +562,6 @@ impl Archive for FolderArchive {
     }
 }
 
-/// A file that is being written.
-struct Partial {
-    file: File,
-    encryptor: Option<Encryptor>,
-    written: u64,
-    /// The number of written bytes that have not been pushed to the disk yet.
-    unflushed: u64,
-    /// True if the pieces come from the producer thread, and false if they come from a core.
-    is_made: bool,
-}
-
-impl Partial {
-    fn append(mut self, piece: &[u8], is_last: bool) -> io::Result<Self> {
-        let bytes = match &mut self.encryptor {
-            Some(encryptor) => encryptor.write(piece, is_last, &self.file)?,
-            None => self.file.write_all(piece).map(|()| piece.len())?,
-        };
-        self.written += bytes as u64;
-        self.unflushed += bytes as u64;
-        if self.unflushed >= FLUSH_BYTES {
-            hand_over(&self.file, self.written - self.unflushed, self.unflushed)?;
-            self.unflushed = 0;
-        }
-        Ok(self)
-    }
-}
-
 /// The unfinished files, keyed by the address of their `FolderState` and by their name.
 type Partials = FxHashMap<(usize, Name), Partial>;
 
@@ -631,28 +569,22 @@ type Partials = FxHashMap<(usize, Name), Partial>;
 fn work(commands: &Receiver<Job>, idle: &mut Idle) {
     let mut partials = Partials::default();
     let mut leaving = Departures::default();
-    let mut pause = CUT_PAUSE;
+    let mut is_cutting = false;
     loop {
-        let command = if leaving.is_empty() {
-            commands.recv().map_err(|_| RecvTimeoutError::Disconnected)
-        } else {
-            commands.recv_timeout(pause)
-        };
-        let Job { state, command } = match command {
+        // This thread reads no mapping, so it can help a core that is stuck in a foreign handler.
+        mapping::handler::keep();
+        let pause = if is_cutting { CUT_PAUSE } else { IDLE_PAUSE };
+        let Job { state, command } = match commands.recv_timeout(pause) {
             Ok(job) => job,
             Err(RecvTimeoutError::Timeout) => {
-                pause = if leaving.cut() {
-                    CUT_PAUSE
-                } else {
-                    READERS_PAUSE
-                };
+                is_cutting = leaving.cut();
                 continue;
             }
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let is_requested = !matches!(command, Command::Made(..) | Command::AbandonMade(_));
         let answer = perform(&state, &mut partials, &mut leaving, idle, command);
-        leaving.cut();
+        is_cutting = leaving.cut();
         if is_requested || answer.is_some() {
             state.notify_core(answer);
         }
@@ -680,7 +612,7 @@ fn written(
             partials.insert(key, partial);
             return None;
         }
-        appended => appended.and_then(|partial| finish(state, leaving, name, &partial.file)),
+        appended => appended.and_then(|partial| finish(state, leaving, name, partial.flush()?)),
     };
     Some(match finished {
         Ok(contents) => Completion::Finished(name, contents),
@@ -738,10 +670,6 @@ fn perform(
             Some(inheriting::hand_down(state, &to, manifest, files.as_ref()))
         }
         Command::Remove(name) => Some(Completion::Removed(name, remove(state, leaving, name))),
-        Command::Judge(name, is_sound) => {
-            judge(state, name, is_sound);
-            None
-        }
         Command::Retire(name) => {
             // Errors are ignored: the file stays listed and readable, and the next start retires
             // it.
@@ -785,20 +713,8 @@ fn remove_group(
         .try_for_each(|name| remove(state, leaving, name))
 }
 
-/// Records whether the next start has to verify a chapter.
-fn judge(state: &FolderState, name: Name, is_sound: bool) {
-    let file = fs::metadata(state.path_of(name));
-    match file.ok().filter(|_| is_sound) {
-        Some(file) => state.unchanged().add(name, &file),
-        None => state.unchanged().remove(name),
-    }
-}
-
-/// Evicts a file's pages from memory: first from its mapping, and then from the page cache.
+/// Evicts a file's pages from the page cache.
 fn cool(state: &FolderState, name: Name) -> io::Result<()> {
-    if let Some(map) = state.readers().get(&name).and_then(Weak::upgrade) {
-        map.cool()?;
-    }
     let file = File::open(state.path_of(name))?;
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
     Ok(())
@@ -809,28 +725,21 @@ fn partial_path(state: &FolderState, name: Name) -> PathBuf {
 }
 
 fn begin(state: &FolderState, name: Name, is_made: bool) -> io::Result<Partial> {
-    let encryptor = state.keys.as_ref().map(|keys| Encryptor::new(keys, name));
-    Ok(Partial {
-        encryptor: encryptor.transpose()?,
-        file: File::create(partial_path(state, name))?,
-        written: 0,
-        unflushed: 0,
-        is_made,
-    })
+    let file = File::create(partial_path(state, name))?;
+    Partial::new(file, name, state.keys.as_ref(), is_made)
 }
 
-/// Makes a complete file durable under its name.
+/// Gives a complete and flushed file its name, and makes the name durable.
 fn finish(
     state: &FolderState,
     leaving: &mut Departures,
     name: Name,
-    file: &File,
+    draft: Option<Draft>,
 ) -> io::Result<Contents> {
-    file.sync_all()?;
     // The steps that need a descriptor or a mapping come before the rename, so that running out of
     // either leaves an earlier file of this name untouched.
     let (partial, path) = (partial_path(state, name), state.path_of(name));
-    let map = state.map(&partial, name)?;
+    let map = state.map(state.stored(&partial, name)?, draft)?;
     let folder = File::open(&state.path)?;
     let is_replacing = path.try_exists()?;
     // A hard link keeps the replaced file, so that it can be truncated in small steps. Without the
@@ -849,9 +758,6 @@ fn finish(
     })?;
     if has_second_name {
         leaving.take(out, held);
-    }
-    if name.kind == FileKind::Chapter {
-        judge(state, name, true);
     }
     Ok(map)
 }
@@ -876,37 +782,6 @@ fn set_aside(state: &FolderState, name: Name) -> io::Result<()> {
     fs::rename(state.path_of(name), path(number))?;
     sync_dir(&folder)?;
     sync_dir(&state.path)
-}
-
-/// Starts the write-back of a range and waits until the disk has accepted it. A later flush makes
-/// the range durable.
-///
-/// The kernel may report a write error only once, so an error here must be treated as a failed
-/// flush.
-#[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "the call has no safe form")]
-fn hand_over(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
-    use std::os::fd::AsRawFd;
-    let (Ok(offset), Ok(bytes)) = (i64::try_from(offset), i64::try_from(bytes)) else {
-        return file.sync_data();
-    };
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-        | libc::SYNC_FILE_RANGE_WRITE
-        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-    // SAFETY: the descriptor is open as long as `file` is borrowed; no memory is handed over.
-    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, flags) };
-    if result == 0 {
-        return Ok(());
-    }
-    match io::Error::last_os_error() {
-        error if error.raw_os_error() == Some(libc::ENOSYS) => file.sync_data(),
-        error => Err(error),
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn hand_over(file: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
-    file.sync_data()
 }
 
 /// Removes an unfinished file.
@@ -1109,44 +984,18 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_the_disk_does_not_give_whole_is_an_error_and_a_chapter_that_fails_later_is_told()
-    {
+    fn a_snapshot_that_the_disk_does_not_give_whole_is_an_error() {
         let mut bench = bench();
-        let chapter = Name {
-            kind: FileKind::Chapter,
-            ..NAME
-        };
-        for name in [NAME, chapter] {
-            let position = Place {
-                is_first: true,
-                is_last: true,
-            };
-            let written = bench.archive.write(0, name, vec![7; 256 << 10], position);
-            written.expect("room");
-        }
-        bench.ends(2);
-        let path = |name: Name| bench.folder.path().join("archive").join(name.to_string());
-        let cut = |name, length| {
-            let file = File::options().write(true).open(path(name));
-            file.and_then(|file| file.set_len(length))
-                .expect("it can be cut");
-        };
-        let open = |archive: &mut FolderArchive, name| archive.open_now(name).expect("there");
-        let (image, read) = (
-            open(&mut bench.archive, NAME),
-            open(&mut bench.archive, chapter),
-        );
+        bench.write(&[7; 256 << 10], true, true);
+        let snapshot = bench.finished(1);
         // Truncating a mapped file causes the same fault as an unreadable sector.
-        cut(NAME, 64 << 10);
-        cut(chapter, 64 << 10);
+        let path = bench.archive.state.path_of(NAME);
+        let file = File::options().write(true).open(path).expect("it is there");
+        file.set_len(64 << 10).expect("it can be cut");
         let again = bench.archive.open_now(NAME).map(drop);
         assert_eq!(again, Err(ArchiveError::Io(Errno(libc::EIO))));
-        assert_eq!(image.as_ref().as_ref().last(), Some(&0));
+        assert_eq!(snapshot.as_ref().as_ref().last(), Some(&0));
         assert!(!bench.archive.has_lost(), "a snapshot has a hash");
-        assert_eq!(read.as_ref().as_ref().last(), Some(&0));
-        assert!(bench.archive.has_lost());
-        drop(read);
-        assert!(!bench.archive.has_lost());
     }
 
     #[test]
@@ -1157,8 +1006,7 @@ mod tests {
         // Make the mapping fail: `/dev/null` can be opened, but not mapped.
         let state = &bench.archive.state;
         std::os::unix::fs::symlink("/dev/null", partial_path(state, NAME)).expect("a link");
-        let flushed = tempfile::tempfile().expect("a file");
-        assert!(finish(state, &mut Departures::default(), NAME, &flushed).is_err());
+        assert!(finish(state, &mut Departures::default(), NAME, None).is_err());
         assert_eq!(fs::read(state.path_of(NAME)).expect("it is there"), b"old");
     }
 

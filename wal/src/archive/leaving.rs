@@ -53,12 +53,8 @@ impl Departures {
         });
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.queue.is_empty()
-    }
-
-    /// Truncates one file by one slice, or removes its rest. Returns false if all remaining files
-    /// still have readers.
+    /// Truncates one file by one slice, or removes its rest. Returns false if no file is left that
+    /// has no readers.
     pub(crate) fn cut(&mut self) -> bool {
         for _ in 0..self.queue.len() {
             let Some(mut leaving) = self.queue.pop_front() else {
@@ -113,7 +109,7 @@ mod tests {
         let path = folder.path().join("going");
         fs::write(&path, vec![7; 3 * CUT_BYTES as usize + 5]).expect("room");
         let file = File::open(&path).expect("there");
-        let map = Arc::new(map(&file, None).expect("a mapping"));
+        let map = Arc::new(map(&file).expect("a mapping"));
         let mut departures = Departures::default();
         departures.take(path.clone(), Arc::downgrade(&map));
         let length = || fs::metadata(&path).map(|metadata| metadata.len()).ok();
@@ -127,7 +123,7 @@ mod tests {
         }
         assert!(departures.cut());
         assert_eq!(length(), None);
-        assert!(departures.is_empty());
+        assert!(departures.queue.is_empty());
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! - The behaviour is deterministic: it depends only on the calls and the seeds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
 use foundation::split_mix::SplitMix64;
@@ -16,6 +16,7 @@ use crate::archive::{
     PIECE_BYTES_MAX, Place, QUEUE_BYTES_MAX, READS_MAX,
 };
 use crate::device::Errno;
+use crate::mutants::{Mutant, is_planted};
 use crate::shortage::Shortage;
 
 const EIO: i32 = 5;
@@ -77,6 +78,34 @@ struct Inner {
     /// The resource that the process lacks, and the number of opens that still succeed.
     shortage: Option<(Shortage, u64)>,
     set_aside: Vec<Name>,
+    /// The bytes that the readers of each chapter were given, until they are evicted.
+    copies: BTreeMap<Name, Weak<Vec<u8>>>,
+    /// The newest version of each chapter whose readers see the disk, because that bug is planted.
+    mapped: BTreeMap<Name, Arc<Version>>,
+    /// For each of the next reads, the number that selects a bit to flip in its result.
+    misreads: Vec<u64>,
+}
+
+/// The bytes of a file, which its readers lose as soon as the disk has others.
+#[derive(Debug)]
+struct Version {
+    bytes: Arc<Vec<u8>>,
+    next: OnceLock<Arc<Self>>,
+}
+
+impl Version {
+    fn new(bytes: Arc<Vec<u8>>) -> Arc<Self> {
+        let next = OnceLock::new();
+        Arc::new(Self { bytes, next })
+    }
+}
+
+impl AsRef<[u8]> for Version {
+    fn as_ref(&self) -> &[u8] {
+        self.next
+            .get()
+            .map_or(&self.bytes, |next| (**next).as_ref())
+    }
 }
 
 /// The simulated disk that holds the files. Clones share it.
@@ -110,6 +139,7 @@ impl MemoryStore {
     pub fn archive(&self) -> MemoryArchive {
         let mut inner = self.lock();
         inner.life += 1;
+        inner.copies.clear();
         let life = inner.life;
         drop(inner);
         MemoryArchive {
@@ -155,6 +185,22 @@ impl MemoryStore {
         let mut inner = self.lock();
         let step = inner.steps + after;
         inner.faults.insert(step);
+    }
+
+    /// Makes one of the next reads return a flipped bit, although its file stays intact. `roll` selects
+    /// the bit. Opening a file counts as a read, unless the file is a sealed segment.
+    pub fn misread(&self, roll: u64) {
+        self.lock().misreads.push(roll);
+    }
+
+    /// Cancels the flipped bits that no read has returned yet.
+    pub fn end_misreads(&self) {
+        self.lock().misreads.clear();
+    }
+
+    /// Evicts the copies of all chapters from memory, so that no file can be repaired from them.
+    pub fn evict_copies(&self) {
+        self.lock().copies.clear();
     }
 
     /// Returns the number of steps performed so far, for tests that crash at each step.
@@ -246,7 +292,14 @@ impl MemoryStore {
     pub fn edit(&self, name: Name, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut inner = self.lock();
         let file = inner.files.get_mut(&name).map(Arc::make_mut);
-        file.map(change).is_some()
+        let exists = file.map(change).is_some();
+        if let Some((file, old)) = inner.files.get(&name).zip(inner.mapped.get(&name))
+            && *file != old.bytes
+        {
+            let new = Arc::clone(old.next.get_or_init(|| Version::new(Arc::clone(file))));
+            inner.mapped.insert(name, new);
+        }
+        exists
     }
 
     /// Removes a finished file without the archive's knowledge. Returns whether the file existed.
@@ -339,6 +392,27 @@ impl Inner {
         Ok(())
     }
 
+    /// Returns a file's bytes for its readers.
+    fn lend(&mut self, name: Name, file: Arc<Vec<u8>>) -> Contents {
+        if name.kind != FileKind::Chapter {
+            return file;
+        }
+        if is_planted(Mutant::ChaptersMapped) {
+            let version = Version::new(file);
+            self.mapped.insert(name, Arc::clone(&version));
+            return version;
+        }
+        self.copies.insert(name, Arc::downgrade(&file));
+        file
+    }
+
+    /// Flips a bit in the result of a read, if that fault is due.
+    fn distort(&mut self, bytes: &mut [u8]) {
+        if let Some(roll) = self.misreads.pop_if(|_| !bytes.is_empty()) {
+            bytes[(roll / 8) as usize % bytes.len()] ^= 1 << (roll % 8);
+        }
+    }
+
     /// Performs one step, and returns its completion if it has one.
     fn happen(&mut self, pending: Pending) -> Option<Completion> {
         let step = self.steps;
@@ -368,7 +442,7 @@ impl Inner {
                 let file = Arc::new(whole(pieces));
                 self.files.insert(name, Arc::clone(&file));
                 self.retired.remove(&name);
-                Some(Completion::Finished(name, file))
+                Some(Completion::Finished(name, self.lend(name, file)))
             }
             Pending::Remove(name) => {
                 let result = failed.map_or(Ok(()), Err);
@@ -441,12 +515,13 @@ impl Inner {
         Completion::Finished(manifest, Arc::new([]))
     }
 
-    fn read(&self, name: Name, offset: u64, bytes: usize) -> Result<Bytes, ArchiveError> {
+    fn read(&mut self, name: Name, offset: u64, bytes: usize) -> Result<Bytes, ArchiveError> {
         let file = self.files.get(&name).ok_or(ArchiveError::Missing)?;
         let from = usize::try_from(offset).map_err(|_| ArchiveError::Missing)?;
         let part = from.checked_add(bytes).and_then(|end| file.get(from..end));
-        part.map(Bytes::copy_from_slice)
-            .ok_or(ArchiveError::Missing)
+        let mut part = part.ok_or(ArchiveError::Missing)?.to_vec();
+        self.distort(&mut part);
+        Ok(part.into())
     }
 }
 
@@ -493,9 +568,15 @@ impl Archive for MemoryArchive {
     fn open_now(&mut self, name: Name) -> Result<Contents, ArchiveError> {
         let mut inner = self.store.lock();
         inner.open()?;
-        let file = inner.files.get(&name).ok_or(ArchiveError::Missing)?;
-        let contents: Contents = Arc::clone(file) as Contents;
-        Ok(contents)
+        let mut file = Arc::clone(inner.files.get(&name).ok_or(ArchiveError::Missing)?);
+        if !inner.misreads.is_empty() && name.kind != FileKind::Sealed {
+            inner.distort(Arc::make_mut(&mut file).as_mut_slice());
+        }
+        Ok(inner.lend(name, file))
+    }
+
+    fn copy_in_memory(&mut self, name: Name) -> Option<Contents> {
+        Some(self.alive()?.copies.get(&name)?.upgrade()?)
     }
 
     fn remove_now(&mut self, name: Name) -> Result<(), ArchiveError> {

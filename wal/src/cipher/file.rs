@@ -82,7 +82,7 @@ impl Header {
 
 /// Returns the error for damaged or forged bytes. It does not allocate, so a signal handler may
 /// call it.
-fn damaged() -> io::Error {
+pub(crate) fn damaged() -> io::Error {
     io::Error::from_raw_os_error(libc::EBADMSG)
 }
 

@@ -1,6 +1,6 @@
 //! The SIGBUS handler, and the rules by which it shares that signal with the host program.
 //!
-//! A process has one handler per signal, and reading an encrypted file depends on ours.
+//! A process has one handler per signal, and paging in an evicted or encrypted file depends on ours.
 //!
 //! - Our handler must run first. If the program installs its own, [`keep`] installs ours again, and
 //!   ours passes on every fault that is not in one of our mappings.
@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use libc::{SA_RESETHAND, SA_RESTART, SA_SIGINFO, SIGBUS, c_int, c_void, siginfo_t};
 
-use super::decrypted;
+use super::cache;
 
 type Handler = extern "C" fn(c_int, *mut siginfo_t, *mut c_void);
 
@@ -48,12 +48,12 @@ thread_local! {
 }
 
 /// Reinstalls our SIGBUS handler if the host program has replaced it. The check costs one system
-/// call, and is skipped in a process that reads no encrypted files.
+/// call, and is skipped in a process that has never had to page in a file.
 ///
-/// Call it before work that may read an encrypted file, and periodically from a thread that reads
+/// Call it before work that may read such a file, and periodically from a thread that reads
 /// none: a thread that faults under a foreign handler repeats the fault until ours is back.
 pub fn keep() {
-    if decrypted::is_used() {
+    if cache::is_paging() {
         install();
     }
 }
@@ -154,7 +154,7 @@ fn pass_on(slot: &AtomicU64, is_fault: bool, info: *mut siginfo_t, context: *mut
     let handler = (displaced & !FLAGS) as usize;
     // A SIGBUS that was sent explicitly is not passed to a crash reporter such as Rust's, which we
     // recognise because it also handles SIGSEGV. The reporter would end the process, or restore the
-    // default action while other threads are decrypting.
+    // default action while other threads are paging.
     if !is_fault && exchange(libc::SIGSEGV, None).sa_sigaction == handler {
         return;
     }

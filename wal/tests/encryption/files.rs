@@ -11,7 +11,7 @@ use wal::cipher::file::{
     CHUNK_BYTES, Decryptor, EncryptedFile, Encryptor, HEADER_BYTES, STORED_CHUNK_BYTES,
 };
 use wal::cipher::fuzz::reseal_file;
-use wal::mapping::{self, Watch};
+use wal::mapping;
 
 const NAME: Name = Name {
     group: 1,
@@ -68,7 +68,7 @@ fn files_of_any_length_are_read_in_parts_and_in_place() {
             assert!(file.read(from as u64, to - from).expect("it is sound") == clear[from..to]);
         }
         assert!(file.read(1, bytes).is_err());
-        let map = mapping::map_encrypted(file, None).expect("a mapping");
+        let map = mapping::map_encrypted(file).expect("a mapping");
         assert!(map.as_ref() == clear, "{bytes}");
     }
 }
@@ -135,12 +135,9 @@ fn resident(bytes: &[u8]) -> usize {
 #[test]
 fn threads_read_a_file_that_is_larger_than_its_memory() {
     const MEMORY: usize = 4 << 20;
-    mapping::decrypted::limit_memory(MEMORY);
-    let (clear, mut watch) = (clear(6 * MEMORY), Watch::default());
-    let map = mapping::map_encrypted(
-        open(&encrypted(&clear)).expect("it is sound"),
-        Some(watch.owner()),
-    );
+    let _turn = crate::chapters::cache_of(MEMORY);
+    let clear = clear(6 * MEMORY);
+    let map = mapping::map_encrypted(open(&encrypted(&clear)).expect("it is sound"));
     let (map, clear) = (&map.expect("a mapping"), &clear);
     std::thread::scope(|scope| {
         // Two threads have the same stride, so that they fault on the same chunks at the same time.
@@ -153,35 +150,26 @@ fn threads_read_a_file_that_is_larger_than_its_memory() {
                         "at {at}"
                     );
                     if nth % 400 == 0 {
-                        map.cool().expect("it is ours");
+                        map.evict();
                     }
                 }
             });
         }
     });
-    assert!(map.as_ref() == clear && !watch.has_lost());
+    assert!(map.as_ref() == clear);
     assert!((1..=MEMORY).contains(&resident(map.as_ref())));
-    map.cool().expect("it is ours");
+    map.evict();
     assert_eq!(resident(map.as_ref()), 0);
 }
 
 #[test]
-fn a_damaged_chunk_that_is_read_in_place_is_zeros_and_is_told() {
-    let (mut stored, mut watch) = (encrypted(&vec![7; 3 * CHUNK_BYTES]), Watch::default());
+fn a_damaged_chunk_that_is_read_in_place_is_zeros() {
+    let mut stored = encrypted(&vec![7; 3 * CHUNK_BYTES]);
     stored[HEADER_BYTES + STORED_CHUNK_BYTES] ^= 1;
-    let map = mapping::map_encrypted(open(&stored).expect("a header"), Some(watch.owner()));
-    let map = map.expect("a mapping");
-    assert!(map.read_through().is_err());
-    assert_eq!(
-        (
-            map.as_ref()[0],
-            map.as_ref()[2 * CHUNK_BYTES],
-            watch.has_lost()
-        ),
-        (7, 7, false)
-    );
-    assert_eq!(map.as_ref()[CHUNK_BYTES + 9], 0);
-    assert!(watch.has_lost());
+    let map = mapping::map_encrypted(open(&stored).expect("a header")).expect("a mapping");
+    assert!(map.read_through(&mut |_| {}).is_err());
+    let bytes = [0, CHUNK_BYTES + 9, 2 * CHUNK_BYTES].map(|at| map.as_ref()[at]);
+    assert_eq!(bytes, [7, 0, 7]);
 }
 
 #[test]

@@ -189,7 +189,6 @@ impl<'a> Files<'a> {
         let attached = machine.attach_chapter(number, Arc::new(Mapped(contents)));
         let fault = |why| ReplayError::File(Fault { name, why });
         attached.map_err(|error| fault(error.into()))?;
-        self.archive.judge(name, true);
         Ok(file)
     }
 
@@ -204,7 +203,7 @@ impl<'a> Files<'a> {
         let written = self.write(name, next).await;
         machine.abandon_snapshot();
         if self.archive.has_lost() {
-            // A failed read of a mapped chapter yields zeros, so the state may be wrong.
+            // A failed read of an evicted chapter yields zeros, so the state may be wrong.
             return Err(ArchiveError::Missing);
         }
         Ok(written?.1)

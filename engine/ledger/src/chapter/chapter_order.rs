@@ -140,13 +140,6 @@ impl Shape {
             }
         }
     }
-
-    /// Returns whether `number` names a tier-1 chapter that no complete top-tier index covers yet.
-    pub(crate) fn joins_later(&self, number: u64) -> bool {
-        let mut waiting = self.highest() << FANOUT_BITS..self.tiers[1];
-        let is_it = |ordinal| self.number(Name { tier: 1, ordinal }) == number;
-        self.indexed == u64::MAX && waiting.any(is_it)
-    }
 }
 
 /// Returns whether the named chapter can have this number. A restore uses this check before it
@@ -160,21 +153,6 @@ pub(crate) fn may_have_number(name: Name, number: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Name, PART, Shape, may_have_number};
-
-    #[test]
-    fn chapters_of_the_middle_tier_are_read_until_they_are_indexed_together() {
-        for (whole, waiting) in [(None, 32), (Some(0), 47)] {
-            let later = |shape: &Shape| (0..2_000).filter(|n| shape.joins_later(*n)).count();
-            let mut shape = Shape::empty(whole);
-            let mut before = shape;
-            while shape.highest() == 0 {
-                before = shape;
-                shape.add(shape.next());
-            }
-            assert_eq!((later(&before), later(&shape)), (waiting, waiting - 32));
-            assert!(before.joins_later(32) && !shape.joins_later(32));
-        }
-    }
 
     #[test]
     fn numbers_count_chapters_in_the_order_of_their_making() {

@@ -396,7 +396,8 @@ pub trait StateMachine {
     }
 
     /// Appends the next piece of the due chapter, of at most about `budget` bytes. Returns true if
-    /// it was the last piece. The chapter stays due until it is attached.
+    /// it was the last piece. The chapter stays due until it is attached, so a call after the last
+    /// piece begins it again.
     fn next_chapter_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
         let _ = (budget, piece);
         true
@@ -430,20 +431,7 @@ pub trait StateMachine {
         Err(RestoreError::Unsupported)
     }
 
-    /// Acts as [`StateMachine::attach_chapter`] for bytes that are known to be unchanged since they
-    /// were last verified, so a partial check is enough.
-    ///
-    /// # Errors
-    /// Fails if the partial check finds that the bytes are not that chapter.
-    fn attach_unchanged(
-        &mut self,
-        chapter: u64,
-        bytes: Arc<dyn ChapterBytes>,
-    ) -> Result<(), RestoreError> {
-        self.attach_chapter(chapter, bytes)
-    }
-
-    /// Replaces an attached chapter that was corrupt. The state machine reads the new copy from
+    /// Replaces an attached chapter whose file was repaired. The state machine reads the new copy from
     /// then on.
     ///
     /// # Errors
@@ -455,13 +443,6 @@ pub trait StateMachine {
     ) -> Result<(), RestoreError> {
         let _ = (chapter, bytes);
         Err(RestoreError::Unsupported)
-    }
-
-    /// Returns whether this entire chapter will be read again to build a later one, so that it
-    /// should stay cached in memory.
-    fn reads_again(&self, chapter: u64) -> bool {
-        let _ = chapter;
-        false
     }
 
     /// Returns the number of attached chapters. All chapters with lower numbers are attached.
@@ -582,8 +563,8 @@ impl TableFill {
     }
 }
 
-/// The bytes of a finished chapter. They are usually a memory-mapped file, most of which is not in
-/// memory.
+/// The bytes of a finished chapter. They are a verified copy of its file, of which parts may be paged
+/// in on demand. Copy them before you pass them to a system call.
 pub trait ChapterBytes: Send + Sync {
     /// Returns the entire chapter.
     fn bytes(&self) -> &[u8];

@@ -111,9 +111,6 @@ pub struct Replica<M> {
     /// unnecessary.
     pub(crate) compared_term: Term,
     pub(crate) refetched: Refetched,
-    /// The numbers of older chapters (immutable files of state) that stay in the page cache because the
-    /// state machine will read them again.
-    pub(crate) warm: Vec<u64>,
     /// For each older snapshot in `files.retired`, its log index and the number of its first chapter
     /// file.
     pub(crate) first_chapters: Vec<(u64, u64)>,
@@ -331,7 +328,6 @@ impl<M> Replica<M> {
             digests: Digests::default(),
             is_rebuilding: false,
             compared_term: Term(0),
-            warm: Vec::new(),
             first_chapters: Vec::new(),
             prefetches: Prefetches::default(),
             level: 0,

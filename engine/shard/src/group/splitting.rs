@@ -53,12 +53,28 @@ impl<M: StateMachine> Replica<M> {
     /// lacks that split. A leader is in this state after an accepted loss, until the split is repeated.
     #[inline]
     pub(crate) fn lacks_split(&self) -> bool {
-        let lacks = |child| {
-            self.machine
-                .ownership()
-                .is_none_or(|own| !own.has_split_off(child))
-        };
-        self.newest_child.is_some_and(lacks)
+        self.newest_child.is_some_and(|child| self.lacks(child))
+    }
+
+    /// Returns a group without a leader whose split this replica's state lacks. The replica must then
+    /// propose nothing at all, so that its time stays before that of the split.
+    ///
+    /// A later time shows that this group has gone on while no node knew of the child. The child is then
+    /// left over from a discarded timeline, and must not stop payments.
+    #[inline]
+    pub(crate) fn halted_child(&self) -> Option<u64> {
+        let Child { split_at, group } = self.held_child?;
+        let is_halted = self.newest_child < Some(group)
+            && !({
+                static U: std::sync::LazyLock<bool> =
+                    std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
+                *U
+            });
+        (is_halted && self.lacks(group) && self.machine.time() < split_at).then_some(group)
+    }
+
+    fn lacks(&self, child: u64) -> bool {
+        (self.machine.ownership()).is_none_or(|own| !own.has_split_off(child))
     }
 
     /// Returns whether a write must wait for a split that the replica lacks. A payment in one of the

@@ -212,11 +212,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             wal.marked_peers(),
         );
         wal.forget_marks();
-        let unread = archive.longest_unread().and_then(|name| {
-            let slot = slots.get(&GroupId(name.group))?;
-            Some((*slot, usize::try_from(name.number).ok()?))
-        });
-        let (slot, chapter) = unread.unwrap_or_default();
         let has_strays = replicas.iter().any(|one| !one.files.strays.is_empty());
         let others = setup.nodes.iter().copied();
         let others = others.filter(|node| *node != setup.node);
@@ -238,7 +233,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     fetches: Fetches::default(),
                     serves: Serves::new(retention.serve_bytes_per_second, now),
                     state_uploads: StateUploads::default(),
-                    chapter_scrub: ChapterScrub::new(scrub_rate, slot, chapter, now),
+                    chapter_scrub: ChapterScrub::new(scrub_rate, now),
                     old: OldHistories::new(scrub_rate),
                     strays_until: has_strays.then(|| now.plus(limits::STRAYS_NS)),
                 },

@@ -48,7 +48,7 @@ impl Background {
         let has_grown = self.has_log_grown(context.turn, context.io);
         self.ended(context, now());
         let (snapshots, archived_log) = (&mut self.snapshots, &mut self.archived_log);
-        snapshots.scrub_chapters(context, now());
+        snapshots.scrub_chapters(context, &mut archived_log.offloading, now());
         archived_log.offload(context, now());
         if let Some(cluster) = archived_log
             .sealing
@@ -165,7 +165,7 @@ impl Background {
                         snapshots.made(context, making, contents, now);
                     } else if archived_log.sealing.is_making(name) {
                         archived_log.sealed(context, contents, now);
-                    } else if !snapshots.refetched(context, name, &contents) {
+                    } else if !snapshots.repaired(context, name, &contents) {
                         snapshots.fetched(context, archived_log, name, contents, now);
                     }
                 }
@@ -175,7 +175,7 @@ impl Background {
                         snapshots.not_made(context, making, now);
                     } else if archived_log.sealing.is_making(name) {
                         archived_log.seal_failed(context, now);
-                    } else if !snapshots.refetch_failed(context, name, now) {
+                    } else if !snapshots.repair_failed(context.metrics, name) {
                         snapshots.fetch_failed(context, name, now);
                     }
                 }
@@ -211,7 +211,7 @@ impl Background {
         let (snapshots, archived_log) = (&mut self.snapshots, &mut self.archived_log);
         self.log_space
             .cover_corruption(context, snapshots, archived_log, now);
-        snapshots.scrub_chapters(context, now);
+        snapshots.scrub_chapters(context, &mut archived_log.offloading, now);
         archived_log.tend(context, now);
         snapshots.tidy_up(context, now);
         snapshots.old.tick(context, &archived_log.offloading, now);

@@ -203,6 +203,18 @@ impl Members {
         shared.cluster.list_addresses(&shared.setup);
     }
 
+    /// Returns whether the groups of this core and of all other cores have removed the node.
+    fn has_left<M>(&self, replicas: &[Replica<M>], node: NodeId) -> bool {
+        is_removed(replicas, node)
+            && (self.removals.is_unanimous(node)
+                || ({
+                    static U: std::sync::LazyLock<bool> =
+                        std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
+                    *U
+                })
+                || is_planted(Mutant::RefusedTooEarly))
+    }
+
     /// Refuses the removed nodes that are not peers, such as those that left before this process
     /// started. Their certificates would otherwise still be accepted.
     fn refuse_retired(

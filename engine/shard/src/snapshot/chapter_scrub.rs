@@ -1,29 +1,20 @@
-//! The chapter scrub, which rereads a running node's chapters (immutable files of state) and replaces a
-//! corrupt one by a copy from a peer.
+//! The chapter scrub, which rereads the files of a running node's chapters (immutable files of state),
+//! and has a corrupt one [repaired](super::chapter_repair).
 //!
-//! ```text
-//! chapter read -> hash differs from the manifest -> reported -> copy fetched and durable
-//!     -> state machine switches to the copy
-//! ```
-//!
-//! - Chapters are verified when they are written or opened. The state machine then reads them in place
-//!   until they become old history (past transfers that it manages itself). The scrub finds the
-//!   corruption that appears in between.
+//! - The state machine reads verified copies, so a corrupt file changes no answer. But the next start,
+//!   the peers and the backup need the file.
 //! - The scrub reads piece by piece on the file archive's thread, at the same rate as the log's scrub.
 //!   Turning off the log's scrub turns it off too.
-//! - A chapter has the same bytes on every replica, so a copy from any peer is accepted if its
-//!   length and hash match.
-//! - The group keeps running. A corrupt chapter that no peer can supply stays reported, and is
-//!   requested again in the next pass.
-//! - One chapter is read and one is fetched at a time. After a restart the scrub begins with the
-//!   chapter that was verified longest ago, so frequent restarts skip none.
+//! - A corrupt chapter is a trouble until it is repaired or found intact.
+//! - One chapter is read and one is repaired at a time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use foundation::token_bucket::TokenBucket;
 use net::fetch::{PartHead, PartStatus};
-use raft::ids::{NodeId, Time};
+use raft::ids::Time;
 use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, Contents, Name};
 use xxhash_rust::xxh3::Xxh3;
@@ -33,33 +24,15 @@ use crate::group::chapter_list::ChapterList;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::Lent;
 use crate::group::manifest::{FileId, chapter_name};
+use crate::history::offload::Offloading;
 use crate::limits;
-use crate::peers::request_kinds::kind_number;
+use crate::metrics::Metrics;
+use crate::mutants::{Mutant, is_planted};
 use crate::snapshot::Snapshots;
-use crate::snapshot::fetch::inward::{IncomingFile, Piece};
+use crate::snapshot::chapter_repair::ChapterRepair;
 
 /// The token of the scrub's reads from the archive. The tokens of reads for peers count up from 0.
 pub(crate) const TOKEN: u64 = 1 << 59;
-
-/// The fetch of a replacement for a corrupt chapter.
-struct Refetch {
-    slot: u32,
-    inward: IncomingFile,
-    from: NodeId,
-    progress_at: Time,
-    tries: u32,
-}
-
-impl Refetch {
-    /// Discards the pieces that have arrived, and fetches the chapter from the next peer.
-    fn begin_anew<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
-        let (name, file) = (self.inward.name, self.inward.file);
-        context.io.archive.abandon(now.0, name);
-        self.inward = IncomingFile::new(name, file);
-        self.from = context.other_holder(self.slot, self.from);
-        self.progress_at = now;
-    }
-}
 
 /// The progress of one shard's chapter scrub.
 pub(crate) struct ChapterScrub {
@@ -71,27 +44,35 @@ pub(crate) struct ChapterScrub {
     offset: u64,
     hasher: Xxh3,
     is_requested: bool,
-    refetch: Option<Refetch>,
+    pub(super) repair: Option<ChapterRepair>,
+    /// The chapters whose files are corrupt, each with the time at which that was found.
+    pub(crate) damaged: BTreeMap<Name, Time>,
 }
 
 impl ChapterScrub {
-    /// Creates a scrub that reads `bytes_per_second` and begins with the given chapter. A rate of 0
-    /// turns it off.
-    pub(crate) fn new(bytes_per_second: u64, slot: u32, chapter: usize, now: Time) -> Self {
+    /// Creates a scrub that reads `bytes_per_second`. A rate of 0 turns it off.
+    pub(crate) fn new(bytes_per_second: u64, now: Time) -> Self {
         Self {
             bucket: (bytes_per_second > 0).then(|| TokenBucket::of_bytes(bytes_per_second, now.0)),
-            slot,
-            chapter,
+            slot: 0,
+            chapter: 0,
             file: None,
             offset: 0,
             hasher: Xxh3::new(),
             is_requested: false,
-            refetch: None,
+            repair: None,
+            damaged: BTreeMap::new(),
         }
     }
 
     pub(crate) const fn is_idle(&self) -> bool {
-        !self.is_requested && self.refetch.is_none()
+        !self.is_requested && self.repair.is_none()
+    }
+
+    /// Stops reporting a chapter, because its file is intact or no longer listed.
+    pub(super) fn forget(&mut self, name: Name, metrics: &mut Metrics) {
+        self.damaged.remove(&name);
+        metrics.faults.retain(|fault| fault.name != name);
     }
 
     /// Moves the scrub to the first byte of a chapter.
@@ -107,13 +88,15 @@ fn name_of<I: Interfaces>(context: &Context<'_, I>, slot: u32, chapter: usize) -
 }
 
 impl Snapshots {
-    /// Continues reading chapters and fetching replacements.
+    /// Continues reading and repairing chapters.
     pub(crate) fn scrub_chapters<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
+        offloading: &mut Offloading,
         now: Time,
     ) {
-        self.step_refetch(context, now);
+        (self.chapter_scrub.repair)
+            .take_if(|repair| !repair.step(context, &mut self.old, offloading, now));
         if self.chapter_scrub.is_requested || self.chapter_scrub.bucket.is_none() {
             return;
         }
@@ -155,11 +138,11 @@ impl Snapshots {
                 chapter_scrub.turn_to(if is_end { 0 } else { next }, 0);
                 continue;
             };
-            let is_replaced = |refetch: &Refetch| {
-                (refetch.slot, refetch.inward.name.number)
+            let is_replaced = |repair: &ChapterRepair| {
+                (repair.slot, repair.inward.name.number)
                     == (chapter_scrub.slot, chapter_scrub.chapter as u64)
             };
-            if chapter_scrub.refetch.as_ref().is_some_and(is_replaced) {
+            if chapter_scrub.repair.as_ref().is_some_and(is_replaced) {
                 // Skip a chapter that is being replaced. The scrub could otherwise hash pieces of
                 // both files, and report the intact replacement as corrupt.
                 chapter_scrub.turn_to(chapter_scrub.slot, chapter_scrub.chapter + 1);
@@ -216,91 +199,37 @@ impl Snapshots {
         self.chapter_scrub.turn_to(slot, chapter + 1);
         context.metrics.maintenance.chapters_scrubbed += 1;
         let name = name_of(context, slot, chapter);
-        context.io.archive.judge(name, found);
-        if !found {
-            self.chapter_corrupted(context, slot, chapter, file, now);
+        // The next pass must read the disk, and not the page cache.
+        context.io.archive.cool(now.0, name);
+        match found {
+            true => self.chapter_scrub.forget(name, context.metrics),
+            false => self.chapter_corrupted(context, slot, name, file, now),
         }
     }
 
-    /// Reports a corrupt chapter, and starts fetching a replacement unless another one is already
-    /// being fetched.
+    /// Reports a corrupt chapter, and begins to repair it unless another one is being repaired.
     fn chapter_corrupted<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         slot: u32,
-        chapter: usize,
+        name: Name,
         file: FileId,
         now: Time,
     ) {
-        let name = name_of(context, slot, chapter);
         context.metrics.maintenance.chapters_corrupt += 1;
+        self.chapter_scrub.damaged.entry(name).or_insert(now);
         let mut faults = context.metrics.faults.iter();
         let is_reported = faults.any(|fault| fault.name == name);
         if !is_reported && context.metrics.faults.len() < limits::DAMAGE_TOLD_MAX {
             let why = FaultKind::Hash;
             context.metrics.faults.push(Fault { name, why });
         }
-        if self.chapter_scrub.refetch.is_none() {
-            self.chapter_scrub.refetch = Some(Refetch {
-                slot,
-                inward: IncomingFile::new(name, file),
-                from: context.other_holder(slot, context.setup.node),
-                progress_at: now,
-                tries: 0,
-            });
-            self.step_refetch(context, now);
+        if self.chapter_scrub.repair.is_none() && !is_planted(Mutant::ChapterUnrepaired) {
+            self.chapter_scrub.repair = Some(ChapterRepair::new(context, slot, name, file, now));
         }
     }
 
-    fn step_refetch<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
-        let Some(mut refetch) = self.chapter_scrub.refetch.take() else {
-            return;
-        };
-        let files = &context.groups[refetch.slot].files;
-        let is_wanted =
-            files.chapters.chapter(refetch.inward.name.number) == Some(refetch.inward.file);
-        let timeout = context.setup.patience();
-        let is_stuck = !refetch.inward.is_whole && now.since(refetch.progress_at) > timeout;
-        refetch.tries += u32::from(is_stuck);
-        if !is_wanted || files.is_fetching || refetch.tries > limits::FETCH_TRIES_MAX {
-            context.io.archive.abandon(now.0, refetch.inward.name);
-            return;
-        }
-        if is_stuck {
-            refetch.begin_anew(context, now);
-        }
-        let IncomingFile { name, file, .. } = refetch.inward;
-        while refetch.inward.requested.len() < limits::FETCH_WINDOW
-            && refetch.inward.requested_upto < file.length
-        {
-            let offset = refetch.inward.requested_upto;
-            let bytes = (file.length - offset).min(limits::FETCH_PIECE_BYTES as u64);
-            let count = usize::try_from(bytes).expect("a piece is small");
-            let (kind, number) = (kind_number(name.kind), name.number);
-            let Some(id) =
-                context.request_part(refetch.from, refetch.slot, kind, number, offset, count)
-            else {
-                break;
-            };
-            refetch.inward.requested.push_back(Piece {
-                id,
-                bytes: count,
-                got: None,
-            });
-            refetch.inward.requested_upto += bytes;
-        }
-        if refetch.inward.take() {
-            refetch.inward.write(&mut *context.io.archive, now);
-        } else {
-            // The peer's copy is corrupt too, so try the next peer.
-            context.metrics.maintenance.corrupt_files += 1;
-            refetch.tries += 1;
-            refetch.begin_anew(context, now);
-        }
-        self.chapter_scrub.refetch = Some(refetch);
-    }
-
-    /// Handles a piece of a replacement chapter from a peer. Returns false if the scrub has no
+    /// Handles a piece of a replacement chapter from a peer. Returns false if the repair has no
     /// request with the reply's id.
     pub(crate) fn chapter_part_came<I: Interfaces>(
         &mut self,
@@ -309,61 +238,43 @@ impl Snapshots {
         bulk: &Bytes,
         now: Time,
     ) -> bool {
-        let Some(refetch) = &mut self.chapter_scrub.refetch else {
-            return false;
-        };
-        let mut requested = refetch.inward.requested.iter_mut();
-        let Some(piece) = requested.find(|piece| piece.id == head.id) else {
-            return false;
-        };
-        if head.status == PartStatus::Ok && bulk.len() == piece.bytes {
+        let answer = (head.status == PartStatus::Ok).then_some(bulk);
+        let repair = self.chapter_scrub.repair.as_mut();
+        let is_awaited = repair.is_some_and(|repair| repair.answer(head.id, answer, now));
+        if is_awaited {
             context.metrics.maintenance.fetched_bytes += bulk.len() as u64;
-            piece.got = Some(bulk.clone());
-            refetch.progress_at = now;
         }
-        self.step_refetch(context, now);
-        true
+        is_awaited
     }
 
-    /// Handles a file that has become durable. If it is the fetched replacement chapter, passes it
-    /// to the state machine and returns true.
-    pub(crate) fn refetched<I: Interfaces>(
+    /// Handles a file that has become durable. If it is the repaired chapter, passes it to the state
+    /// machine and returns true.
+    pub(crate) fn repaired<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         name: Name,
         contents: &Contents,
     ) -> bool {
-        let is_it = |one: &mut Refetch| one.inward.name == name && one.inward.is_whole;
-        let Some(refetch) = self.chapter_scrub.refetch.take_if(is_it) else {
+        let is_it = |one: &mut ChapterRepair| one.inward.name == name && one.inward.is_whole;
+        let Some(repair) = self.chapter_scrub.repair.take_if(is_it) else {
             return false;
         };
-        let replica = &mut context.groups[refetch.slot];
+        // A state machine that refuses the new copy has no more use for the chapter, or keeps its own
+        // verified copy.
         let lent = Arc::new(Lent(contents.clone()));
-        if replica.machine.replace_chapter(name.number, lent).is_ok() {
-            context.metrics.maintenance.chapters_repaired += 1;
-            context.metrics.faults.retain(|fault| fault.name != name);
-        } else {
-            context.metrics.maintenance.archive_failures += 1;
-        }
+        let machine = &mut context.groups[repair.slot].machine;
+        let _ = machine.replace_chapter(name.number, lent);
+        context.metrics.maintenance.chapters_repaired += 1;
+        self.chapter_scrub.forget(name, context.metrics);
         true
     }
 
-    /// Handles a file that could not be written. If it is the replacement chapter, fetches it again
-    /// and returns true.
-    pub(crate) fn refetch_failed<I: Interfaces>(
-        &mut self,
-        context: &mut Context<'_, I>,
-        name: Name,
-        now: Time,
-    ) -> bool {
-        let is_it = |one: &mut Refetch| one.inward.name == name;
-        let Some(mut refetch) = self.chapter_scrub.refetch.take_if(is_it) else {
-            return false;
-        };
-        context.metrics.maintenance.archive_failures += 1;
-        refetch.tries += 1;
-        refetch.begin_anew(context, now);
-        self.chapter_scrub.refetch = Some(refetch);
-        true
+    /// Handles a file that could not be written. If it is the repaired chapter, leaves it to the next
+    /// pass of the scrub and returns true.
+    pub(crate) fn repair_failed(&mut self, metrics: &mut Metrics, name: Name) -> bool {
+        let is_it = |one: &mut ChapterRepair| one.inward.name == name;
+        let has_failed = self.chapter_scrub.repair.take_if(is_it).is_some();
+        metrics.maintenance.archive_failures += u64::from(has_failed);
+        has_failed
     }
 }

@@ -24,7 +24,7 @@
 mod files;
 mod install;
 pub(crate) mod inward;
-mod stores;
+pub(super) mod stores;
 
 use std::collections::VecDeque;
 
@@ -43,6 +43,7 @@ use crate::limits;
 use crate::peers::request_kinds::NEWEST;
 use crate::setup::Setup;
 use crate::snapshot::Snapshots;
+use crate::snapshot::restoring::Loading;
 use crate::turn::decide;
 
 /// The stage of a snapshot fetch.
@@ -57,8 +58,8 @@ enum FetchStage {
     Files(Box<FetchedSnapshot>),
     /// The manifest is being written to the local disk.
     Writing(Box<FetchedSnapshot>),
-    /// The state machine is being restored, and has consumed this many bytes of the snapshot.
-    Restoring(Box<FetchedSnapshot>, usize),
+    /// The state machine is being restored.
+    Restoring(Box<FetchedSnapshot>, Box<Loading>),
     /// The hard state that names the snapshot as the log's base is being written.
     Recording(Box<FetchedSnapshot>),
     /// That hard state is durable, and Raft is informed next.

@@ -12,14 +12,16 @@
 //!   on it.
 //! - Chapters that a state machine hands over are written by the archive's thread in parallel, even
 //!   during a long snapshot.
-//! - A file that could not be written is started again from its first piece after a pause.
+//! - A file that could not be written is started again from its first piece after a pause. A state
+//!   machine cannot rewind a chapter that it produces piece by piece, so the rest of the interrupted
+//!   attempt is drawn and discarded first.
 
 mod handing_down;
 mod in_progress;
 mod states;
 mod taking_back;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use raft::ids::{EntryId, Index, Time};
@@ -66,6 +68,9 @@ pub(crate) struct InProgress {
     length: u64,
     /// A piece that the archive could not accept yet, and whether it is the file's last piece.
     refused: Option<(Vec<u8>, bool)>,
+    /// True once a piece of this attempt was produced.
+    has_pieces: bool,
+    /// True once the archive has accepted a piece.
     has_begun: bool,
     /// True once the archive has accepted all pieces.
     is_whole: bool,
@@ -84,6 +89,8 @@ pub(crate) struct Maintenance {
     handed: VecDeque<InProgress>,
     pub(crate) snapshots: VecDeque<u32>,
     chapters: VecDeque<u32>,
+    /// The slots of the groups whose state machines are in the middle of producing a chapter.
+    amid_chapter: BTreeSet<u32>,
     /// The durable snapshots, by slot, whose hard state record is still being written to the log.
     recording: Vec<(u32, Manifest)>,
     /// The time before which no new file is begun, after a write has failed.
@@ -201,8 +208,8 @@ impl Maintenance {
     }
 
     /// Removes and returns the file in progress with this name. `is_whole` says that the archive
-    /// reported it as complete. That report is ignored if the archive's thread has not finished the
-    /// file, because it then concerns an earlier, discarded attempt.
+    /// reported it as complete. That report is ignored if the file's last piece is still to
+    /// come, because it then concerns an earlier, discarded attempt.
     pub(crate) fn take_made(&mut self, name: Name, is_whole: bool) -> Option<InProgress> {
         // An offer to a new group has the name of that group's first manifest, which a snapshot fetch may be writing too.
         let is_unsent_offer = |making: &InProgress| {
@@ -346,9 +353,11 @@ impl Maintenance {
                     }
                 }
             }
-            let refused = making.refused.take();
-            let (piece, is_last) =
-                refused.unwrap_or_else(|| making.next_piece(&mut replica.machine));
+            let next = making.next_piece(&mut replica.machine, &mut self.amid_chapter);
+            let Some((piece, is_last)) = next else {
+                slice.bytes = slice.bytes.saturating_sub(limits::SNAPSHOT_PIECE_BYTES);
+                continue;
+            };
             let position = Place {
                 is_first: !making.has_begun,
                 is_last,

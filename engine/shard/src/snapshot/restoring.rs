@@ -1,8 +1,8 @@
 //! Loads a group's newest valid snapshot into its state machine at startup.
 //!
-//! - The manifest's checksum and the snapshot's hash must match. Each chapter (an immutable file with a
-//!   finished part of the state) must have its full length, and the state machine verifies its content.
-//!   Chapters that were not modified since their last verification are left to the background scrub.
+//! - The manifest's checksum must match, and so must the hashes of the snapshot and of each chapter (an
+//!   immutable file with a finished part of the state). The state machine gets the very bytes that were
+//!   hashed.
 //! - A damaged file is reported, and the next older snapshot is tried. If none is left, the state
 //!   machine stays empty.
 //! - A snapshot that only lacks chapters is returned to the caller, which can fetch them from
@@ -19,11 +19,12 @@ use std::sync::Arc;
 use raft::old_history::INDEX_FILES;
 use raft::state_machine::StateMachine;
 use wal::archive::{Archive, Contents, FileKind, Name};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::group::chapter_list::ChapterList;
 pub use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::{GroupFiles, Lent};
-use crate::group::manifest::{FileId, Manifest, ManifestError};
+use crate::group::manifest::{FileId, Manifest, ManifestError, chapter_name};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 
@@ -162,32 +163,77 @@ pub fn restore_one<M: StateMachine>(
     let snapshot = archive
         .open_reading(name, has_read)
         .map_err(|error| fault(error.into()))?;
-    check_length(name, &snapshot, manifest.image)?;
-    let bytes = snapshot.as_ref().as_ref();
-    if FileId::of(bytes) != manifest.image {
-        return Err(fault(FaultKind::Hash));
-    }
+    // This spares the state machine a damaged snapshot, which it might mistake for another version.
+    verify(name, &snapshot, manifest.image)?;
     machine.begin_restore();
-    for piece in bytes.chunks(limits::SNAPSHOT_PIECE_BYTES) {
-        machine
-            .restore_piece(piece)
-            .map_err(|error| fault(error.into()))?;
-        has_read(piece.len() as u64);
-    }
-    for (name, file) in manifest.chapter_files() {
-        lend(archive, name, file, machine, has_read)?;
-    }
-    end_restore(machine, manifest).map_err(fault)
+    let mut loading = Loading::default();
+    while !loading.step(archive, manifest, &snapshot, machine, has_read)? {}
+    Ok(())
 }
 
-fn check_length(name: Name, contents: &Contents, file: FileId) -> Result<(), Fault> {
-    let (found, expected) = (contents.as_ref().as_ref().len() as u64, file.length);
-    let why = FaultKind::Length { found, expected };
-    (found == expected).then_some(()).ok_or(Fault { name, why })
+/// The progress of loading a snapshot and its chapters into a state machine whose restore has begun.
+#[derive(Default)]
+pub(crate) struct Loading {
+    /// The number of bytes of the snapshot that the state machine has, and their hash.
+    offset: usize,
+    hasher: Xxh3,
+    /// The number of chapters that were attached.
+    chapters: u64,
 }
 
-/// Opens a chapter and attaches it to a state machine that is being restored.
-pub(crate) fn lend<M: StateMachine>(
+impl Loading {
+    /// Loads one piece of the snapshot or one chapter. Returns true if the restore is finished.
+    pub(crate) fn step<M: StateMachine>(
+        &mut self,
+        archive: &mut dyn Archive,
+        manifest: &Manifest,
+        snapshot: &Contents,
+        machine: &mut M,
+        has_read: &mut dyn FnMut(u64),
+    ) -> Result<bool, Fault> {
+        let name = manifest.snapshot_name();
+        let fault = |why| Fault { name, why };
+        let rest = &snapshot.as_ref().as_ref()[self.offset..];
+        if !rest.is_empty() {
+            // Each access to a mapped file may read the disk again, so the piece is copied.
+            let piece = rest[..rest.len().min(limits::SNAPSHOT_PIECE_BYTES)].to_vec();
+            self.hasher.update(&piece);
+            self.offset += piece.len();
+            has_read(piece.len() as u64);
+            if let Err(error) = machine.restore_piece(&piece) {
+                verify(name, snapshot, manifest.image)?;
+                return Err(fault(error.into()));
+            }
+            return Ok(false);
+        }
+        if self.hasher.digest128() != manifest.image.hash {
+            return Err(fault(FaultKind::Hash));
+        }
+        let number = manifest.chapters.listed().0 + self.chapters;
+        let Some(file) = manifest.chapters.chapter(number) else {
+            return end_restore(machine, manifest).map(|()| true).map_err(fault);
+        };
+        self.chapters += 1;
+        let name = chapter_name(manifest.group, number);
+        lend(archive, name, file, machine, has_read).map(|()| false)
+    }
+}
+
+fn verify(name: Name, contents: &Contents, file: FileId) -> Result<(), Fault> {
+    let bytes = contents.as_ref().as_ref();
+    let (found, expected) = (bytes.len() as u64, file.length);
+    let why = if found != expected {
+        FaultKind::Length { found, expected }
+    } else if FileId::of(bytes) != file {
+        FaultKind::Hash
+    } else {
+        return Ok(());
+    };
+    Err(Fault { name, why })
+}
+
+/// Reads and verifies a chapter, and attaches it to a state machine that is being restored.
+fn lend<M: StateMachine>(
     archive: &mut dyn Archive,
     name: Name,
     file: FileId,
@@ -195,34 +241,16 @@ pub(crate) fn lend<M: StateMachine>(
     has_read: &mut dyn FnMut(u64),
 ) -> Result<(), Fault> {
     let fault = |why| Fault { name, why };
-    let unchanged = archive.open_unchanged(name);
-    let is_unchanged = unchanged.is_some();
-    let contents = unchanged.map_or_else(|| archive.open_reading(name, has_read), Ok);
+    let contents = archive.open_reading(name, has_read);
     let contents = contents.map_err(|error| fault(error.into()))?;
-    check_length(name, &contents, file)?;
-    let chapter = Arc::new(Lent(contents));
-    let attached = match is_unchanged {
-        true => machine.attach_unchanged(name.number, chapter.clone()),
-        false => machine.attach_chapter(name.number, chapter.clone()),
-    };
-    if !is_unchanged || attached.is_err() {
-        archive.judge(name, attached.is_ok());
-    }
-    attached.map_err(|error| match FaultKind::from(error) {
-        // Check the hash, so that a corrupt version number is not mistaken for a newer version.
-        why if why.is_of_another_version() && FileId::of(chapter.0.as_ref().as_ref()) != file => {
-            fault(FaultKind::Hash)
-        }
-        why => fault(why),
-    })
+    verify(name, &contents, file)?;
+    let attached = machine.attach_chapter(name.number, Arc::new(Lent(contents)));
+    attached.map_err(|error| fault(error.into()))
 }
 
 /// Finishes a restore, and checks that the state machine has the digest and the chapters that the
 /// manifest lists.
-pub(crate) fn end_restore<M: StateMachine>(
-    machine: &mut M,
-    manifest: &Manifest,
-) -> Result<(), FaultKind> {
+fn end_restore<M: StateMachine>(machine: &mut M, manifest: &Manifest) -> Result<(), FaultKind> {
     machine.end_restore()?;
     let is_whole = machine.chapters() == manifest.chapters.end();
     if is_whole && machine.digest() == manifest.digest {

@@ -1,12 +1,16 @@
-//! Tests that a chapter which becomes corrupt on a running node is reported and replaced by a copy
-//! from a peer.
+//! Tests that a chapter which becomes corrupt on a running node is reported, and replaced by its copy
+//! in memory or by one from a peer or the object store.
 
 use shard::group::manifest::chapter_name;
+use shard::history::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
+use shard::history::orders::{Event, Order};
 use shard::snapshot::restoring::FaultKind;
 use wal::device::memory::Crash;
 
+use crate::accepted_loss::troubles;
 use crate::backup::ROOMY;
 use crate::corruption_snapshot::{BYTES, scrubbing};
+use crate::sealed_segments::TINY;
 use crate::snapshots::{SMALL, add_many, numbers};
 use crate::world::{SECOND, World};
 
@@ -21,9 +25,11 @@ fn world(nodes: u32) -> World {
     world
 }
 
-/// Flips a bit in one of the node's chapters, or deletes the chapter if `is_lost` is true.
+/// Flips a bit in one of the node's chapters, or deletes the chapter if `is_lost` is true. The node
+/// has no copy in memory.
 fn corrupt(world: &World, node: u32, number: u64, is_lost: bool) {
     let store = &world.stores[node as usize - 1];
+    store.evict_copies();
     if is_lost {
         assert!(store.lose(chapter_name(0, number)));
     } else {
@@ -106,7 +112,33 @@ fn what_no_peer_has_stays_named() {
         (faults[0].name, faults[0].why),
         (chapter_name(0, 1), FaultKind::Hash)
     );
+    assert_eq!(troubles(&world, 1), ["replica_damaged"]);
     add_many(&mut world, COUNT..COUNT + 3, BYTES);
+    // Flipping the bit again is what an operator does who puts the file back.
+    corrupt(&world, 1, 1, false);
+    world.run_until(60 * SECOND, "it is found intact", |world| {
+        troubles(world, 1).is_empty()
+    });
+}
+
+#[test]
+fn a_single_node_reports_a_corrupt_chapter_until_it_has_written_it_from_memory() {
+    let mut world = world(1);
+    world.stores[0].set_full(true);
+    assert!(world.stores[0].edit(chapter_name(0, 1), |bytes| bytes[1_000] ^= 0x10));
+    world.run_until(30 * SECOND, "a repair fails", |world| {
+        world.shard(1).maintenance_counts().archive_failures > 0
+    });
+    assert!(troubles(&world, 1).contains(&"replica_damaged".to_owned()));
+    world.stores[0].set_full(false);
+    world.run_until(30 * SECOND, "the repair", |world| {
+        world.shard(1).maintenance_counts().chapters_repaired > 0
+    });
+    assert!(troubles(&world, 1).is_empty());
+    world.restart(1, Crash::Everything);
+    assert!(world.shard(1).faults().is_empty());
+    world.elect();
+    assert_eq!(numbers(&world.settle(0)), Vec::from_iter(0..COUNT));
 }
 
 #[test]
@@ -137,4 +169,65 @@ fn a_chapter_is_repaired_before_the_first_snapshot() {
     for node in 1..=3 {
         assert_eq!(world.shard(node).maintenance_counts().snapshots, 0);
     }
+}
+
+/// An object store that has one chapter, and takes no uploads.
+struct StoreWithChapter {
+    chapter: Vec<u8>,
+    events: Vec<(u64, Event)>,
+}
+
+impl StoreClient for StoreWithChapter {
+    fn offer(&mut self, upload: Upload) -> Result<(), Upload> {
+        Err(upload)
+    }
+
+    fn poll(&mut self, _: &mut Vec<UploadResult>) {}
+
+    fn find(&mut self, _: u64, _: u64, _: u64) -> bool {
+        false
+    }
+
+    fn poll_found(&mut self, _: &mut Vec<LookupResult>) {}
+
+    fn tend(&mut self, _: &[u64]) {}
+
+    fn takes_orders(&self) -> bool {
+        true
+    }
+
+    fn order(&mut self, group: u64, order: Order) {
+        if let Order::ReadOld {
+            token,
+            offset,
+            bytes,
+            ..
+        } = order
+        {
+            let part = self.chapter[offset as usize..][..bytes].to_vec();
+            self.events.push((group, Event::Old(token, Ok(part))));
+        }
+    }
+
+    fn poll_events(&mut self, events: &mut Vec<(u64, Event)>) {
+        events.append(&mut self.events);
+    }
+
+    fn counts(&self) -> StoreCounts {
+        StoreCounts::default()
+    }
+}
+
+#[test]
+fn a_single_node_fetches_an_evicted_chapter_from_the_object_store() {
+    let mut world = scrubbing(World::retention(1, 1, ROOMY, Some(TINY), None), COUNT);
+    let (mut chapter, events) = (Vec::new(), Vec::new());
+    world.stores[0].edit(chapter_name(0, 1), |bytes| chapter.clone_from(bytes));
+    let store = StoreWithChapter { chapter, events };
+    world.shard_mut(1).set_store_client(Box::new(store));
+    corrupt(&world, 1, 1, false);
+    world.run_until(60 * SECOND, "the repair", |world| {
+        world.shard(1).maintenance_counts().chapters_repaired > 0
+    });
+    assert!(world.shard(1).faults().is_empty());
 }

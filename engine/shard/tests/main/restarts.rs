@@ -87,6 +87,20 @@ fn three_nodes_with_different_bad_chapters_fetch_only_these() {
 }
 
 #[test]
+fn a_snapshot_that_is_damaged_while_a_chapter_is_fetched_is_fetched_too() {
+    let mut world = stopped(3);
+    flip(&world, 1, chapter_name(0, 1));
+    world.start_all();
+    // The last byte belongs to a payload, which the state machine cannot verify.
+    let snapshot = world.files(1, FileKind::Snapshot)[0];
+    assert!(world.stores[0].edit(snapshot, |bytes| *bytes.last_mut().expect("a byte") ^= 1));
+    goes_on(&mut world);
+    assert!(world.shard(1).maintenance_counts().corrupt_files > 0);
+    world.restart(1, Crash::Everything);
+    assert!(world.shard(1).faults().is_empty());
+}
+
+#[test]
 fn the_mutant_that_removes_the_snapshot_loses_the_group() {
     plant(Some(Mutant::StartRemovesSnapshot));
     let mut world = with_a_different_bad_chapter_each();

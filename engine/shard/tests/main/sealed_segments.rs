@@ -7,6 +7,7 @@ use shard::group::sealed_segments::History;
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
+use crate::accepted_loss::troubles;
 use crate::snapshots::{SMALL, add_many, noise, numbers, payload};
 use crate::vault::Vault;
 use crate::world::{SECOND, World};
@@ -173,6 +174,7 @@ fn a_damaged_sealed_file_is_named_and_the_others_serve() {
     world.start(1);
     let faults = world.shard(1).faults();
     assert!(faults.len() == 1 && faults[0].name == name, "{faults:?}");
+    assert!(troubles(&world, 1).contains(&"replica_damaged".to_owned()));
     world.elect();
     add_many(&mut world, 120..200, 50_000);
     assert_eq!(numbers(&world.settle(0)).len(), 200);

@@ -2,7 +2,7 @@
 //! crash at any time.
 
 use raft::state_machine::RestoreError;
-use shard::group::manifest::chapter_name;
+use shard::group::manifest::{FileId, chapter_name};
 use shard::limits::STRAYS_NS;
 use shard::recovery::open::OpenError;
 use shard::setup::RetentionOptions;
@@ -10,7 +10,7 @@ use shard::snapshot::restoring::{Fault, FaultKind};
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
-use crate::tally::{IS_OLDER, OVERTAKING, WAITING_MAX};
+use crate::tally::{IS_CREDULOUS, IS_OLDER, OVERTAKING, WAITING_MAX};
 use crate::world::{SECOND, World, WorldOptions};
 
 /// The settings for a cluster with a small log, frequent snapshots and small chapters.
@@ -251,6 +251,53 @@ fn what_the_disk_refuses_is_made_anew() {
     world.elect();
     add_many(&mut world, 400..401, 9_000);
     assert_eq!(numbers(&world.settle(0)), count_to(401));
+}
+
+#[test]
+fn a_chapter_in_pieces_begins_again_after_a_failed_write() {
+    IS_CREDULOUS.set(true);
+    // The state machine produces a chapter of an odd size itself. This one is larger than the archive's queue.
+    let mut terms = crate::backup::ROOMY;
+    (terms.chapter, terms.segments_max) = (81, 200);
+    let mut world = World::with(1, 1, terms);
+    world.elect();
+    world.stores[0].fail_step(1);
+    add_many(&mut world, 0..122, 60_000);
+    world.run_for(2 * SECOND);
+    let counts = world.shard(1).maintenance_counts();
+    assert_eq!((counts.archive_failures, counts.chapters), (1, 1));
+    let written = world.shard(1).replicas()[0].files.chapters[0];
+    assert_eq!(written.length, 81 * 60_004 + 4);
+    assert_eq!(numbers(&world.payloads(1, 0)), count_to(122));
+}
+
+#[test]
+fn a_start_verifies_the_chapters_of_a_machine_that_does_not() {
+    IS_CREDULOUS.set(true);
+    let mut world = World::with(1, 1, SMALL);
+    world.elect();
+    add_many(&mut world, 0..100, 9_000);
+    world.run_for(SECOND);
+    world.kill(1, Crash::Nothing);
+    let name = chapter_name(0, 1);
+    assert!(world.stores[0].edit(name, |bytes| bytes[40] ^= 1));
+    world.start(1);
+    let why = FaultKind::Hash;
+    assert_eq!(world.shard(1).faults(), [Fault { name, why }]);
+}
+
+#[test]
+fn a_chapter_that_a_start_misreads_once_is_listed_with_its_true_hash() {
+    let mut world = World::with(1, 1, SMALL);
+    world.elect();
+    add_many(&mut world, 0..30, 100);
+    world.run_for(SECOND);
+    let written: Vec<FileId> = world.shard(1).replicas()[0].files.chapters.clone();
+    assert_eq!(written.len(), 1);
+    world.kill(1, Crash::Nothing);
+    world.stores[0].misread(800);
+    world.start(1);
+    assert_eq!(world.shard(1).replicas()[0].files.chapters, written);
 }
 
 #[test]

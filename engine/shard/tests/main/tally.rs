@@ -38,6 +38,8 @@ thread_local! {
     pub(crate) static SCANS_END: Cell<bool> = const { Cell::new(true) };
     /// True if this thread's state machines reject snapshots as written by a newer version.
     pub(crate) static IS_OLDER: Cell<bool> = const { Cell::new(false) };
+    /// True if this thread's state machines attach any bytes as a chapter.
+    pub(crate) static IS_CREDULOUS: Cell<bool> = const { Cell::new(false) };
     /// The number of payloads that may wait in memory for their chapter, or 0 for no limit.
     pub(crate) static WAITING_MAX: Cell<u64> = const { Cell::new(0) };
     /// The number of sites at which this thread's state machines demand copies, or 0 without rules.
@@ -375,11 +377,12 @@ impl StateMachine for Tally {
         chapter: u64,
         bytes: Arc<dyn ChapterBytes>,
     ) -> Result<(), RestoreError> {
-        if chapter != self.chapters() || chapter_of(bytes.bytes()).is_none() {
+        let checks = !IS_CREDULOUS.get();
+        if chapter != self.chapters() || checks && chapter_of(bytes.bytes()).is_none() {
             return Err(RestoreError::Malformed(0));
         }
         if self.taken.is_none() {
-            if bytes.bytes() != self.due_bytes(0) {
+            if checks && bytes.bytes() != self.due_bytes(0) {
                 return Err(RestoreError::Malformed(0));
             }
             self.payloads.drain(..self.chapter);

@@ -51,7 +51,7 @@ impl GroupCopy {
         let archive = FolderArchive::open_with_keys(dir, thread, None, keys);
         Ok(Self {
             replay: Replay::new(group, route.moment.groups_at(0)),
-            archive: archive.map_err(ReplayError::Disk)?.trusting_unchanged(true),
+            archive: archive.map_err(ReplayError::Disk)?,
         })
     }
 

@@ -78,7 +78,7 @@ impl Core {
             keys.map(FolderKeys::of_files),
         );
         let archive = FolderArchive::open_with_keys(&dir.join(ARCHIVE), thread, None, keys);
-        let mut archive = archive.map_err(ReplayError::Disk)?.trusting_unchanged(true);
+        let mut archive = archive.map_err(ReplayError::Disk)?;
         // Listing removes the unfinished files of an interrupted run.
         archive.list_now().map_err(ReplayError::Disk)?;
         Ok(Self {

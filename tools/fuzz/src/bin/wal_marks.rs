@@ -1,7 +1,7 @@
 //! Fuzzes the opening of a log whose watermarks, which record how far it was durable, were changed and
 //! given valid checksums.
 //!
-//! It also fuzzes the parsers of the list of unchanged chapters and of archive file names.
+//! It also fuzzes the parser of archive file names.
 
 #![no_main]
 
@@ -12,7 +12,6 @@ use wal::{Identity, Options, Wal};
 fuzz_target!(|input: (Vec<(u16, u8)>, u16)| {
     let (edits, cut) = input;
     let bytes: Vec<u8> = edits.iter().map(|edit| edit.1).collect();
-    wal::archive::check_unchanged(&bytes);
     let _ = wal::archive::Name::parse(&String::from_utf8_lossy(&bytes));
     let (cluster, node, log) = (1, 2, 3);
     let disk = MemoryDisk::new(24 << 10, 1);

@@ -196,23 +196,6 @@ impl StateMachine for Watched {
         self.machine.kept().is_some_and(StateMachine::is_unfinished)
     }
 
-    fn attach_unchanged(
-        &mut self,
-        chapter: u64,
-        bytes: Arc<dyn ChapterBytes>,
-    ) -> Result<(), RestoreError> {
-        self.machine
-            .kept_mut()
-            .ok_or(RestoreError::Unsupported)?
-            .attach_unchanged(chapter, bytes)
-    }
-
-    fn reads_again(&self, chapter: u64) -> bool {
-        self.machine
-            .kept()
-            .is_none_or(|kept| kept.reads_again(chapter))
-    }
-
     fn fullest_table(&self) -> Option<TableFill> {
         self.machine.kept()?.fullest_table()
     }

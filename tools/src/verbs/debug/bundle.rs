@@ -5,8 +5,6 @@
 //! has no account, no amount and no secret.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 

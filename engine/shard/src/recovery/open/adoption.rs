@@ -12,16 +12,22 @@ use std::sync::Arc;
 
 use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
-use wal::archive::Archive;
+use wal::archive::{Archive, Contents};
 
 use crate::group::chapter_list::ChapterList;
 use crate::group::group_files::{GroupFiles, Lent};
-use crate::group::manifest::chapter_name;
+use crate::group::manifest::{FileId, chapter_name};
 use crate::group::replica::Replica;
-use crate::limits;
 
-/// For each group, the range of chapter numbers that are on disk and have yet to be reused.
-pub(super) struct Adoption(BTreeMap<GroupId, std::ops::Range<u64>>);
+/// The chapters after each group's snapshot.
+pub(super) struct Adoption(BTreeMap<GroupId, Following>);
+
+struct Following {
+    /// The numbers of the chapters that are on disk and have yet to be reused.
+    left: std::ops::Range<u64>,
+    /// The lengths and hashes of the bytes that the state machine has accepted.
+    attached: Vec<FileId>,
+}
 
 impl Adoption {
     pub(super) fn of<'a>(files: impl Iterator<Item = (&'a GroupId, &'a GroupFiles)>) -> Self {
@@ -30,7 +36,8 @@ impl Adoption {
                 |number: &u64| files.strays.contains_key(&chapter_name(group.0, *number));
             let first = files.chapters.end();
             let last = (first..).take_while(is_there).last()?;
-            Some((*group, first..last + 1))
+            let (left, attached) = (first..last + 1, Vec::new());
+            Some((*group, Following { left, attached }))
         };
         Self(files.filter_map(following).collect())
     }
@@ -43,12 +50,16 @@ impl Adoption {
         machine: &mut impl StateMachine,
         archive: &mut dyn Archive,
     ) {
-        let Some(left) = self.0.get_mut(&group) else {
+        let Some(Following { left, attached }) = self.0.get_mut(&group) else {
             return;
         };
         while !left.is_empty() && machine.due_chapter() == Some(left.start) {
             let contents = archive.open_now(chapter_name(group.0, left.start));
-            let attach = |contents| machine.attach_chapter(left.start, Arc::new(Lent(contents)));
+            let attach = |contents: Contents| {
+                let file = FileId::of(contents.as_ref().as_ref());
+                let accepted = machine.attach_chapter(left.start, Arc::new(Lent(contents)));
+                accepted.map(|()| attached.push(file))
+            };
             match contents.map(attach) {
                 Ok(Ok(())) => left.start += 1,
                 _ => left.end = left.start,
@@ -58,14 +69,12 @@ impl Adoption {
 
     /// Moves the chapters that were attached during the replay into the replica's list of chapters.
     pub(super) fn record<M>(&self, replica: &mut Replica<M>) {
-        let (first, files) = (replica.files.chapters.end(), &mut replica.files);
-        let end = self.0.get(&replica.group).map_or(first, |left| left.start);
-        for number in first..end {
-            let file = files.strays.remove(&chapter_name(replica.group.0, number));
-            files.chapters.push(file.expect("it was among the strays"));
+        let (following, files) = (self.0.get(&replica.group), &mut replica.files);
+        for file in following.into_iter().flat_map(|it| &it.attached) {
+            let name = chapter_name(replica.group.0, files.chapters.end());
+            files.strays.remove(&name);
+            files.chapters.push(*file);
         }
-        let older = first..end.saturating_sub(limits::CHAPTERS_WARM);
-        replica.warm.extend(older);
     }
 
     /// Stops reusing the files of transfers (chapters) that the group wrote before the restart, because its state

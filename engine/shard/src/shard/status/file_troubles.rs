@@ -1,10 +1,12 @@
 //! The problems (troubles) that a core reports about its files: it lacks a resource to open them, a
-//! snapshot lacks one of its chapter files, or files of old transfers (old history) are missing.
+//! file is damaged, a snapshot lacks one of its chapter files, or files of old transfers (old history) are missing.
 
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
 use wal::Shortage;
+use wal::archive::{FileKind, Name};
 
+use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::chapter_name;
 use crate::group::replica::Replica;
 use crate::limits;
@@ -16,6 +18,9 @@ use crate::snapshot::old_history;
 
 const FETCH_CHAPTER: &str = "start all nodes of the cluster: the chapter is fetched from any that has it. \
     If none has, stop this node and put the file back from a backup";
+
+const AWAIT_REPAIR: &str = "the node repairs the file from its memory, a peer or the object store. If this lasts, free \
+    disk space and start all nodes, or restart this node so that it replays its log. Look for the device in dmesg";
 
 const FIND_HISTORY: &str = "start all nodes of the cluster with their usual --cold and keys. If the cluster has a \
     new object store, or was restored in place, name the earlier store in --cold-previous. Otherwise put the \
@@ -98,6 +103,15 @@ impl<M: StateMachine> ShardView<'_, M> {
         }
         let room = limits::TROUBLES_MAX.saturating_sub(found.len());
         found.extend(replicas.iter().flat_map(history_troubles).take(room));
+        let room = limits::TROUBLES_MAX.saturating_sub(found.len());
+        found.extend(self.damaged_files(replicas).take(room).map(|(name, at)| {
+            let text = format!("group {}: {name} is damaged on the disk", name.group);
+            Trouble {
+                group: Some(name.group),
+                since_ns: at.and_then(since),
+                ..Trouble::failure(kinds::REPLICA_DAMAGED, text, AWAIT_REPAIR)
+            }
+        }));
         let incomplete = replicas.iter().filter(|one| one.files.lacks_chapters());
         let room = limits::TROUBLES_MAX.saturating_sub(found.len());
         found.extend(incomplete.take(room).map(|replica| Trouble {
@@ -105,6 +119,27 @@ impl<M: StateMachine> ShardView<'_, M> {
             since_ns: since(replica.damaged_since),
             ..Trouble::failure(kinds::REPLICA_DAMAGED, lacking(replica), FETCH_CHAPTER)
         }));
+    }
+
+    /// Returns the damaged files that these replicas still need, each with the time of its discovery
+    /// unless that was the start.
+    fn damaged_files(&self, replicas: &[Replica<M>]) -> impl Iterator<Item = (Name, Option<Time>)> {
+        let chapters = self.snapshots.chapter_scrub.damaged.iter();
+        let faults = self.metrics.faults.iter();
+        let segments =
+            faults.filter(|it| it.name.kind == FileKind::Sealed && it.why.shortage().is_none());
+        let is_needed = |replica: &Replica<M>, Name { kind, number, .. }| match kind {
+            FileKind::Chapter => replica.files.chapters.chapter(number).is_some(),
+            _ => {
+                number < replica.raft.first_index().0 && replica.files.sealed.reach(number) < number
+            }
+        };
+        (chapters.map(|(name, at)| (*name, Some(*at))))
+            .chain(segments.map(|fault| (fault.name, None)))
+            .filter(move |(name, _)| {
+                let replica = replicas.iter().find(|one| one.group.0 == name.group);
+                replica.is_some_and(|replica| is_needed(replica, *name))
+            })
     }
 }
 

@@ -231,7 +231,7 @@ impl Snapshots {
             replica.machine.begin_restore();
             let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
             if let FetchStage::Files(gathering) = stage {
-                fetch.stage = FetchStage::Restoring(gathering, 0);
+                fetch.stage = FetchStage::Restoring(gathering, Box::default());
             }
             return FetchStep::Continues(NextRun::Again);
         }

@@ -8,13 +8,12 @@ use crate::group::hard_state::Base;
 use crate::group::manifest::Manifest;
 use crate::group::window::Window;
 use crate::history::ArchivedLogs;
-use crate::limits;
 use crate::snapshot::Snapshots;
-use crate::snapshot::restoring;
 use crate::turn::decide;
 use raft::effects::Role;
 use raft::ids::{Index, Time};
 use raft::state_machine::StateMachine;
+use wal::archive::FileKind;
 
 impl Snapshots {
     /// Begins to restore the state machine once all files are durable, unless the replica has
@@ -42,7 +41,7 @@ impl Snapshots {
         self.old.is_lacking |= gathering.manifest.chapters.listed().0 > 0;
         replica.restores += 1;
         replica.machine.begin_restore();
-        fetch.stage = FetchStage::Restoring(gathering, 0);
+        fetch.stage = FetchStage::Restoring(gathering, Box::default());
     }
 
     pub(super) fn step_restore<I: Interfaces>(
@@ -52,31 +51,26 @@ impl Snapshots {
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
     ) -> FetchStep {
-        let FetchStage::Restoring(gathering, done) = &mut fetch.stage else {
+        let FetchStage::Restoring(gathering, loading) = &mut fetch.stage else {
             return FetchStep::Fails;
         };
         let replica = &mut context.groups[fetch.slot];
         let snapshot = gathering.snapshot.as_ref().expect("fetched or opened");
-        let bytes = snapshot.as_ref().as_ref();
-        while *done < bytes.len() {
+        let (archive, machine) = (&mut *context.io.archive, &mut replica.machine);
+        let is_damaged = |why| matches!(why, FaultKind::Hash | FaultKind::Length { .. });
+        loop {
             if slice.bytes == 0 || now() >= slice.until {
                 return FetchStep::Continues(NextRun::Again);
             }
-            let end = bytes.len().min(*done + limits::SNAPSHOT_PIECE_BYTES);
-            if replica.machine.restore_piece(&bytes[*done..end]).is_err() {
-                return self.not_restored(context, fetch, now());
+            let spend = &mut |bytes| slice.bytes = slice.bytes.saturating_sub(bytes as usize);
+            match loading.step(archive, &gathering.manifest, snapshot, machine, spend) {
+                Ok(false) => {}
+                Ok(true) => break,
+                Err(fault) if fault.name.kind == FileKind::Chapter || is_damaged(fault.why) => {
+                    return self.file_not_loaded(context, fetch, fault, now());
+                }
+                Err(_) => return self.not_restored(context, fetch, now()),
             }
-            slice.bytes = slice.bytes.saturating_sub(end - *done);
-            *done = end;
-        }
-        let (archive, machine) = (&mut *context.io.archive, &mut replica.machine);
-        let lend = |(name, file)| restoring::lend(archive, name, file, machine, &mut |_| {});
-        let lent = gathering.manifest.chapter_files().try_for_each(lend);
-        if let Err(fault) = lent {
-            return self.chapter_not_lent(context, fetch, fault, now());
-        }
-        if restoring::end_restore(&mut replica.machine, &gathering.manifest).is_err() {
-            return self.not_restored(context, fetch, now());
         }
         let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
         let FetchStage::Restoring(gathering, _) = stage else {
@@ -101,9 +95,9 @@ impl Snapshots {
         FetchStep::Continues(NextRun::Wait(None))
     }
 
-    /// Handles a chapter that could not be attached during a restore. The restore is repeated
-    /// later, after the chapter was fetched again if it is damaged.
-    fn chapter_not_lent<I: Interfaces>(
+    /// Handles a chapter that could not be attached, or a damaged snapshot. The restore is repeated
+    /// later, after the file was fetched again if it is damaged.
+    fn file_not_loaded<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         fetch: &mut Fetch,
@@ -120,6 +114,13 @@ impl Snapshots {
         let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
         if let FetchStage::Restoring(mut gathering, _) = stage {
             gathering.missing = replica.files.missing(&gathering.manifest).collect();
+            let snapshot = (name, gathering.manifest.image);
+            if name.kind == FileKind::Snapshot {
+                gathering.snapshot = None;
+                // The replica's own snapshot counts as present, whatever its file holds.
+                gathering.missing.retain(|other| *other != snapshot);
+                gathering.missing.push_back(snapshot);
+            }
             fetch.stage = FetchStage::Files(gathering);
         }
         fetch.pause(now);
@@ -212,6 +213,13 @@ impl Snapshots {
         replica.raft.applied(last.index);
         replica.applied = replica.applied.max(last.index);
         replica.commit = replica.commit.max(last.index);
+        if !({
+            static U: std::sync::LazyLock<bool> =
+                std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
+            *U
+        }) {
+            apply::trim(replica, context.setup.window_bytes);
+        }
         replica.files.log_bytes = 0;
         replica.files.sealed.skipped_upto = last.index.0;
         context.metrics.maintenance.installs += 1;

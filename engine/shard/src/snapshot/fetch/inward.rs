@@ -1,6 +1,7 @@
 //! A file that is being received from a peer, piece by piece.
 
 use crate::group::manifest::FileId;
+use crate::limits;
 use bytes::Bytes;
 use raft::ids::Time;
 use std::collections::VecDeque;
@@ -46,6 +47,12 @@ impl IncomingFile {
             has_begun: false,
             is_whole: false,
         }
+    }
+
+    /// Returns whether the window has room for another request, and the archive keeps up.
+    pub(crate) fn wants_pieces(&self) -> bool {
+        self.requested.len() + self.held.len() < limits::FETCH_WINDOW
+            && self.requested_upto < self.file.length
     }
 
     /// Hashes and queues the pieces that have arrived in order. Returns false if the file is

@@ -9,6 +9,7 @@ use crate::limits;
 use raft::config::Damage;
 use raft::ids::{EntryId, Time};
 use raft::state_machine::{ChapterWork, StateMachine};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use wal::archive::{Archive, Maker, Name, Place};
 use xxhash_rust::xxh3::Xxh3;
@@ -22,6 +23,7 @@ impl InProgress {
             hasher: Xxh3::new(),
             length: 0,
             refused: None,
+            has_pieces: false,
             has_begun: false,
             is_whole: false,
             is_ahead: false,
@@ -42,11 +44,29 @@ impl InProgress {
         )
     }
 
-    pub(super) fn next_piece<M: StateMachine>(&mut self, machine: &mut M) -> (Vec<u8>, bool) {
+    /// Returns the piece to offer to the archive next, and whether it is the last. Returns `None` after
+    /// discarding a piece of an interrupted attempt, which is the case while `amid_chapter` has the
+    /// group before this attempt has begun.
+    pub(super) fn next_piece<M: StateMachine>(
+        &mut self,
+        machine: &mut M,
+        amid_chapter: &mut BTreeSet<u32>,
+    ) -> Option<(Vec<u8>, bool)> {
+        if self.refused.is_some() {
+            return self.refused.take();
+        }
         let mut piece = Vec::with_capacity(limits::SNAPSHOT_PIECE_BYTES);
         let is_last = match &self.what {
             Content::Chapter(_) => {
-                machine.next_chapter_piece(limits::SNAPSHOT_PIECE_BYTES, &mut piece)
+                let is_last = machine.next_chapter_piece(limits::SNAPSHOT_PIECE_BYTES, &mut piece);
+                let was_amid = match is_last {
+                    true => amid_chapter.remove(&self.slot),
+                    false => !amid_chapter.insert(self.slot),
+                };
+                if was_amid && !self.has_pieces {
+                    return None;
+                }
+                is_last
             }
             Content::Snapshot { .. } => {
                 machine.next_snapshot_piece(limits::SNAPSHOT_PIECE_BYTES, &mut piece)
@@ -65,7 +85,8 @@ impl InProgress {
         );
         self.hasher.update(&piece);
         self.length += piece.len() as u64;
-        (piece, is_last)
+        self.has_pieces = true;
+        Some((piece, is_last))
     }
 
     /// Offers a piece to the archive. Pieces of a snapshot are written at low priority.
@@ -82,9 +103,11 @@ impl InProgress {
         }
     }
 
-    /// Returns false while the archive's thread has yet to produce the file's last piece.
+    /// Returns false while the file's last piece is still to come.
     pub(super) fn is_produced(&self) -> bool {
-        self.made.as_ref().is_none_or(|made| made.get().is_some())
+        self.made
+            .as_ref()
+            .map_or(self.is_whole, |made| made.get().is_some())
     }
 
     pub(super) fn file(&self) -> FileId {

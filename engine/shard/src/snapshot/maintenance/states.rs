@@ -110,8 +110,7 @@ impl Snapshots {
         let replica = &mut context.groups[slot];
         let lent = Arc::new(Lent(contents));
         if replica.machine.attach_chapter(number, lent).is_err() {
-            // The state machine rejected its own chapter, so the disk must have returned different
-            // bytes.
+            // The state machine rejected its own chapter, so it is produced again.
             context.metrics.maintenance.archive_failures += 1;
             context.metrics.space.failed();
             self.maintenance.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
@@ -123,20 +122,6 @@ impl Snapshots {
             replica.files.strays.remove(&name);
             replica.files.chapters.push(file);
             self.old.due.insert(slot);
-            // Evict older chapters from the page cache, since they are seldom read. Keep those that
-            // the state machine will read again to build an index.
-            replica
-                .warm
-                .extend(number.checked_sub(limits::CHAPTERS_WARM));
-            let machine = &replica.machine;
-            replica.warm.retain(|older| {
-                let stays = machine.reads_again(*older);
-                if !stays {
-                    let name = chapter_name(replica.group.0, *older);
-                    context.io.archive.cool(now.0, name);
-                }
-                stays
-            });
             context.metrics.maintenance.chapters += 1;
             context.metrics.maintenance.chapter_bytes += file.length;
         }
@@ -182,7 +167,7 @@ impl Snapshots {
             context.io.archive.cool(now.0, name);
             context.io.archive.retire(now.0, name);
             // The chapter has become old history, which the state machine manages itself.
-            context.metrics.faults.retain(|fault| fault.name != name);
+            self.chapter_scrub.forget(name, context.metrics);
         }
         let older = files.manifest.replace(manifest);
         if let Some(older) = older.filter(|older| older.last.index != kept) {
