@@ -1,6 +1,7 @@
 //! Tests `quorate cluster split` and `quorate cluster assign` on real processes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use engine::{
     Account, ClientError, CreateTransferStatus, Durability, Freshness, GroupId, LedgerClient,
@@ -289,12 +290,16 @@ fn a_group_that_has_lost_its_step_of_a_split_or_an_assignment_repeats_it() {
     }
 }
 
-/// The test replaces group 0's files on both nodes with copies from before the split. The second node's copy
-/// is older than the first node remembers, so the group halts until the loss is accepted.
-#[test]
-fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
+/// Returns a stopped cluster of two nodes in which group 0 has lost the split of ledger 7. Its files on
+/// both nodes are copies from before the split. The second node's copy is older than the first node
+/// remembers, so the group halts until the loss is accepted. With `is_child_halted`, the second node has
+/// also lost the new group.
+fn with_lost_split(is_child_halted: bool) -> Cluster {
     let mut cluster = Cluster::of(2).cores(2).started();
-    let cores = [0, 1].map(|node| cluster.folder_of(node).join("core-000"));
+    let mut lost = [0, 1].map(|node| cluster.folder_of(node).join("core-000"));
+    if is_child_halted {
+        lost[1] = cluster.folder_of(1);
+    }
     let earlier = ["first", "second"].map(|name| cluster.path(name));
     for (node, line) in [
         (1, "account create 1 2 --ledger 7"),
@@ -302,27 +307,58 @@ fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
     ] {
         cluster.remote().await_health();
         cluster.stop(&[node]);
-        copy(&cores[node], &earlier[node]);
+        copy(&lost[node], &earlier[node]);
         cluster.start(node, "");
         cluster.remote().await_health();
         cluster.remote().text(line);
     }
     cluster.stop(&[0, 1]);
-    for (core, earlier) in cores.iter().zip(earlier) {
-        std::fs::remove_dir_all(core).expect("it is ours");
-        std::fs::rename(earlier, core).expect("it was copied");
+    for (folder, earlier) in lost.iter().zip(earlier) {
+        std::fs::remove_dir_all(folder).expect("it is ours");
+        std::fs::rename(earlier, folder).expect("it was copied");
     }
-    cluster.start(1, "");
-    cluster.start(0, "--accept-loss 0");
-    let payment = Transfer::new(1, 7, 1).between(1, 2).with_amount(5);
-    let mut client = cluster.client(1);
+    cluster
+}
+
+fn moved_payment() -> Transfer {
+    Transfer::new(1, 7, 1).between(1, 2).with_amount(5)
+}
+
+fn assert_only_the_new_group_books(cluster: &Cluster) {
+    let (mut client, body) = (cluster.client(1), moved_payment().as_bytes().to_vec());
     until("group 0 answers the payment with UnknownGroup", || {
-        let outcome = client.request(GroupId(0), CREATE_TRANSFERS, payment.as_bytes().to_vec());
+        let outcome = client.request(GroupId(0), CREATE_TRANSFERS, body.clone());
         let refusal = outcome.expect_err("the ledger has moved");
         matches!(refusal, ClientError::Refused(Status::UnknownGroup))
     });
-    let paid = results_of(client_of(&cluster).create_transfers(&[payment]));
+    let paid = results_of(client_of(cluster).create_transfers(&[moved_payment()]));
     assert!(paid[0].is_created());
+}
+
+#[test]
+fn a_group_that_has_lost_its_split_books_nothing_in_the_moved_ledger() {
+    let mut cluster = with_lost_split(false);
+    cluster.start(1, "");
+    cluster.start(0, "--accept-loss 0");
+    assert_only_the_new_group_books(&cluster);
+}
+
+#[test]
+fn a_group_that_has_lost_its_split_books_nothing_while_the_new_group_is_halted() {
+    let mut cluster = with_lost_split(true);
+    cluster.start(1, "");
+    cluster.start(0, "--accept-loss 0");
+    let (mut client, body) = (cluster.client(1), moved_payment().as_bytes().to_vec());
+    client.set_patience(Duration::from_millis(200));
+    until("group 0 reports that it waits for group 1", || {
+        let outcome = client.request(GroupId(0), CREATE_TRANSFERS, body.clone());
+        outcome.expect_err("the payment would vanish");
+        let status = |node| cluster.status(node).to_string();
+        (status(0) + &status(1)).contains("group 1, which was split off it")
+    });
+    cluster.stop(&[0]);
+    cluster.start(0, "--accept-loss 1");
+    assert_only_the_new_group_books(&cluster);
 }
 
 /// Checks that the backup is intact and has no gap, and that it has the oldest chapter only once.

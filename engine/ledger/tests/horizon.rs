@@ -237,6 +237,24 @@ fn a_replica_with_only_a_snapshot_answers_at_once_and_then_fills_its_disk() {
     }
 }
 
+#[test]
+fn a_replica_that_takes_over_old_history_evicts_the_chapters_that_it_has_in_between() {
+    for left_over in [4 * 8..5 * 8, 6 * 8..6 * 8 + 3] {
+        let mut life = Life::new(scattered, MIB, Some(0));
+        life.live(12 * u128::from(VOLUME));
+        let needed = life.aged.needed_chapters();
+        assert!(needed.start > 9 * 8);
+        life.aged.disk.retain(|file, _| needed.contains(file));
+        let chapters = life.aged.store.range(left_over);
+        (life.aged.disk).extend(chapters.map(|(file, bytes)| (*file, bytes.clone())));
+        life.aged.restart();
+        life.aged.settle();
+        let oldest = life.aged.disk.keys().next();
+        assert_eq!(oldest, Some(&needed.start));
+        assert!(life.aged.report().is_complete);
+    }
+}
+
 /// The tables are fetched if the store has them, and are otherwise made from the snapshot's chapters.
 #[test]
 fn a_new_replica_gets_the_indexes_of_the_volumes_that_its_older_snapshot_holds() {

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ledger::account::{Account, AccountFlags};
 use ledger::change::ChangesFilter;
 use ledger::credit_limit::CreditLimit;
-use ledger::directory::{Directory, Step};
+use ledger::directory::{Directory, Step, StepStatus};
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation as op;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::status::CreateResult;
-use ledger::transaction::{Answer, Context, RESTARTED, Reserve, Resolve, State};
+use ledger::transaction::{Answer, Context, MOVED, RESTARTED, Reserve, Resolve, State};
 use ledger::transfer::Transfer;
 use raft::state_machine::{Admission, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
@@ -221,6 +221,54 @@ fn no_chain_is_validated_behind_one_that_may_get_another_attempt() {
         states,
         [State::Busy, State::Busy, State::Reserved].map(Some)
     );
+}
+
+#[test]
+fn a_split_that_waits_for_a_transaction_stops_only_new_ones_and_only_until_it_stalls() {
+    const SECOND: u64 = 1_000_000_000;
+    let next = Directory::new(1).with(&[2], None).expect("a split");
+    let release = |ledger: &mut Ledger, time| {
+        let body = next.encode(Step::Release as u8);
+        let reply = execute(ledger, command(1, time, op::REASSIGN, &body));
+        assert_eq!(reply[0], StepStatus::Busy as u8);
+    };
+    let has_moved = |ledger: &mut Ledger, chain: u128| {
+        let mut context = Context::default();
+        (context.fingerprint, context.flags) = ((chain as u64).into(), Context::AT_HOME.into());
+        let head = Reserve {
+            number: (chain << 32).into(),
+            events: 1.into(),
+            ..Reserve::default()
+        };
+        let (head, event) = (head.with_context(context), payment(20 + chain, 12, 1));
+        let reply = apply(
+            ledger,
+            op::RESERVE,
+            &[head.as_bytes(), event.as_bytes()].concat(),
+        );
+        Answer::read_from_bytes(&reply).expect("an answer").status == MOVED
+    };
+    let mut running = before_the_split();
+    assert!(!has_moved(&mut running, 1));
+    release(&mut running, SECOND);
+    running.begin_snapshot();
+    for mut ledger in [loaded(&mut running, 0), running] {
+        let plain = payment(30, 12, 1);
+        assert!(
+            !ledger
+                .ownership()
+                .is_some_and(|own| own.refuses(op::CREATE_TRANSFERS, plain.as_bytes()))
+        );
+        assert!(is_created(
+            &mut ledger,
+            op::CREATE_TRANSFERS,
+            plain.as_bytes()
+        ));
+        assert!(has_moved(&mut ledger, 2));
+        release(&mut ledger, 3 * SECOND);
+        assert!(!has_moved(&mut ledger, 3));
+        assert!(has_moved(&mut ledger, 2), "the answer to a chain is final");
+    }
 }
 
 #[test]

@@ -318,7 +318,7 @@ impl Raft {
         if let Some(leader_state) = self.leader_state.as_deref_mut() {
             leader_state.dirty = true;
             if let Some(progress) = leader_state.peer(to) {
-                progress.urge();
+                progress.resume();
             }
         }
     }

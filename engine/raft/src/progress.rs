@@ -230,8 +230,14 @@ impl Progress {
         self.inflight_bytes = 0;
     }
 
-    /// Makes the next call of `Raft::drain` send an `Append` that demands a reply.
+    /// Makes the next call of `Raft::drain` send an `Append` that demands a reply. The entries of an
+    /// unanswered probe are not sent again.
     pub(crate) fn urge(&mut self) {
+        self.urge = true;
+    }
+
+    /// Ends the pause that `not_sent` has begun.
+    pub(crate) fn resume(&mut self) {
         self.urge = true;
         self.paused = false;
     }

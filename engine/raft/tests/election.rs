@@ -4,7 +4,7 @@
 use raft::change::{Change, Transition};
 use raft::effects::Role;
 use raft::ids::Term;
-use raft::message::Body;
+use raft::message::{Body, Message};
 use raft::requests::MembershipChange;
 
 use crate::cluster::{Cluster, Packet, TIMEOUT, node};
@@ -20,6 +20,34 @@ fn the_first_rank_leads_at_first_start_quickly() {
         cluster.settle();
         cluster.assert_all_applied(command);
     }
+}
+
+/// A connection delivers the messages of a whole partition together when the partition ends.
+#[test]
+fn a_backlog_of_pre_votes_does_not_repeat_the_entries_of_a_probe() {
+    let mut cluster = Cluster::of(3);
+    let (leader, away) = (cluster.elect(), node(3));
+    cluster.isolate(away);
+    let command = cluster.propose(leader);
+    cluster.pass(3 * TIMEOUT);
+    cluster.heal();
+    let pre_vote = Packet {
+        serial: 0,
+        from: away,
+        to: leader,
+        message: Message {
+            term: Term(2),
+            body: Body::PreVote {
+                last: cluster.raft(3).last_id(),
+            },
+        },
+        entries: Vec::new(),
+    };
+    (0..10).for_each(|_| cluster.arrive(pre_vote.clone()));
+    let has_entries = |packet: &&Packet| packet.to == away && !packet.entries.is_empty();
+    assert_eq!(cluster.network.iter().filter(has_entries).count(), 1);
+    cluster.settle();
+    cluster.assert_all_applied(command);
 }
 
 #[test]

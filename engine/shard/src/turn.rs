@@ -81,6 +81,9 @@ pub struct Turn {
     /// True if the log must be checked for truncation although it has not grown, because entries
     /// may have become unneeded.
     pub(crate) look_at_log: bool,
+    /// True while another core of the node may still load a group that was split off one of this
+    /// core's groups. No loss is accepted meanwhile.
+    pub(crate) awaits_other_cores: bool,
 }
 
 impl Turn {
@@ -117,6 +120,7 @@ impl Turn {
             storage: Persisted::All,
             activity: Activity::default(),
             look_at_log: false,
+            awaits_other_cores: false,
             write_queue,
             replies,
             notices,

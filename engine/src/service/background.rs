@@ -299,6 +299,21 @@ impl Runner {
         std::mem::take(&mut self.effects)
     }
 
+    /// Runs the procedures as far as they get, and has `answer` answer their calls at once.
+    #[cfg(test)]
+    pub(crate) fn answer_calls(&mut self, now: Time, mut answer: impl FnMut(Ask) -> Outcome) {
+        self.procedures.extend(self.calls.shared.spawned.take());
+        loop {
+            let procedures = &mut self.procedures;
+            let all = async { procedures.retain_mut(|one| poll(one.as_mut()).is_pending()) };
+            _ = self.calls.shared.clock.poll(pin!(all), now.0);
+            let Some((token, (call, _))) = self.calls.port.next_request() else {
+                return;
+            };
+            self.calls.port.answer(token, answer(call));
+        }
+    }
+
     /// Tells the procedures which calls and waits have ended, and returns whether any of them can
     /// go on.
     fn wake(&mut self, now: Time) -> bool {

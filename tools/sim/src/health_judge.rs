@@ -4,6 +4,9 @@
 //! - The production code in `admin` computes the reports from the cores' own status pages.
 //! - The check watches the clients' writes. A write counts as waiting only while its client has
 //!   unimpaired links to all nodes. Its wait starts again whenever its group applies a command.
+//! - The wait also starts again after a new leader has kept its quorum for a while. Reports were right to
+//!   say healthy then, even if the client was waiting for a timeout elsewhere. Without this rule, two outages
+//!   that are each too short to be reported would count as one.
 //! - A report cannot react instantly. It may be wrong for twice the time after which a replica
 //!   reports a stall, plus two seconds. That is 8 s, unless the election timeout exceeds a second.
 
@@ -11,6 +14,8 @@ use std::collections::BTreeMap;
 
 use admin::cluster::{self, Cluster, Page, Silence};
 use admin::readiness::Readiness;
+use raft::effects::Role;
+use raft::ids::Term;
 use shard::clock::Clock;
 use shard::metrics::report::CoreReport;
 
@@ -29,9 +34,46 @@ pub(crate) struct HealthJudge {
     ports: BTreeMap<usize, Port>,
     /// The time since which each cluster has been healthy without a break.
     healthy_since: BTreeMap<usize, u64>,
-    /// The waiting writes, by client and group. Each has the time at which its wait began, and the
-    /// bytes of commands that the group had applied by then.
-    waiting: BTreeMap<(usize, Scope), (u64, u64)>,
+    /// The waiting writes, by client and group.
+    waiting: BTreeMap<(usize, Scope), Wait>,
+}
+
+/// A write's wait for a group that applies no command.
+#[derive(Clone, Copy)]
+struct Wait {
+    since: u64,
+    /// The bytes of commands that the group had applied when the wait began.
+    agreed_bytes: u64,
+    /// The highest term that had a leader when the wait began.
+    term: Option<Term>,
+    /// The present leader's term, and the time since which it is known to have committed an entry.
+    leader: Option<(Term, u64)>,
+}
+
+impl Wait {
+    fn begin(now: u64, agreed_bytes: u64, term: Option<Term>) -> Self {
+        Self {
+            since: now,
+            agreed_bytes,
+            term,
+            leader: term.map(|term| (term, now)),
+        }
+    }
+
+    /// Returns the wait as it is when `fresh` would begin. A leader without a quorum steps down after
+    /// about one election timeout, so one that lasts half as long again has had a quorum meanwhile.
+    fn continued(mut self, fresh: Self, election_timeout: u64) -> Self {
+        if self.leader.map(|(term, _)| term) != fresh.term {
+            self.leader = fresh.leader;
+        }
+        let has_recovered = self.leader.is_some_and(|(term, since)| {
+            Some(term) > self.term && fresh.since - since >= election_timeout * 3 / 2
+        });
+        match has_recovered || self.agreed_bytes != fresh.agreed_bytes {
+            true => fresh,
+            false => self,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -59,7 +101,7 @@ impl World {
         self.actions.health.next_at = self.now + SECOND;
         self.take_verdicts();
         let judge = &self.actions.health;
-        for (&(_, scope), &(since, _)) in &judge.waiting {
+        for (&(_, scope), &Wait { since, .. }) in &judge.waiting {
             let nodes = self.nodes_of(scope.cluster);
             let bound = 6 * self.election_timeout(scope.cluster) + 2 * SECOND;
             let is_wrong =
@@ -127,13 +169,24 @@ impl World {
             };
             let mut nodes = self.nodes.iter().filter(|node| node.cluster == cluster);
             if nodes.all(|node| is_clear(machine, node.number) && is_clear(node.number, machine)) {
-                let progress = self.chronicle.agreed_bytes(scope);
+                let agreed_bytes = self.chronicle.agreed_bytes(scope);
+                let fresh = Wait::begin(self.now, agreed_bytes, self.led_term(scope));
                 let before = self.actions.health.waiting.get(&(number, scope));
-                let before = before.copied().filter(|(_, then)| *then == progress);
-                waiting.insert((number, scope), before.unwrap_or((self.now, progress)));
+                let timeout = self.election_timeout(cluster);
+                let wait = before.map_or(fresh, |before| before.continued(fresh, timeout));
+                waiting.insert((number, scope), wait);
             }
         }
         self.actions.health.waiting = waiting;
+    }
+
+    /// Returns the highest term whose leader has committed an entry and still leads.
+    fn led_term(&self, scope: Scope) -> Option<Term> {
+        let rafts = self.replicas_of(scope).map(|replica| &replica.raft);
+        let leaders = rafts.filter(|raft| {
+            raft.role() == Role::Leader && raft.term_at(raft.commit()) == Some(raft.term())
+        });
+        leaders.map(|raft| raft.term()).max()
     }
 
     fn take_verdicts(&mut self) {
@@ -187,4 +240,20 @@ impl World {
 
 const fn answers(node: &Node, now: u64) -> bool {
     !node.cores.is_empty() && node.paused_until <= now
+}
+
+#[test]
+fn only_a_new_leader_that_keeps_its_quorum_ends_an_outage() {
+    // Each digit is the leader's term in one second, or 0 without a leader.
+    let began = |terms: &str| {
+        let fresh = (0..).zip(terms.bytes()).map(|(second, digit)| {
+            let term = (digit > b'0').then_some(Term(digit.into()));
+            Wait::begin(second * SECOND, 0, term)
+        });
+        let wait = fresh.reduce(|wait, fresh| wait.continued(fresh, SECOND));
+        wait.map(|wait| wait.since / SECOND)
+    };
+    assert_eq!(began("1000222000"), Some(6));
+    assert_eq!(began("1022033044"), Some(0));
+    assert_eq!(began("1111111111"), Some(0));
 }

@@ -159,7 +159,9 @@ impl Books {
                 .iter()
                 .all(|one| one.head.first_group.get() >> 32 == 0);
             self.ownership.paying_remote = kept.clone().filter(|_| !is_local);
-            if is_local && !is_stalled {
+            if self.features.draining_splits && self.ownership.staying.is_none() {
+                self.ownership.draining = kept.filter(|_| is_local);
+            } else if is_local && !is_stalled {
                 self.ownership.staying = kept;
             }
         } else if self
@@ -175,7 +177,7 @@ impl Books {
         let (first_chapter, volumes) = self.shared_files(last);
         let next = next.clone().dated(now, first_chapter, volumes);
         self.ownership.own = Some(OwnLedgers::new(last.from, next.clone()));
-        self.ownership.staying = None;
+        (self.ownership.staying, self.ownership.draining) = (None, None);
         self.ownership.has_foreign_accounts = last.is_split;
         self.ownership.last_account = self.last_account_timestamp();
         self.freeze_foreign_pendings();
@@ -295,7 +297,26 @@ impl Books {
     /// or void a transfer in such a ledger.
     #[inline]
     pub(crate) fn has_moved(&self, events: &[Transfer]) -> bool {
-        let ledger = |event: &Transfer| match omits_ledger(event) {
+        self.lacks_any(events.iter().map(|event| self.ledger_of(event)))
+    }
+
+    /// Returns whether a transaction with these events must wait for a split, and go to the new group.
+    ///
+    /// That answer is final only for the transaction that has recorded it. So the ledgers can take
+    /// transactions again if the split has to wait longer, and never refuse any other write.
+    #[inline]
+    pub(crate) fn is_draining(&self, events: &[Transfer], are_accounts: bool) -> bool {
+        let ledger = |event: &Transfer| match are_accounts {
+            true => event.ledger.get(),
+            false => self.ledger_of(event),
+        };
+        (self.ownership.draining.as_ref())
+            .is_some_and(|kept| events.iter().any(|event| !kept.contains(ledger(event))))
+    }
+
+    #[inline]
+    fn ledger_of(&self, event: &Transfer) -> u32 {
+        match omits_ledger(event) {
             true if self.transfers.find(event.id.get()).is_none() => {
                 // A client without the right to pay in that ledger must not learn that the pending
                 // transfer exists.
@@ -304,8 +325,7 @@ impl Books {
                     .unwrap_or(0)
             }
             _ => event.ledger.get(),
-        };
-        self.lacks_any(events.iter().map(ledger))
+        }
     }
 
     /// Returns whether a post or a void that omits its ledger may refer to a pending transfer that only

@@ -44,7 +44,8 @@ impl Transacting<'_> {
         let has_intent = makes_intent(self.books, head);
         self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
         let record = self.books.find_record(head.number.get(), self.sifted);
-        let has_moved = match head.context().has(Context::ACCOUNTS) {
+        let are_accounts = head.context().has(Context::ACCOUNTS);
+        let has_moved = match are_accounts {
             true => self.books.lacks_any(own.iter().map(|one| one.ledger.get())),
             false => self.books.has_moved(own),
         };
@@ -65,6 +66,7 @@ impl Transacting<'_> {
         {
             return self.decide_at_once(head, own);
         }
+        let has_moved = has_moved || self.books.is_draining(own, are_accounts);
         let answer = self.with_sites(head.number.get(), |this| match record {
             Some(record) => this.reserve_again(head, own, &record),
             None if has_intent && has_moved => this.intend_moved(head, own),

@@ -67,8 +67,11 @@ pub(crate) struct Inherited {
 pub(crate) struct OwnershipTable {
     /// The group's ledgers, or `None` if no ledger was ever reassigned to or from it.
     pub(crate) own: Option<Arc<OwnLedgers>>,
-    /// The ledgers that the group will keep. It is set while a split waits for the open transactions in
-    /// the ledgers that leave.
+    /// The ledgers that the group will keep, while a split waits for the open transactions in the ledgers
+    /// that leave. Only these ledgers may begin transactions meanwhile.
+    pub(crate) draining: Option<Arc<OwnLedgers>>,
+    /// Takes the place of `draining` at format level 6, where the other ledgers refuse all writes until
+    /// the split.
     pub(crate) staying: Option<Arc<OwnLedgers>>,
     /// The ledgers that the group will keep, while a split waits for open payments with other regions.
     /// Only these ledgers may begin such payments meanwhile.
@@ -87,6 +90,9 @@ pub(crate) struct OwnershipTable {
     /// the tables.
     pub(crate) foreign_pendings: u64,
 }
+
+/// The tag of the directory in [`Saved::staying`] which says that it is [`OwnershipTable::draining`].
+const DRAINING: u8 = 1;
 
 #[derive(Archive, Serialize, Deserialize)]
 struct Saved {
@@ -108,13 +114,16 @@ impl OwnershipTable {
 
     /// Returns the table's section of a snapshot, which is empty if the table is.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        if self.writable().is_none() && self.listing.is_none() && self.paying_remote.is_none() {
+        let is_waiting = self.draining.is_some() || self.paying_remote.is_some();
+        if self.writable().is_none() && self.listing.is_none() && !is_waiting {
             return Vec::new();
         }
         let encode = |own: &OwnLedgers| (own.group, own.directory.encode(0));
+        let draining =
+            (self.draining.as_ref()).map(|own| (own.group, own.directory.encode(DRAINING)));
         let saved = Saved {
             own: self.own.as_deref().map(encode),
-            staying: self.staying.as_deref().map(encode),
+            staying: self.staying.as_deref().map(encode).or(draining),
             paying_remote: self.paying_remote.as_deref().map(encode),
             listing: self.listing.as_ref().map(Listing::encode),
             inherited: self.inherited,
@@ -130,13 +139,15 @@ impl OwnershipTable {
         if section.is_empty() {
             return Some(Self::default());
         }
-        let saved = rkyv::from_bytes::<Saved, Failure>(section).ok()?;
+        let mut saved = rkyv::from_bytes::<Saved, Failure>(section).ok()?;
+        let draining = (saved.staying).take_if(|(_, bytes)| bytes.first() == Some(&DRAINING));
         let decode = |(group, bytes): (u64, Vec<u8>)| {
             let (_, directory) = Directory::decode(&bytes)?;
             (directory.version_of(group) > 0).then(|| Some(OwnLedgers::new(group, directory)))
         };
         Some(Self {
             own: saved.own.map_or(Some(None), decode)?,
+            draining: draining.map_or(Some(None), decode)?,
             staying: saved.staying.map_or(Some(None), decode)?,
             paying_remote: saved.paying_remote.map_or(Some(None), decode)?,
             listing: saved

@@ -45,7 +45,8 @@ pub const RULES_LEVEL: u8 = 5;
 /// to, and an operator can accept the loss of old rows.
 pub const ORIGINS_LEVEL: u8 = 6;
 
-/// A node that supports this level compares its replicas' digests, at whatever level they run.
+/// The first level at which receipts name their store, and a group records the losses that were settled
+/// by hand. A node that supports this level compares its replicas' digests, at whatever level they run.
 pub const DIGESTS_LEVEL: u8 = 7;
 
 /// The highest level that this version supports.
@@ -109,6 +110,9 @@ pub struct Features {
     pub receipts_name_store: bool,
     /// The object store has records of its damaged objects.
     pub loss_records: bool,
+    /// A split that waits for open transactions stops only new transactions, and only until an open
+    /// one stalls.
+    pub draining_splits: bool,
 }
 
 impl Features {
@@ -142,6 +146,7 @@ impl Features {
             settled_losses: level >= DIGESTS_LEVEL,
             receipts_name_store: level >= DIGESTS_LEVEL,
             loss_records: level >= DIGESTS_LEVEL,
+            draining_splits: level >= DIGESTS_LEVEL,
         }
     }
 }

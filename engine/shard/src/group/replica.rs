@@ -32,6 +32,7 @@ use crate::group::hard_state::{Base, HardStateRecord};
 use crate::group::prefetches::Prefetches;
 use crate::group::refetched::Refetched;
 use crate::group::shown_terms::ShownTerms;
+use crate::group::splitting::Child;
 use crate::group::stall::Stall;
 use crate::group::window::Window;
 use crate::mutants::{Mutant, is_planted};
@@ -132,6 +133,8 @@ pub struct Replica<M> {
     pub(crate) splits_before: Option<usize>,
     /// The newest group that was split off this one, and is known to have had a leader.
     pub(crate) newest_child: Option<u64>,
+    /// The newest group that was split off this one, and whose state some node is known to have.
+    pub(crate) held_child: Option<Child>,
     /// The version of the ledger-to-group directory when its splits were last reported to the object
     /// store client.
     pub(crate) version_at_store: u32,
@@ -337,6 +340,7 @@ impl<M> Replica<M> {
             handed_down_at: Index(0),
             splits_before: None,
             newest_child: None,
+            held_child: None,
             version_at_store: 0,
             apply_ns: 0,
             request_ns: 0,

@@ -25,6 +25,14 @@ pub(crate) const FIRST_ENTRY: EntryId = EntryId {
     term: Term(1),
 };
 
+/// A group that was split off another one. A later split compares as greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Child {
+    /// The timestamp of the parent's entry that has made the split.
+    pub(crate) split_at: u64,
+    pub(crate) group: u64,
+}
+
 /// Returns the group that the entry at `applied` has split off.
 #[inline]
 pub(crate) fn child_at(machine: &impl StateMachine, applied: Index) -> Option<u64> {
@@ -49,6 +57,14 @@ impl<M: StateMachine> Replica<M> {
         child_at(&self.machine, self.applied).filter(|_| self.handed_down_at != self.applied)
     }
 
+    /// Returns the group from which this one was split off and that split, if the replica's state has them.
+    pub(crate) fn origin(&self) -> Option<(u64, Child)> {
+        let splits = self.machine.ownership().filter(|_| !self.is_void)?.splits();
+        let own = splits.iter().find(|one| one.child == self.group.0)?;
+        let (split_at, group) = (own.time, own.child);
+        Some((own.parent, Child { split_at, group }))
+    }
+
     /// Returns whether a group that was split off this one is running, although this replica's state
     /// lacks that split. A leader is in this state after an accepted loss, until the split is repeated.
     #[inline]
@@ -64,12 +80,7 @@ impl<M: StateMachine> Replica<M> {
     #[inline]
     pub(crate) fn halted_child(&self) -> Option<u64> {
         let Child { split_at, group } = self.held_child?;
-        let is_halted = self.newest_child < Some(group)
-            && !({
-                static U: std::sync::LazyLock<bool> =
-                    std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
-                *U
-            });
+        let is_halted = self.newest_child < Some(group);
         (is_halted && self.lacks(group) && self.machine.time() < split_at).then_some(group)
     }
 
@@ -81,7 +92,8 @@ impl<M: StateMachine> Replica<M> {
     /// child's ledgers would vanish when the split is repeated, and a restore point would miss the child.
     #[inline]
     pub(crate) fn awaits_split(&self, operation: u8, payload: &[u8]) -> bool {
-        self.lacks_split() && !OPERATIONS_OF_SPLIT.contains(&caller::split(operation, payload).1)
+        let is_step = || OPERATIONS_OF_SPLIT.contains(&caller::split(operation, payload).1);
+        self.halted_child().is_some() || self.lacks_split() && !is_step()
     }
 
     /// Remembers which splits the replica has dealt with. Call it before a snapshot replaces its state.

@@ -121,8 +121,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         make: impl FnMut(GroupId) -> M + 'static,
         splits: NodeSplits,
     ) {
-        (self.splits.skipped, self.splits.children) = (splits.skipped, splits.children);
-        self.background.snapshots.old.group_count = splits.group_count;
+        self.background.snapshots.old.group_count = splits.group_count.clone();
+        self.members.removals = splits.removals.join();
+        self.splits.join(splits, &mut self.shared);
         self.copies.make_machine = Some(Box::new(make));
     }
 

@@ -165,6 +165,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     .receive(shared, node, connection, &head, bulk, now);
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
+            // The peer repeats its request, and must first learn of the splits that its groups may have lost.
+            STANDINGS
+                if shared.turn.awaits_other_cores || !self.splits.has_reported_to(connection) => {}
             STANDINGS => {
                 let comparisons = &mut disk_loss.comparisons;
                 return comparisons.reply_with_standings(shared, io, connection, &head, bulk, now);

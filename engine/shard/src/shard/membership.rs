@@ -5,14 +5,15 @@
 //!   again.
 //! - Until a group has a target configuration, the peers are the nodes of the layout, and any
 //!   unlisted nodes while they are connected.
-//! - A removed node stays a peer until it has had time to learn of its removal, and while this node
-//!   may still need to backfill from it.
+//! - A removed node stays a peer until the groups of all cores have removed it and it has had time to
+//!   learn of that, and while this node may still need to backfill from it.
 
 pub(crate) mod assignments;
 mod dry_run;
 mod levels;
 pub mod orders;
 mod quorum_sizes;
+pub(crate) mod removals;
 mod steering;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,7 @@ use crate::peers::round_trip::election_timeout;
 use crate::setup::Setup;
 use crate::shard::disk_loss::admission;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
+use crate::shard::membership::removals::{NodeRemovals, Removals};
 use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 
@@ -63,6 +65,7 @@ pub(crate) struct Members {
     /// The nodes that the transport refuses, each with the last time at which all groups were known to
     /// have removed it.
     refused: BTreeMap<NodeId, Time>,
+    pub(super) removals: Removals,
     /// The format level that the transport demands of peers.
     level_required: u8,
     /// The configured election timeout in nanoseconds, before it is adapted to the round-trip
@@ -81,6 +84,7 @@ impl Members {
             met: BTreeMap::new(),
             needless: BTreeMap::new(),
             refused: BTreeMap::new(),
+            removals: NodeRemovals::default().join(),
             level_required: LEVEL_MIN,
             timeout: setup.election_timeout,
             unsteady_at: Time(0),
@@ -105,6 +109,8 @@ impl Members {
         self.follow_levels(&mut shared.groups, io.transport);
         levels::announce_levels(&mut shared.groups, &mut shared.turn, now);
         self.follow_round_trips(shared, io.transport, now);
+        self.removals
+            .publish(removed_nodes(&shared.groups.replicas));
         let has_target = configurations(&shared.groups.replicas).any(|one| one.target().is_some());
         if has_target || shared.setup.nodes != self.listed {
             self.follow_configurations(shared, positions, archived_log, io, now);
@@ -189,7 +195,7 @@ impl Members {
             }
         }
         for node in shared.setup.nodes.clone() {
-            let is_removed = is_removed(&shared.groups.replicas, node);
+            let is_removed = self.has_left(&shared.groups.replicas, node);
             let is_known = needed.contains(&node) || self.listed.contains(&node);
             if is_known && !is_removed && !is_out {
                 self.needless.remove(&node);
@@ -206,13 +212,7 @@ impl Members {
     /// Returns whether the groups of this core and of all other cores have removed the node.
     fn has_left<M>(&self, replicas: &[Replica<M>], node: NodeId) -> bool {
         is_removed(replicas, node)
-            && (self.removals.is_unanimous(node)
-                || ({
-                    static U: std::sync::LazyLock<bool> =
-                        std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
-                    *U
-                })
-                || is_planted(Mutant::RefusedTooEarly))
+            && (self.removals.is_unanimous(node) || is_planted(Mutant::RefusedTooEarly))
     }
 
     /// Refuses the removed nodes that are not peers, such as those that left before this process
@@ -230,7 +230,7 @@ impl Members {
         for &node in first.known_membership().retired() {
             let is_new = !self.refused.contains_key(&node);
             let is_stranger = node != shared.setup.node && !shared.setup.nodes.contains(&node);
-            if is_new && is_stranger && is_removed(replicas, node) {
+            if is_new && is_stranger && self.has_left(replicas, node) {
                 self.refused.insert(node, now);
                 transport.change_peers(PeerChange::Refuse(node.0));
             }
@@ -240,8 +240,9 @@ impl Members {
     /// Makes the transport accept refused nodes again if a group may still need them. This happens after a split: this
     /// core may learn of the new group only after all its other groups have removed the node that leads the new group.
     fn readmit<M>(&mut self, replicas: &[Replica<M>], transport: &mut dyn Transport, now: Time) {
-        self.refused.retain(|node, confirmed_at| {
-            if is_removed(replicas, *node) {
+        let mut refused = std::mem::take(&mut self.refused);
+        refused.retain(|node, confirmed_at| {
+            if self.has_left(replicas, *node) {
                 *confirmed_at = now;
             }
             let stays_refused = now.since(*confirmed_at) < ANNOUNCED_NS;
@@ -250,6 +251,7 @@ impl Members {
             }
             stays_refused
         });
+        self.refused = refused;
     }
 
     fn meet(
@@ -406,6 +408,17 @@ fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membershi
             .chain(behind_loss.filter(|_| replica.raft.knows_lost_end()));
         std::iter::once(replica.known_membership()).chain(logged.filter(|_| !replica.is_absent()))
     })
+}
+
+/// Returns the nodes that all of these groups have removed, or `None` if there are no groups.
+fn removed_nodes<M>(replicas: &[Replica<M>]) -> Option<Vec<NodeId>> {
+    let retired = replicas
+        .first()?
+        .known_membership()
+        .retired()
+        .iter()
+        .copied();
+    Some(retired.filter(|node| is_removed(replicas, *node)).collect())
 }
 
 /// Returns whether all of these groups have removed the node permanently.

@@ -214,13 +214,6 @@ impl Replication {
         let (front, back) = packet::split(append, last);
         let body = Body::Append(front);
         pack_append(peer, group, &[], &Message { term, body }, &entries, now);
-        if !({
-            static U: std::sync::LazyLock<bool> =
-                std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
-            *U
-        }) {
-            behind.skip_sent(term, append.prev.index, last);
-        }
         let rest = (back.count() > 0 && !behind.is_anew).then_some(Message {
             term,
             body: Body::Append(back),

@@ -10,12 +10,14 @@
 //! report cannot vote, so an earlier report could prevent the group's first election. The exception is
 //! a group in which an operator has accepted a loss of data.
 //!
-//! The leader of a new group also tells its peers which group it was split from. If that parent group has
-//! lost the split's log entry, it refuses writes until it has repeated the split.
+//! A node also tells its peers from which groups its new groups were split, and which of them it leads. A
+//! parent group that has lost a split's log entry thus learns of that, and refuses writes until it has repeated
+//! the split. A core takes part in accepting a loss only after it has sent this report, so the report arrives
+//! before the parent's first write.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use net::fetch::FetchHead;
@@ -28,16 +30,18 @@ use raft::ownership::SPLITS_MAX;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use zerocopy::little_endian::U64;
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::context::{Context, Interfaces};
+use crate::group::Groups;
 use crate::group::manifest::{Manifest, manifest_name};
 use crate::group::replica::Replica;
-use crate::group::splitting::FIRST_ENTRY;
+use crate::group::splitting::{Child, FIRST_ENTRY};
 use crate::peers::request_kinds::GROUPS;
 use crate::setup::Setup;
 
 use crate::shard::copies::MakeMachine;
+use crate::shard::membership::removals::NodeRemovals;
 use crate::shard::shared_state::SharedState;
 use crate::snapshot::{Snapshots, restoring};
 use crate::turn::decide;
@@ -49,9 +53,6 @@ const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
 /// Builds the replica of a new group from the founding configuration, an empty state machine and the inherited files.
 type Build<M> = fn(&Setup, &Membership, GroupId, M, Option<Manifest>, usize, Time) -> Replica<M>;
 
-/// For each parent group, its newest child that has had a leader.
-type Children = Arc<Mutex<BTreeMap<u64, u64>>>;
-
 /// A core's report to its peers.
 #[derive(Clone, PartialEq, Eq)]
 struct Report {
@@ -60,30 +61,53 @@ struct Report {
     running: u64,
     /// The parent and the number of each split-off group that the core leads.
     led: Vec<[U64; 2]>,
+    /// For each of the core's groups, the newest child whose state the node has.
+    held: Vec<Held>,
 }
 
-/// The knowledge about splits that the cores of a node share. Clones share their content.
+/// A split-off group in a report. A node of format level 6 reads these fields as two pairs of a parent and
+/// a child, and ignores both, because their numbers do not rise.
+#[derive(Clone, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct Held {
+    child: U64,
+    parent: U64,
+    split_at: U64,
+    reserved: U64,
+}
+
+/// The knowledge about splits and removed nodes that the cores of a node share. Clones share their content.
 #[derive(Clone, Debug, Default)]
 pub struct NodeSplits {
-    pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,
-    pub(super) children: Children,
+    /// The new groups whose split entries this node skipped by installing a snapshot. Each core removes
+    /// the groups that it runs.
+    skipped: Arc<Mutex<BTreeSet<u64>>>,
+    /// For each parent group, its newest child that has had a leader. The two may run on different cores.
+    led: Arc<Mutex<BTreeMap<u64, u64>>>,
+    /// For each parent group, its newest child whose state this node has.
+    held: Arc<Mutex<BTreeMap<u64, Child>>>,
+    /// The number of cores that have loaded their replicas, and added them to `held`.
+    cores_loaded: Arc<AtomicU16>,
     pub(super) group_count: Arc<AtomicU64>,
+    pub(super) removals: NodeRemovals,
 }
 
 /// One shard's knowledge of the groups that were added to the cluster.
 pub(crate) struct Splits<M> {
     build: Build<M>,
-    /// The new groups whose split entries this node skipped by installing a snapshot. All cores share
-    /// the set, and each removes the groups that it runs.
-    pub(super) skipped: Arc<Mutex<BTreeSet<u64>>>,
-    /// All cores share this, because a parent and its child may run on different ones.
-    pub(super) children: Children,
+    node: NodeSplits,
+    /// This core's groups that were added to [`NodeSplits::held`].
+    noted: BTreeSet<u64>,
+    /// For each parent group, its newest child whose state this node or a peer has reported.
+    held: BTreeMap<u64, Child>,
     /// The groups that were added without files since the start, and have received nothing yet.
     empty: BTreeSet<u64>,
     /// One more than the highest group in which the operator has accepted a loss.
     pub(crate) accepted: u64,
     /// The number of groups that are known to have committed an entry, with the time at which that last rose.
     running: (u64, Time),
+    /// The newest report, unless there is nothing to report.
+    report: Option<Report>,
     /// The report that was last sent on each connection to a peer.
     sent: FxHashMap<ConnectionId, Report>,
     /// The number of groups that the peer on each connection has reported.
@@ -94,14 +118,29 @@ impl<M: StateMachine> Splits<M> {
     pub(crate) fn new(build: Build<M>) -> Self {
         Self {
             build,
-            skipped: Arc::default(),
-            children: Arc::default(),
+            node: NodeSplits::default(),
+            noted: BTreeSet::new(),
+            held: BTreeMap::new(),
             empty: BTreeSet::new(),
             accepted: 0,
             running: (0, Time(0)),
+            report: None,
             sent: FxHashMap::default(),
             received: FxHashMap::default(),
         }
+    }
+
+    /// Begins to share this core's knowledge with the other cores of its node.
+    pub(super) fn join(&mut self, node: NodeSplits, shared: &mut SharedState<M>) {
+        self.node = node;
+        self.note_own_children(&shared.groups, shared.cluster.founding_groups);
+        self.node.cores_loaded.fetch_add(1, Ordering::Release);
+        shared.turn.awaits_other_cores = true;
+    }
+
+    /// Returns whether the peer on this connection has been sent what this core knows.
+    pub(super) fn has_reported_to(&self, connection: ConnectionId) -> bool {
+        self.sent.get(&connection) == self.report.as_ref()
     }
 
     /// Adds the replicas that are due, and reports them to the peers. Returns whether it has added any.
@@ -150,13 +189,38 @@ impl<M: StateMachine> Splits<M> {
             }
             is_empty
         });
+        context.turn.awaits_other_cores =
+            self.node.cores_loaded.load(Ordering::Acquire) < context.setup.cores;
+        self.note_own_children(context.groups, context.cluster.founding_groups);
         self.report(context);
-        for (parent, child) in &*self.children.lock().unwrap_or_else(PoisonError::into_inner) {
-            if let Some(slot) = context.groups.slot_of(*parent) {
-                context.groups[slot].newest_child = Some(*child);
+        self.tell_parents(context.groups);
+        context.groups.replicas.len() > before
+    }
+
+    /// Tells the node's other cores of the split-off groups whose state this core has.
+    fn note_own_children(&mut self, groups: &Groups<M>, founding_groups: u64) {
+        let replicas = groups.replicas.iter().rev();
+        for replica in replicas.take_while(|one| one.group.0 >= founding_groups) {
+            if !self.noted.contains(&replica.group.0)
+                && let Some((parent, child)) = replica.origin()
+            {
+                self.noted.insert(child.group);
+                keep_newest(&mut lock(&self.node.held), parent, child);
             }
         }
-        context.groups.replicas.len() > before
+    }
+
+    fn tell_parents(&self, groups: &mut Groups<M>) {
+        for (parent, child) in &*lock(&self.node.led) {
+            if let Some(slot) = groups.slot_of(*parent) {
+                groups[slot].newest_child = Some(*child);
+            }
+        }
+        for (parent, child) in &self.held {
+            if let Some(slot) = groups.slot_of(*parent) {
+                groups[slot].held_child = Some(*child);
+            }
+        }
     }
 
     /// Lets the groups that are being split pass their states to the new groups. Returns this core's
@@ -171,7 +235,7 @@ impl<M: StateMachine> Splits<M> {
             snapshots.maintenance.serve_heir(slot, replica);
             found.extend(replica.take_skipped_heirs());
         }
-        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut skipped = lock(&self.node.skipped);
         skipped.extend(found);
         skipped
             .extract_if(.., |group| {
@@ -181,11 +245,25 @@ impl<M: StateMachine> Splits<M> {
     }
 
     fn report<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
+        let mut held = Vec::new();
+        for (parent, child) in &*lock(&self.node.held) {
+            if context.setup.node_core().runs(*parent) {
+                keep_newest(&mut self.held, *parent, *child);
+                held.push(Held {
+                    child: child.group.into(),
+                    parent: (*parent).into(),
+                    split_at: child.split_at.into(),
+                    reserved: U64::ZERO,
+                });
+            }
+        }
+        let founding = context.cluster.founding_groups;
         let replicas = context.groups.replicas.iter().rev();
-        let later = replicas.take_while(|one| one.group.0 >= context.cluster.founding_groups);
-        let Some(groups) = later.clone().next().map(|last| last.group.0 + 1) else {
+        let later = replicas.take_while(|one| one.group.0 >= founding);
+        let groups = (later.clone().next()).map_or(founding, |last| last.group.0 + 1);
+        if groups == founding && held.is_empty() {
             return;
-        };
+        }
         let mut running =
             later.filter(|one| one.raft.commit() > FIRST_ENTRY.index || one.is_outside());
         let led = running
@@ -196,8 +274,9 @@ impl<M: StateMachine> Splits<M> {
             groups,
             running: (running.next().map_or(0, |one| one.group.0 + 1)).max(self.accepted),
             led: led.map(|pair| pair.map(U64::new)).collect(),
+            held,
         };
-        self.note_children(&report.led, groups);
+        self.note_led(&report.led, groups);
         for connection in context
             .cluster
             .peers
@@ -214,11 +293,12 @@ impl<M: StateMachine> Splits<M> {
                 self.sent.insert(connection, report.clone());
             }
         }
+        self.report = Some(report);
     }
 
     /// Records pairs of a parent and a child that has a leader, among this many groups.
-    fn note_children(&self, pairs: &[[U64; 2]], groups: u64) {
-        let mut children = self.children.lock().unwrap_or_else(PoisonError::into_inner);
+    fn note_led(&self, pairs: &[[U64; 2]], groups: u64) {
+        let mut children = lock(&self.node.led);
         for [parent, child] in pairs.iter().map(|pair| pair.map(U64::get)) {
             if parent < child && child < groups {
                 let newest = children.entry(parent).or_default();
@@ -231,7 +311,7 @@ impl<M: StateMachine> Splits<M> {
     /// peer has added, because it has dropped all earlier messages for them.
     pub(super) fn receive(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState<M>,
         node: NodeId,
         connection: ConnectionId,
         head: &FetchHead,
@@ -239,8 +319,17 @@ impl<M: StateMachine> Splits<M> {
         now: Time,
     ) {
         let founding = shared.cluster.founding_groups;
-        let led = <[[U64; 2]]>::ref_from_bytes(body).unwrap_or_default();
-        self.note_children(led, founding + SPLITS_MAX);
+        let count = usize::try_from(head.offset).unwrap_or(usize::MAX);
+        let (led, held) = <[Held]>::ref_from_suffix_with_elems(body, count).unwrap_or_default();
+        let led = <[[U64; 2]]>::ref_from_bytes(led).unwrap_or_default();
+        self.note_led(led, founding + SPLITS_MAX);
+        for one in held {
+            let (parent, group, split_at) = (one.parent.get(), one.child.get(), one.split_at.get());
+            if parent < group && group < founding + SPLITS_MAX {
+                keep_newest(&mut self.held, parent, Child { split_at, group });
+            }
+        }
+        self.tell_parents(&mut shared.groups);
         if head.number > self.running.0 && head.number <= founding + SPLITS_MAX {
             self.running = (head.number, now);
         }
@@ -268,16 +357,26 @@ impl Report {
             id: 0,
             group: self.groups,
             number: self.running,
-            offset: 0,
+            offset: self.held.len() as u64,
             bytes: 0,
             kind: GROUPS,
         };
+        let body = [self.led.as_bytes(), self.held.as_bytes()].concat();
         Outgoing {
-            bulk_crc: crc32fast::hash(self.led.as_bytes()),
-            bulk: vec![Bytes::copy_from_slice(self.led.as_bytes())],
+            bulk_crc: crc32fast::hash(&body),
+            bulk: vec![Bytes::from(body)],
             ..Outgoing::bare(Kind::FETCH, &head.encode())
         }
     }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn keep_newest(children: &mut BTreeMap<u64, Child>, parent: u64, child: Child) {
+    let newest = children.entry(parent).or_insert(child);
+    *newest = child.max(*newest);
 }
 
 /// Returns the lowest group that would run on this core, and that it does not have.

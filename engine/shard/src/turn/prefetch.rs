@@ -211,8 +211,8 @@ fn move_horizon<M: StateMachine>(
     }
 }
 
-/// Proposes a command for which no client waits. Returns false if Raft does not take it now.
-pub(crate) fn propose_own<M>(
+/// Proposes a command for which no client waits. Returns false if the group does not take it now.
+pub(crate) fn propose_own<M: StateMachine>(
     replica: &mut Replica<M>,
     slot: u32,
     operation: u8,
@@ -221,6 +221,9 @@ pub(crate) fn propose_own<M>(
     now: Time,
     time: u64,
 ) -> bool {
+    if replica.halted_child().is_some() {
+        return false;
+    }
     let range = replica.raft.propose(1, body.len() as u64);
     if let Ok(range) = &range {
         turn.stash.push_back(Entry {

@@ -1,8 +1,11 @@
 //! Tests the replication of requests, with and without network faults.
 
 use net::request::Status;
+use wal::archive::FileKind;
+use wal::device::memory::Crash;
 
 use crate::leadership::transfers;
+use crate::snapshots::{SMALL, add_many};
 use crate::tally::{ADD, LOOK};
 use crate::world::{ELECTION_NS, SECOND, World};
 
@@ -36,7 +39,7 @@ fn a_late_node_gets_its_leaders_soon_evenly_and_not_all_at_once() {
     const GROUPS: u64 = 900;
     let mut world = World::new(3, GROUPS);
     world.elect();
-    world.kill(3, wal::device::memory::Crash::Everything);
+    world.kill(3, Crash::Everything);
     world.elect();
     world.start(3);
     let from = world.now();
@@ -58,6 +61,69 @@ fn a_late_node_gets_its_leaders_soon_evenly_and_not_all_at_once() {
         led[world.leader(group).expect("a leader") as usize] += 1;
     }
     assert_eq!(led, [0, 300, 300, 300]);
+}
+
+/// Returns the virtual time in which a follower gets 3,000 entries from a leader whose disk has this latency.
+fn catch_up_ns(latency_ns: u64) -> u64 {
+    let mut world = World::new(3, 1);
+    let leader = world.elect();
+    let away = leader % 3 + 1;
+    world.kill(away, Crash::Everything);
+    for number in 0..3_000_u32 {
+        world.add(0, &number.to_le_bytes());
+        world.replies.clear();
+    }
+    world.disks[leader as usize - 1].set_latency_ns(latency_ns, latency_ns);
+    let began = world.now();
+    world.start(away);
+    assert_eq!(world.settle(0).len(), 3_000);
+    world.now() - began
+}
+
+/// With the slower disk, reading the entries of one append takes longer than the leader waits for its answer.
+#[test]
+#[ignore = "known fault: a disk that is ten times slower takes 17 times as long"]
+fn a_slow_disk_reads_the_entries_for_a_follower_only_once() {
+    let [fast, slow] = [2_000_000, 20_000_000].map(catch_up_ns);
+    assert!(
+        slow > 6 * ELECTION_NS && slow <= 11 * fast,
+        "{fast}, {slow}"
+    );
+}
+
+/// A replica that lacks a chapter stores entries without applying them. While its peers are silent, it
+/// alternates between asking for that chapter and for their newest snapshot.
+#[test]
+fn the_entries_that_a_snapshot_covers_leave_the_memory_at_once() {
+    let mut installs = 0;
+    for silence in [3, 6, 9, 12] {
+        let mut world = World::with(3, 1, SMALL);
+        let leader = world.elect();
+        let [away, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        add_many(&mut world, 0..150, 9_000);
+        world.run_for(SECOND);
+        world.kill(away, Crash::Everything);
+        let chapter = world.files(away, FileKind::Chapter)[0];
+        assert!(world.stores[away as usize - 1].lose(chapter));
+        add_many(&mut world, 150..170, 9_000);
+        for peer in [leader, other] {
+            world.wire.cut(away, peer);
+        }
+        world.start(away);
+        assert!(world.shard(away).replicas()[0].is_void);
+        world.run_for(silence * SECOND);
+        for peer in [leader, other] {
+            world.wire.heal(away, peer);
+        }
+        world.reconnect(away);
+        world.run_until(10 * SECOND, "the replica has a state", |world| {
+            !world.shard(away).replicas()[0].is_void
+        });
+        let replica = &world.shard(away).replicas()[0];
+        assert!(replica.window.first() > replica.applied.min(replica.durable));
+        installs += world.shard(away).maintenance_counts().installs;
+    }
+    assert!(installs > 0);
 }
 
 #[test]
@@ -125,7 +191,7 @@ fn a_node_that_lags_in_many_groups_catches_up_in_all_of_them() {
     let groups = 3 * shard::limits::CATCH_UP_READS_MAX as u64;
     let mut world = World::new(3, groups);
     world.elect();
-    world.kill(3, wal::device::memory::Crash::Everything);
+    world.kill(3, Crash::Everything);
     world.elect();
     for number in 0..6u8 {
         for group in 0..groups {

@@ -8,12 +8,13 @@ use raft::ids::NodeId;
 use raft::raft::Raft;
 use raft::target::{Sizes, Target};
 use shard::setup::RetentionOptions;
+use shard::shard::NodeSplits;
 use shard::shard::orders::{CORE, ORDER, order_body};
 use wal::device::memory::Crash;
 
 use crate::disks;
 use crate::snapshots::{SMALL, numbers, payload};
-use crate::tally::{ADD, SITES};
+use crate::tally::{ADD, SITES, Tally};
 use crate::world::{ELECTION_NS, SECOND, World, WorldOptions};
 
 const BYTES: usize = 9_000;
@@ -178,6 +179,30 @@ fn order_voters(world: &mut World, voters: &[u32]) {
     };
     let node = leader(world, &[1, 2, 3]);
     world.request(node, CORE, ORDER, &order_body(1, &target), false);
+}
+
+/// Each of the two clusters plays one core of the same nodes. Only node 1's cores share their knowledge.
+#[test]
+fn a_core_refuses_a_node_only_after_the_other_cores_have_removed_it_too() {
+    let (mut cores, shared) = ([0, 0].map(with_spares), NodeSplits::default());
+    for core in &mut cores {
+        let make = |_| Tally::with_chapters_of(0);
+        core.shard_mut(1).make_machines_with(make, shared.clone());
+        core.run_for(SECOND);
+    }
+    let remove = |core: &mut World| {
+        order_voters(core, &[1, 2]);
+        core.run_until(10 * SECOND, "node 2 refuses node 3", |core| {
+            !core.wire.are_connected(2, 3)
+        });
+        core.run_for(SECOND);
+    };
+    remove(&mut cores[0]);
+    assert!(cores[0].wire.are_connected(1, 3));
+    remove(&mut cores[1]);
+    cores[0].run_until(SECOND, "node 1 refuses node 3", |core| {
+        !core.wire.are_connected(1, 3)
+    });
 }
 
 /// The founders are gone, so the new voters can fetch their lost entries only from each other.

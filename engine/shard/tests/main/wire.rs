@@ -91,6 +91,11 @@ impl Wire {
         net.queues.remove(&node);
     }
 
+    pub(crate) fn are_connected(&self, a: u32, b: u32) -> bool {
+        let net = self.0.borrow();
+        (net.ends.values()).any(|(owner, other, _)| (*owner, *other) == (a, b))
+    }
+
     /// Drops all frames between the two nodes, in both directions, until `heal` is called.
     pub(crate) fn cut(&self, a: u32, b: u32) {
         let mut net = self.0.borrow_mut();

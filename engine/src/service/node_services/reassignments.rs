@@ -3,9 +3,15 @@
 //!
 //! Every node runs it, and all steps are idempotent. So a split is completed whichever process fails.
 
+use std::collections::BTreeSet;
+
 use ledger::directory::{Directory, Listing, Step, StepStatus};
-use ledger::instruction::operation::{GET_DIRECTORY, PROPOSE_REASSIGNMENT, REASSIGN};
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::{
+    GET_DIRECTORY, PROPOSE_REASSIGNMENT, QUERY_ACCOUNTS, QUERY_TRANSFERS, REASSIGN,
+};
 use net::request::Status;
+use zerocopy::{FromZeros, IntoBytes};
 
 use crate::service::background::Calls;
 
@@ -18,8 +24,23 @@ const RETRY_NS: u64 = 10_000_000;
 /// The number of times that a step is tried before the directory is read again.
 const TRIES: u64 = 50;
 
+/// The reason why a group does not release ledgers. None of them ends by itself.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+enum Refusal {
+    #[error("one of the ledgers has accounts")]
+    HasAccounts,
+    #[error("it has lost old history that the two groups share")]
+    LacksSharedHistory,
+    #[error("it has booked in ledger {0} since the split, and the new group lacks those bookings")]
+    HasBooked(u32),
+}
+
+/// The lost reassignments that cannot be repeated, each as its version, its new group and its ledgers.
+type Refused = BTreeSet<(u32, u64, Vec<u32>)>;
+
 /// `has_store` says whether the node has an object store.
 pub(super) async fn carry_out(calls: Calls, has_store: bool) {
+    let mut refused = Refused::new();
     for round in 0..=u64::MAX {
         let reply = match calls.read_local(0, GET_DIRECTORY, Vec::new()).await {
             Err(Status::UnknownGroup) => calls.request(0, GET_DIRECTORY, Vec::new()).await,
@@ -36,13 +57,8 @@ pub(super) async fn carry_out(calls: Calls, has_store: bool) {
             } else {
                 // Check one group in each round. The range includes the group after the last known one,
                 // because group 0 may have forgotten that group.
-                repair(
-                    &calls,
-                    &published,
-                    1 + round % published.groups(),
-                    has_store,
-                )
-                .await;
+                let group = 1 + round % published.groups();
+                repair(&calls, &published, group, has_store, &mut refused).await;
             }
         }
         calls.pause(EVERY_NS).await;
@@ -54,7 +70,13 @@ pub(super) async fn carry_out(calls: Calls, has_store: bool) {
 ///
 /// A group refuses to repeat a split if it has lost files that the store keeps for both groups. Without a store
 /// there is no backup to restore instead, and the two groups stop sharing the lost files.
-async fn repair(calls: &Calls, published: &Directory, group: u64, has_store: bool) -> Option<()> {
+async fn repair(
+    calls: &Calls,
+    published: &Directory,
+    group: u64,
+    has_store: bool,
+    refused: &mut Refused,
+) -> Option<()> {
     let repeated = |directory: Directory| match has_store {
         true => directory,
         false => directory.without_shared_files(),
@@ -74,42 +96,104 @@ async fn repair(calls: &Calls, published: &Directory, group: u64, has_store: boo
     (version(&local) != published.version_of(group)).then_some(())?;
     // The versions most likely differ only because a local replica lags, so read both again from the
     // leaders.
-    let read =
-        async |group| Listing::decode(&calls.request(group, GET_DIRECTORY, Vec::new()).await.ok()?);
-    let (all, own) = (read(0).await?, read(group).await?);
-    if version(&own) > version(&all) {
-        let next = repeated(own.published.at(version(&all) + 1)).encode(Step::Propose as u8);
-        return calls
-            .request(0, PROPOSE_REASSIGNMENT, next)
-            .await
-            .ok()
-            .map(drop);
-    }
-    let mut later = (1..)
-        .zip(all.published.reassignments())
-        .skip(version(&own) as usize);
-    let (forgotten, one) = later.find(|(_, one)| [one.from, one.to].contains(&group))?;
-    let (step, next) = match one.from == group {
-        true => (Step::Release, repeated(all.published.at(forgotten))),
-        false => (Step::Adopt, all.published.at(forgotten)),
+    let (all, own) = (read(calls, 0).await?, read(calls, group).await?);
+    let is_unpublished = version(&own) > version(&all);
+    let next = if is_unpublished {
+        let is_next = all.proposed.is_none() && own.published.at(version(&all)) == all.published;
+        is_next.then(|| own.published.at(version(&all) + 1))?
+    } else {
+        let mut later = (1..)
+            .zip(all.published.reassignments())
+            .skip(version(&own) as usize);
+        let (forgotten, one) = later.find(|(_, one)| [one.from, one.to].contains(&group))?;
+        let next = all.published.at(forgotten);
+        if one.to == group {
+            return take(calls, group, Step::Adopt, &next).await.map(drop);
+        }
+        next
     };
-    take(calls, group, step, &next).await.map(drop)
+    let next = repeated(next);
+    let last = next.reassignments().last()?;
+    let key = (next.version(), last.to, last.ledgers.clone());
+    (!refused.contains(&key)).then_some(())?;
+    let refusal = if let Some(ledger) = ledger_with_later_bookings(calls, &next).await? {
+        Refusal::HasBooked(ledger)
+    } else if is_unpublished {
+        let proposal = next.encode(Step::Propose as u8);
+        let reply = calls
+            .request(0, PROPOSE_REASSIGNMENT, proposal)
+            .await
+            .ok()?;
+        (StepStatus::decode(&reply)?.0 == StepStatus::Done).then_some(())?;
+        reassign(calls, &next).await?.err()?
+    } else {
+        release(calls, &next).await?.err()?
+    };
+    let (from, to) = (last.from, last.to);
+    log::error!("group {from} cannot give ledgers to group {to} again after a loss: {refusal}");
+    refused.insert(key);
+    Some(())
 }
 
-async fn reassign(calls: &Calls, proposed: &Directory) -> Option<(StepStatus, Directory)> {
-    let from = proposed.reassignments().last()?.from;
-    let (StepStatus::Done, released) = take(calls, from, Step::Release, proposed).await? else {
-        return take(calls, 0, Step::Withdraw, proposed).await;
+async fn read(calls: &Calls, group: u64) -> Option<Listing> {
+    Listing::decode(&calls.request(group, GET_DIRECTORY, Vec::new()).await.ok()?)
+}
+
+/// Carries out a version that group 0 has accepted, or withdraws it. Returns `None` if a step must be
+/// tried again.
+async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refusal>> {
+    let released = match release(calls, proposed).await? {
+        Ok(released) => released,
+        Err(refusal) => {
+            take(calls, 0, Step::Withdraw, proposed).await?;
+            return Some(Err(refusal));
+        }
     };
     let last = released.reassignments().last()?;
     if last.is_split {
         // The former group drops the moved accounts, with the keys of their attachments, at its next write. Repeating
         // the step is such a write, so a quiet group does not keep them.
-        take(calls, from, Step::Release, proposed).await?;
+        take(calls, last.from, Step::Release, proposed).await?;
     }
     let (_, adopted) = take(calls, last.to, Step::Adopt, &released).await?;
     let adopted = adopted.sharing_at_most(&released).unwrap_or(adopted);
-    take(calls, 0, Step::Publish, &adopted).await
+    take(calls, 0, Step::Publish, &adopted).await?;
+    Some(Ok(()))
+}
+
+/// Has the former group release the ledgers, and returns the version as that group has recorded it.
+async fn release(calls: &Calls, next: &Directory) -> Option<Result<Directory, Refusal>> {
+    let last = next.reassignments().last()?;
+    Some(match take(calls, last.from, Step::Release, next).await? {
+        (StepStatus::Done, released) => Ok(released),
+        (StepStatus::LacksSharedHistory, _) => Err(Refusal::LacksSharedHistory),
+        _ => Err(Refusal::HasAccounts),
+    })
+}
+
+/// Returns a ledger of a lost split in which the former group has booked since, if the new group still has
+/// its state. Repeating the split would hide those bookings. The outer `None` means that a read has failed.
+async fn ledger_with_later_bookings(calls: &Calls, next: &Directory) -> Option<Option<u32>> {
+    let last = next.reassignments().last()?;
+    let child = match last.is_split {
+        true => read(calls, last.to).await,
+        false => None,
+    };
+    let Some(child) = child.filter(|child| child.published.has(next)) else {
+        return Some(None);
+    };
+    let mut filter = QueryFilter::new_zeroed();
+    (filter.timestamp_min, filter.limit) = (child.published.born_at(last.to).into(), 1.into());
+    for &ledger in &last.ledgers {
+        filter.ledger = ledger.into();
+        for operation in [QUERY_TRANSFERS, QUERY_ACCOUNTS] {
+            let rows = calls.request(last.from, operation, filter.as_bytes().to_vec());
+            if !rows.await.ok()?.is_empty() {
+                return Some(Some(ledger));
+            }
+        }
+    }
+    Some(None)
 }
 
 async fn take(
@@ -135,3 +219,6 @@ async fn take(
     }
     None
 }
+
+#[cfg(test)]
+mod tests;

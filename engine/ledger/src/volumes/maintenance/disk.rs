@@ -153,14 +153,28 @@ impl Tasks {
         self.lacks(file).await && (!has_chapters || self.lacks(last).await)
     }
 
+    /// Returns whether the disk has no file of this part. Unlike [`Self::is_absent`], it looks for each
+    /// chapter, because a replica that fell behind may have only the first ones.
+    async fn has_no_file(&self, volume: Volume, part: Part) -> bool {
+        let has_chapters = (volume.height, part) == (1, Part::Rows);
+        let mut looks: Vec<Procedure<'_, Result<(), ()>>> = Vec::new();
+        for chapter in volume.chapters().take_while(|_| has_chapters) {
+            let file = self.look(|state| state.chapter_file(chapter));
+            looks.push(Box::pin(async move {
+                self.lacks(file).await.then_some(()).ok_or(())
+            }));
+        }
+        try_join_all(looks).await.is_ok() && self.is_absent(volume, part).await
+    }
+
     pub(super) async fn lacks(&self, file: u64) -> bool {
         (self.read(Source::Disk, file, 0, 1).await).is_err_and(Lack::is_final)
     }
 
-    /// Marks this part of the volumes from `volume` up to `end` as evicted, because only the object
-    /// store has it. Another replica built these volumes, or they were evicted after the progress
+    /// Marks this part of the volumes from `volume` on as evicted, at most up to `end_max`, because only the
+    /// object store has it. Another replica built these volumes, or they were evicted after the progress
     /// was last saved.
-    async fn skip(&self, volume: Volume, part: Part, mut end: u64) -> Result<(), Lack> {
+    async fn skip(&self, volume: Volume, part: Part, end_max: u64) -> Result<(), Lack> {
         let (height, at) = (volume.height, part as usize);
         while let Some(ordinal) = self.look(|state| state.progress().kept(part, height).next()) {
             self.evict_part(Volume::new(height, ordinal), part).await?;
@@ -172,13 +186,9 @@ impl Tasks {
         while let next = Volume::new(height, end)
             && end < end_max
             && !self.look(|state| state.is_held(next, part))
-            && (({
-                static U: std::sync::LazyLock<bool> =
-                    std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
-                *U
-            }) || self.has_no_file(next, part).await)
+            && self.has_no_file(next, part).await
         {
-            end -= 1;
+            end += 1;
         }
         self.change(|state| {
             let progress = state.progress();

@@ -35,7 +35,9 @@ const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag
 /// The time that a new leader gets to apply or repeat a split, before its lack is reported.
 const REPEAT_SPLIT_NS: u64 = 2_000_000_000;
 const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and all other regions answer. \
-    If that does not happen, the group has lost old history that it shares with the other one; restore the backup";
+    If that does not happen, a node's log says why the split cannot be repeated; restore the backup";
+const CONTINUE_CHILD: &str = "start the new group's nodes, or accept its loss if it has halted. \
+    If no node has the new group's data any more, restart the nodes one after the other";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
 const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
     To try out copies, give each of them the addresses of all copies";
@@ -222,6 +224,16 @@ fn of_repairs<M: StateMachine>(
     found
 }
 
+/// Returns what a replica that has lost a split waits for, and the advice for the operator.
+fn lost_split<M: StateMachine>(replica: &Replica<M>) -> Option<(String, &'static str)> {
+    if let Some(child) = replica.halted_child() {
+        let what = format!("group {child}, which was split off it, has a leader");
+        return Some((what, CONTINUE_CHILD));
+    }
+    let what = "the group repeats a split that it has lost";
+    (replica.lacks_split()).then(|| (what.to_owned(), REPEAT_SPLIT))
+}
+
 /// Returns the reason why a replica makes no progress, unless that is damage or a missing leader.
 fn of_progress<M: StateMachine>(
     shard: &ShardView<'_, M>,
@@ -232,15 +244,13 @@ fn of_progress<M: StateMachine>(
     let (group, commit) = (replica.group, replica.raft.commit());
     // A group that has lost a split refuses writes at once. They never count as stalled, so it needs this report.
     let is_settled = now.since(replica.led_since) >= REPEAT_SPLIT_NS;
-    if replica.raft.role() == Role::Leader && is_settled && replica.lacks_split() {
-        let text =
-            format!("group {group}: writes wait until the group repeats a split that it has lost");
-        return Some(failure(
-            kinds::WRITES_STALL,
-            text,
-            since(replica.led_since),
-            REPEAT_SPLIT,
-        ));
+    if replica.raft.role() == Role::Leader
+        && is_settled
+        && let Some((what, fix)) = lost_split(replica)
+    {
+        let text = format!("group {group}: writes wait until {what}");
+        let since_ns = since(replica.led_since);
+        return Some(failure(kinds::WRITES_STALL, text, since_ns, fix));
     }
     let stalled_at = condition::stalled_since(shard.setup, replica, now)?;
     let slot = *shard.groups.slots.get(&group)?;

@@ -9,7 +9,7 @@ use crate::group::manifest::Manifest;
 use crate::group::window::Window;
 use crate::history::ArchivedLogs;
 use crate::snapshot::Snapshots;
-use crate::turn::decide;
+use crate::turn::{apply, decide};
 use raft::effects::Role;
 use raft::ids::{Index, Time};
 use raft::state_machine::StateMachine;
@@ -213,13 +213,7 @@ impl Snapshots {
         replica.raft.applied(last.index);
         replica.applied = replica.applied.max(last.index);
         replica.commit = replica.commit.max(last.index);
-        if !({
-            static U: std::sync::LazyLock<bool> =
-                std::sync::LazyLock::new(|| std::env::var_os("UNMEND").is_some());
-            *U
-        }) {
-            apply::trim(replica, context.setup.window_bytes);
-        }
+        apply::trim(replica, context.setup.window_bytes);
         replica.files.log_bytes = 0;
         replica.files.sealed.skipped_upto = last.index.0;
         context.metrics.maintenance.installs += 1;

@@ -161,6 +161,7 @@ impl Comparison {
             || (membership.members().iter()).all(|member| all.contains_key(&member.node));
         let is_due = (is_alone || now.since(acceptance.steady_since) >= settle_ns)
             && have_all_answered
+            && !shared.turn.awaits_other_cores
             && !acceptance.covers_floor(own.has(standing::IS_COMPLETE));
         Some(Decision {
             slot,
