@@ -197,6 +197,12 @@ struct Start<'a> {
     writer: NoticeWriter,
 }
 
+/// Returns a number that is unique on this host, because no two processes share both a start time and a
+/// process id.
+fn new_incarnation() -> u64 {
+    SystemClock.wall().rotate_left(16) ^ u64::from(std::process::id())
+}
+
 impl Start<'_> {
     fn begin<B: Build>(
         self,
@@ -228,9 +234,7 @@ impl Start<'_> {
         report.log_at_start(&notices);
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, cpu_reservations) = cpus::choose(layout, node, options, dir)?;
-        // The incarnation is unique on this host, because no two processes share both a start time
-        // and a process id.
-        let incarnation = SystemClock.wall().rotate_left(16) ^ u64::from(std::process::id());
+        let incarnation = new_incarnation();
         let mut channels = Vec::new();
         let count = gateway.map_or(0, |_| usize::from(layout.cores));
         channels.resize_with(count, || GatewayChannel::with_pairs(count));

@@ -90,8 +90,14 @@ fn read_back(client: &mut Client, batches: u128) {
 fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl FnOnce()) {
     let store = tempfile::tempdir().expect("a folder elsewhere");
     let barrier = store.path().join("v1");
-    fs::write(&barrier, b"not a folder").expect("written");
     let mut alone = single_node(io, disk, store.path(), archive_bytes);
+    // A founding needs the store's answer, so the cluster is founded without a store.
+    let history = alone.options.history.take();
+    alone.start(1);
+    found(&mut alone.client(), 1);
+    alone.stop(1);
+    alone.options.history = history;
+    fs::write(&barrier, b"not a folder").expect("written");
     alone.start(1);
     let mut client = alone.client();
     let accounts = [account(1, 1), account(2, 1)].as_bytes().to_vec();

@@ -20,11 +20,14 @@ fn a_log_that_may_not_grow_says_storage_full(io: Io) {
 #[test]
 fn a_peer_of_another_layout_is_not_let_in() {
     let mut cluster = summing(Io::Threads, 3, None);
+    cluster.start_all();
+    add(&mut cluster.client(), 0, 0).expect("all founders run");
+    cluster.stop(3);
     let mut other = cluster.layout.clone();
     other.groups = 2;
     std::fs::remove_dir_all(cluster.dir(3)).expect("ours");
     format(&cluster.dir(3), &FormatOptions::new(other, 3)).expect("empty again");
-    cluster.start_all();
+    cluster.start(3);
     let mut client = cluster.client();
     assert_eq!(add(&mut client, 0, 5).expect("two of three agree"), 5);
     let stray = client

@@ -98,9 +98,10 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
 fn of_core_change(error: &EngineError, source: &io::Error, location: &str) -> Failure {
     let refused = |cause| Failure::new(&disk::CORES_UNCHANGED, cause, location).also_at("--cores");
     let remedy = match source.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(CoreChangeError::Damaged(_) | CoreChangeError::Copied(_)) => {
-            "wait until `quorate status` is healthy"
+        Some(CoreChangeError::Damaged(_)) => {
+            "wait until `quorate status` is healthy and the log is truncated past any gap"
         }
+        Some(CoreChangeError::Copied(_)) => "wait until `quorate status` is healthy",
         Some(
             CoreChangeError::Unreadable(_, WalError::Device(device))
             | CoreChangeError::Unwritable(WalError::Device(device)),

@@ -150,8 +150,10 @@ fn a_sole_founder_that_is_formatted_again_does_not_serve_its_lost_group_empty() 
         cluster.address(0)
     ));
     cluster.start(0, "");
-    let has_halted = |_, status: &Value| status["troubles"].to_string().contains("quorum_lost");
-    operator(&cluster).until("status", has_halted);
+    let has_withdrawn =
+        |_, status: &Value| crate::shell::trouble(status, "replica_diverged", "").is_some();
+    let status = format!("status --addresses {}", cluster.address(0));
+    cluster.local().until(&status, has_withdrawn);
 }
 
 #[test]

@@ -48,6 +48,8 @@ fn a_founder_whose_store_has_a_history_does_not_begin_again() {
     cluster.start(0, "--cold @store");
     await_trouble(&cluster, "not_founded", "has a history of this cluster");
     assert_eq!(cluster.group(0)["term"], 0);
+    cluster.start(0, "--cold @empty --cold-previous @store");
+    await_trouble(&cluster, "not_founded", "has a history of this cluster");
     cluster.start(0, "--cold @empty");
     cluster.remote().await_health();
 }
@@ -106,6 +108,6 @@ fn the_folder_of_another_state_machine_is_left_alone() {
         Vec::from_iter(paths.iter().map(|path| fs::read(path).expect("it is ours")))
     };
     let before = files();
-    (cluster.local()).refused("start --data-dir @node-1", &["E3006", "`unnamed`"]);
+    (cluster.local()).refused("start --data-dir node-1", &["E3006", "`unnamed`"]);
     assert!(files() == before);
 }

@@ -50,8 +50,6 @@ fn old_chapters(folder: &Path) -> Vec<PathBuf> {
 fn the_loss_of_evicted_history_is_reported_and_can_be_accepted() {
     let mut cluster = Cluster::of(1).formatted();
     cluster.start(0, &format!("--cold @store {EVICTING}"));
-    // The node could rebuild every lost row from a log that begins with the first entry.
-    cluster.truncate_log();
     let mut client = cluster.client(1);
     create_accounts(&mut client);
     for command in [
@@ -68,6 +66,8 @@ fn the_loss_of_evicted_history_is_reported_and_can_be_accepted() {
     until("the removal", || {
         old_chapters(&cluster.path("node-1")).is_empty()
     });
+    // The node could rebuild the lost rows from a log that still has their entries.
+    cluster.truncate_log();
     after_an_accepted_loss_there_is_a_backup_again(&mut cluster);
     the_exports_copy_of_a_lost_attachment_moves_with_its_account(&cluster);
 }
@@ -139,12 +139,14 @@ fn a_cluster_that_was_formatted_again_leaves_its_forerunners_store_alone() {
         |cluster: &Cluster| cluster.local().document("backup ls --cold @store")["segments"].clone();
     let before = segments(&cluster);
 
+    // With that store, the node would not even found the cluster again.
     cluster.format(0);
+    cluster.start(0, "");
+    create_accounts(&mut cluster.client(1));
     cluster.start(
         0,
         "--cold @store --cold-retention expire:1s --cold-chores-every 1s",
     );
-    create_accounts(&mut cluster.client(1));
     create_transfers(&mut cluster.client(2), &transfers(1, 100));
     cluster
         .remote()

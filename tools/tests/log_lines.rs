@@ -61,14 +61,14 @@ fn damage_is_told_when_it_is_found_and_when_it_is_mended() {
 
 #[test]
 fn a_store_that_takes_nothing_is_told_by_status_and_log() {
-    let mut cluster = Cluster::of(1).formatted();
+    let mut cluster = Cluster::of(1).started();
+    create_accounts(&mut cluster.client(2));
     let store = cluster.path("store");
     fs::create_dir(&store).expect("room for a folder");
     // A regular file where the store needs a folder makes every upload fail.
     fs::write(store.join("v1"), "not a folder").expect("room for a file");
     let mut log = cluster.start(0, " --cold @store");
     let mut admin = cluster.client(1);
-    create_accounts(&mut admin);
     let mut first = 1;
     until("status reports that the store fails", || {
         create_transfers(&mut admin, &transfers(first, 1));

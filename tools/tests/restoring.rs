@@ -158,10 +158,10 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     let second = restored["other_nodes"][0].as_str().unwrap();
     let second = second.replace("quorate ", "").replace("DIR", "2");
     assert_eq!(site.json(&second)["state"], restored["state"]);
-    site.json(&format!(
-        "{} --cores 2 --at {late} --data-dir late",
-        site.restore(3, &nodes)
-    ));
+    for (time, dir) in [(&early, "lost"), (&late, "late")] {
+        let restore = site.restore(3, &nodes);
+        site.json(&format!("{restore} --cores 2 --at {time} --data-dir {dir}"));
+    }
     let flags = format!("--cluster {NEW} --node 3 --segment 4MiB");
     site.json(&format!(
         "format {flags} --nodes {} --cores 2 --groups 2 --data-dir empty",
@@ -169,11 +169,12 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     ));
 
     let start = |dir: &str| Node::start(&site.path(dir), "");
-    let (mut one, two) = (start("1"), start("2"));
+    let (mut one, two, lost) = (start("1"), start("2"), start("lost"));
     one.log
         .says(&format!("restored from cluster {CLUSTER} at {early}"));
     let mut new = client(&Layout::new(NEW, nodes.clone(), 2, 2), 1);
     assert_eq!(credits(&mut new), 10);
+    drop(lost);
     for dir in ["late", "empty"] {
         start(dir).log.says("not restored to the same time");
     }

@@ -261,22 +261,28 @@ impl Expectation {
 
     /// Tells a node that may be about to found its cluster whether the store has a history of it.
     async fn look_for_history(&self, store: &Store) -> Result<(), ObjectError> {
-        let (cluster, node_founding) = {
-            let known = self.known();
-            (known.cluster, known.node_founding.clone())
-        };
-        if node_founding.id() != 0 || node_founding.stored_history() != StoredHistory::Unknown {
-            return Ok(());
+        let node_founding = self.node_founding();
+        if node_founding.id() == 0 && node_founding.stored_history() == StoredHistory::Unknown {
+            node_founding.set_stored_history(self.history_in(store).await?);
         }
+        Ok(())
+    }
+
+    pub(crate) fn node_founding(&self) -> NodeFounding {
+        self.known().node_founding.clone()
+    }
+
+    /// Finds out whether a store has a history of a cluster with this node's cluster number.
+    pub(crate) async fn history_in(&self, store: &Store) -> Result<StoredHistory, ObjectError> {
         let owner = match read(store).await? {
             Some(identity) => Some(identity.cluster.into()),
             None => ownership::owner_of_segments(store).await?,
         };
-        node_founding.set_stored_history(match owner {
-            Some(owner) if Some(owner) == cluster.map(u128::from) => StoredHistory::Present,
-            _ => StoredHistory::Absent,
-        });
-        Ok(())
+        let cluster = self.known().cluster.map(u128::from);
+        Ok(match owner.is_some() && owner == cluster {
+            true => StoredHistory::Present,
+            false => StoredHistory::Absent,
+        })
     }
 
     /// Checks that the store is this cluster's or has no owner. With `will_write`, it also takes

@@ -19,15 +19,16 @@ pub struct FoundingRecord {
     pub level: u8,
     /// True if the id was drawn for this very folder, which may thus begin with an empty log.
     pub is_founder: bool,
-    /// If the cluster runs on copied folders, the number of the original's object store. Otherwise 0.
-    pub original_store: u64,
+    /// If the cluster runs on copied folders, the numbers of the object stores of its original and of
+    /// that one's originals, the latest first. Unused places are 0.
+    pub original_stores: [u64; 4],
 }
 
 /// A callback that makes a record durable, or returns the reason why it cannot.
 pub type SaveFounding = Box<dyn FnMut(FoundingRecord) -> Result<(), String> + Send>;
 
 /// Says whether the node's object store has a history of a cluster with this node's cluster number.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredHistory {
     /// The store has none, or the node has no store.
     #[default]
@@ -46,6 +47,8 @@ struct State {
     /// The reason why the last attempt to save the record has failed.
     unsaved: Option<String>,
     stored_history: StoredHistory,
+    /// The same for the store of `--cold-previous`.
+    previous_history: StoredHistory,
     /// The number of the object store that the folder had used before this start, or 0.
     known_store: u64,
     /// True if the operator has said that this node's cluster is the real one.
@@ -119,7 +122,7 @@ impl NodeFounding {
     /// Call it before the cores are opened.
     pub fn take_over(&self) {
         let state = &mut *self.state();
-        state.is_saved &= std::mem::take(&mut state.record.original_store) == 0;
+        state.is_saved &= std::mem::take(&mut state.record.original_stores) == [0; 4];
         state.is_real = true;
     }
 
@@ -129,13 +132,19 @@ impl NodeFounding {
     pub fn may_be_of_original(&self, store: u64) -> bool {
         let state = self.state();
         let is_doubted = state.doubts > 0 && store == state.known_store;
-        !state.is_real && (is_doubted || store == state.record.original_store)
+        !state.is_real && (is_doubted || state.record.original_stores.contains(&store))
     }
 
-    /// Returns what is known about the history in the node's object store.
+    /// Returns what is known about the history in the node's object store and in its previous one.
     #[must_use]
     pub fn stored_history(&self) -> StoredHistory {
-        self.state().stored_history
+        let state = self.state();
+        state.stored_history.max(state.previous_history)
+    }
+
+    /// Records what is known about the history in the node's previous object store.
+    pub fn set_previous_history(&self, previous_history: StoredHistory) {
+        self.state().previous_history = previous_history;
     }
 
     /// Records what is known about the history in the node's object store.
@@ -164,7 +173,14 @@ impl NodeFounding {
         let (store, is_real) = (store.unwrap_or(state.known_store), state.is_real);
         drop(state);
         if store != 0 && !is_real {
-            self.change(|record| record.original_store = store);
+            self.change(|record| {
+                let [latest, second, third, last] = record.original_stores;
+                if !record.original_stores.contains(&store) {
+                    // The first original is the likeliest to be the real cluster, so it is never forgotten.
+                    let oldest = if last == 0 { third } else { last };
+                    record.original_stores = [store, latest, second, oldest];
+                }
+            });
         }
     }
 
@@ -191,5 +207,15 @@ impl NodeFounding {
             state.is_saved = state.unsaved.is_none();
         }
         self.id.store(state.record.id, Ordering::Release);
+    }
+}
+
+#[test]
+fn a_copy_of_a_copy_leaves_the_first_originals_store_alone() {
+    let node_founding = NodeFounding::default();
+    for store in 1..=9 {
+        node_founding.note_copy(Some(store));
+        assert!(node_founding.may_be_of_original(1) && node_founding.may_be_of_original(store));
+        assert!(!node_founding.may_be_of_original(store + 1));
     }
 }

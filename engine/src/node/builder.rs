@@ -120,34 +120,26 @@ impl NodeBuilder {
     }
 
     /// Does the work of `start`, and is compiled once for each state machine, not for each closure.
+    /// It starts the helper threads too, because a thread that a core spawns inherits its CPU affinity.
     fn start_cores<M: StateMachine + 'static>(
         self,
         machine: &dyn Fn() -> MakeMachine<M>,
     ) -> Result<Node, EngineError> {
-        let node_founding = founding::open(&self.dir, M::name())?;
-        if self.losses.takes_over {
-            node_founding.take_over();
-        }
+        let node_founding = founding::open(&self.dir, M::name(), self.losses.takes_over)?;
         let all = self.with_cold_keys()?.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let (notices, splits) = (writer.notices(), NodeSplits::default());
-        // Helper threads start here, because a thread spawned by a core would inherit that core's CPU affinity.
         let layout = Folder::peek(dir, options.cluster)?;
-        let threads = (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::request));
-        let archive_threads: Vec<_> = threads.collect::<Result<_, _>>().map_err(failed)?;
+        let archive_threads = archive_threads(layout.cores)?;
         let (keys, reception) = (security.keys().cloned(), security.reception());
         protect_private_keys(&security);
         let (own, is_optional) = (keys.as_ref(), security.stores_clear);
         let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
+        let owner = Owner::new(dir, &layout, &node_founding);
+        let previous = old_history.previous_store.as_deref();
         let offload_threads = options.history.as_ref().map(|archive| {
-            let previous = old_history.previous_store.as_deref();
-            let owner = Owner {
-                dir,
-                layout: &layout,
-                node_founding: &node_founding,
-            };
             OffloadThread::start_all(archive, previous, own, cold_keys, owner, &notices)
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
@@ -199,6 +191,11 @@ impl NodeBuilder {
         keys.inspect(|keys| keys.opened());
         Ok(node)
     }
+}
+
+fn archive_threads(cores: u16) -> Result<Vec<ArchiveThread>, EngineError> {
+    let threads = (0..cores).map(|core| ArchiveThread::of_core(core, slice::request));
+    threads.collect::<Result<_, _>>().map_err(failed)
 }
 
 /// Forbids core dumps if the node has the private key of a certificate in its memory.

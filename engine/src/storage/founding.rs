@@ -1,7 +1,6 @@
 //! The file `founding` in a data folder, which says whose data the folder holds.
 //!
-//! It names the state machine and the cluster's founding id, and is written at the first start. A
-//! folder that has lost the file gets the id from its peers.
+//! It names the state machine and the cluster's founding id, and is written at the first start.
 
 use std::path::Path;
 
@@ -19,19 +18,22 @@ fn encode(machine: &str, record: FoundingRecord) -> String {
         id,
         level,
         is_founder,
-        original_store,
+        original_stores,
     } = record;
+    let stores = original_stores.map(|store| store.to_string()).join(" ");
     guarded(format!(
-        "id {id}\nlevel {level}\nfounder {is_founder}\noriginal-store {original_store}\nmachine {machine}\n"
+        "id {id}\nlevel {level}\nfounder {is_founder}\noriginal-stores {stores}\nmachine {machine}\n"
     ))
 }
 
 fn decode(body: &str) -> Option<(String, FoundingRecord)> {
+    let stores: String = noted(body, "original-stores ")?;
+    let stores: Option<Vec<u64>> = stores.split(' ').map(|one| one.parse().ok()).collect();
     let record = FoundingRecord {
         id: noted(body, "id ")?,
         level: noted(body, "level ")?,
         is_founder: noted(body, "founder ")?,
-        original_store: noted(body, "original-store ")?,
+        original_stores: stores?.try_into().ok()?,
     };
     Some((noted(body, "machine ")?, record))
 }
@@ -65,7 +67,11 @@ pub(crate) fn read(dir: &Path, machine: &str) -> Result<Option<FoundingRecord>, 
 ///
 /// # Errors
 /// Returns the errors of [`read`].
-pub(crate) fn open(dir: &Path, machine: &'static str) -> Result<NodeFounding, EngineError> {
+pub(crate) fn open(
+    dir: &Path,
+    machine: &'static str,
+    takes_over: bool,
+) -> Result<NodeFounding, EngineError> {
     let (record, folder) = (read(dir, machine)?, dir.to_owned());
     let save = move |record| {
         let saved = replace_file(&folder, NAME, &encode(machine, record));
@@ -74,11 +80,12 @@ pub(crate) fn open(dir: &Path, machine: &'static str) -> Result<NodeFounding, En
             None => error.to_string(),
         })
     };
-    Ok(NodeFounding::new(
-        record,
-        KnownStore::last_number(dir),
-        Some(Box::new(save)),
-    ))
+    let node_founding =
+        NodeFounding::new(record, KnownStore::last_number(dir), Some(Box::new(save)));
+    if takes_over {
+        node_founding.take_over();
+    }
+    Ok(node_founding)
 }
 
 #[test]
@@ -88,7 +95,7 @@ fn a_record_is_read_back_only_whole_and_by_its_own_state_machine() {
         id: u64::MAX,
         level: 7,
         is_founder: true,
-        original_store: 9,
+        original_stores: [9, 8, 0, 0],
     };
     let (path, text) = (dir.path().join(NAME), encode("ledger", record));
     std::fs::write(&path, &text).unwrap();

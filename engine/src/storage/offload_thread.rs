@@ -100,6 +100,20 @@ struct Coordinator {
     thread: Option<JoinHandle<()>>,
 }
 
+impl<'a> Owner<'a> {
+    pub(crate) const fn new(
+        dir: &'a Path,
+        layout: &'a Layout,
+        node_founding: &'a NodeFounding,
+    ) -> Self {
+        Self {
+            dir,
+            layout,
+            node_founding,
+        }
+    }
+}
+
 impl OffloadThread {
     /// Opens the store and starts a thread for each core of the node. Nothing is
     /// contacted yet. A node without a store gets no threads.
@@ -111,16 +125,13 @@ impl OffloadThread {
         previous: Option<&str>,
         keys: Option<&FolderKeys>,
         cold_keys: Option<FileKeeper>,
-        Owner {
-            dir,
-            layout,
-            node_founding,
-        }: Owner<'_>,
+        owner: Owner<'_>,
         notices: &Notices,
     ) -> Result<Vec<Self>, EngineError> {
         let Some(options) = &archive.cold else {
             return Ok(Vec::new());
         };
+        let (dir, layout) = (owner.dir, owner.layout);
         let is_secret = cold_keys.is_some() || keys.is_some();
         let open = |options: &ColdOptions, commands: &Sender<OffloadCommand>| {
             let key_provider =
@@ -130,8 +141,8 @@ impl OffloadThread {
         };
         let statistics: Arc<[_]> = (0..layout.cores).map(|_| Statistics::default()).collect();
         let known_store = || KnownStore::read(dir, &options.address);
-        let expectation =
-            Expectation::new(layout.cluster, known_store().found(), node_founding.clone());
+        let founding = owner.node_founding.clone();
+        let expectation = Expectation::new(layout.cluster, known_store().found(), founding);
         let start = |core: u16| {
             let (commands, inbox) = channel();
             let store = open(options, &commands)?;
@@ -152,9 +163,7 @@ impl OffloadThread {
             let notices = notices.clone();
             let run = move || {
                 let mut uploader = Uploader::new(store, settings);
-                previous
-                    .into_iter()
-                    .for_each(|previous| uploader.read_also(previous));
+                previous.into_iter().for_each(|it| uploader.read_also(it));
                 let work = Work {
                     uploader,
                     remembered,

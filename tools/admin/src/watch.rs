@@ -258,6 +258,11 @@ impl Watch {
             .then(|| format!("the disk has completed no write for {} s", lasted / SECOND))
     }
 
+    fn unfounded(&self) -> Option<&Trouble> {
+        let mut troubles = self.reading.troubles.iter();
+        troubles.find(|trouble| trouble.what == kinds::NOT_FOUNDED)
+    }
+
     /// Returns why the node does not take part in the cluster, whatever the state of its groups.
     fn absent(&self) -> Option<String> {
         let ((has_majority, lasted), (behind, leaderless)) =
@@ -270,6 +275,8 @@ impl Watch {
         } else if !has_majority && (lasted >= ALONE_NS || !self.has_caught_up) {
             let (up, nodes) = self.reading.nodes();
             Some(format!("the node reaches only {up} of {nodes} nodes"))
+        } else if let Some(unfounded) = self.unfounded() {
+            Some(unfounded.text.clone())
         } else if behind > 0 && !self.has_caught_up {
             Some(format!(
                 "the node is catching up in {}",

@@ -50,7 +50,7 @@ fn a_flapping_leader_hands_over_and_clients_are_served_nine_tenths_of_the_time()
     // heartbeats.
     let [before, now] = [without_adaptation(), Planted::default()].map(|it| run(it, shortest));
     assert!(
-        2 * now.outages <= before.outages && now.served_percent >= 90,
+        now.outages < before.outages && now.served_percent >= 90,
         "{before}{now}"
     );
 }

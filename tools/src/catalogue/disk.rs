@@ -58,7 +58,6 @@ entries! {
             on the other nodes." }
     IDENTITY_DAMAGED { code: "E3011", title: "the data folder's identity is damaged", exit: Unhealthy,
         fix: ["if an address in it was edited, change it back; new addresses are set with:  quorate start --nodes <id>=<host:port>",
-              "if the damaged file is `founding`, delete it; the node gets its content from its peers",
               "restore the identity file from a backup of this node, or format a new folder with the node's number"],
         explanation: "The identity file (quorate.toml), which holds the node's id and cluster, fails its checksum. The file \
             must not change after quorate format. Give new addresses to quorate start --nodes, or write them to \

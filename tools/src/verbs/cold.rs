@@ -485,7 +485,7 @@ impl Session {
         &mut self,
         group: u64,
         index: u64,
-        to: &PathBuf,
+        to: &Path,
         output: Output,
     ) -> Result<Answer, Failure> {
         let manifest = self.manifest(group, index..=index)?;

@@ -289,8 +289,7 @@ pub(crate) struct Arguments {
     )]
     pub(crate) peering: Option<Place>,
 
-    /// Declare the network trusted: without --tls, the node may listen beyond the loopback, and may
-    /// start although it used TLS before
+    /// Allow a start without --tls beyond the loopback, or after the node has used TLS
     #[arg(long)]
     pub(crate) trust_network: bool,
 
@@ -306,8 +305,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "GROUPS", value_parser = parse_accepted, num_args = 0..=1, default_missing_value = "all")]
     pub(crate) accept_loss: Option<Accepted>,
 
-    /// Declare that this cluster is the real one although its data folders were copied or moved, so
-    /// that it may write to the original's object store. The original must never run again
+    /// Declare this copied or moved cluster the real one, which may write to the store
     #[arg(long)]
     pub(crate) take_over: bool,
 

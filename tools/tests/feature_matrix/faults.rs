@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use wal::inspect::{self, FileStatus};
 
 use super::Bank;
+use super::deployment::SHOP;
 use super::features::{pay_across_groups, pay_in_each_group};
-use crate::processes::{copy, eventually, files_below, flip, signal, until};
+use crate::processes::{copy, eventually, files_below, flip, lengthen_log, signal, until};
 
 /// Stops a node without closing its sockets. The others must go on meanwhile.
 pub(super) fn pause_a_node(bank: &mut Bank) {
@@ -59,6 +60,10 @@ pub(super) fn cut_a_log(bank: &mut Bank) {
     file.and_then(|file| file.set_len(4_096))
         .expect("it is ours");
     bank.deployment.start(at, "");
+    // A node cannot change its cores until its log is truncated past the gap.
+    bank.deployment.await_health();
+    let mut client = bank.deployment.client(SHOP);
+    (0..16).for_each(|_| lengthen_log(&mut client, 1_000_000));
 }
 
 /// Replaces a node's folder by a copy that lacks acknowledged payments, while all nodes are down.

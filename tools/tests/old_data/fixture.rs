@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use engine::GroupId;
-use raft::levels::LEVEL_MIN;
+use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -109,7 +109,7 @@ impl Fixture {
 
     /// Waits until the cluster has risen and ended its chains, and then checks all its answers.
     pub(super) fn check(&mut self) {
-        check(&self.cluster, &mut self.expected);
+        check(&self.cluster, LEVEL_MIN, &mut self.expected);
     }
 
     /// Books new transfers in every group, and returns the last timestamp.
@@ -132,7 +132,8 @@ impl Fixture {
             None => restore().expect("the backup is complete"),
         };
         restored.start(0, keys);
-        check(&restored, &mut self.expected);
+        // A restored cluster is a new one, so it begins at the highest level.
+        check(&restored, LEVEL_MAX, &mut self.expected);
         self.expected.post_pending(&mut restored.client(1));
     }
 
@@ -222,10 +223,10 @@ fn replicas(cluster: &Cluster) -> Vec<Value> {
     nodes.flatten().collect()
 }
 
-fn check(cluster: &Cluster, expected: &mut Expected) {
+fn check(cluster: &Cluster, level: u8, expected: &mut Expected) {
     until("every replica has risen", || {
         let mut replicas = replicas(cluster);
-        replicas.retain(|one| one["level"] == LEVEL_MIN);
+        replicas.retain(|one| one["level"] == level);
         replicas.len() == cluster.count() * cluster.target.groups as usize
     });
     until("no chain is open", || cluster.have_ended_all_chains());

@@ -66,7 +66,9 @@ fn standbys_restores_and_exports_obey_the_residency() {
 
 #[test]
 fn an_endpoint_in_the_environment_is_part_of_a_stores_address() {
-    let mut cluster = Cluster::of(1).formatted();
+    // The store never answers, so the cluster is founded without it.
+    let mut cluster = Cluster::of(1).started();
+    create_accounts(&mut cluster.client(1));
     let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let endpoint = format!("http://{}", server.local_addr().expect("it is bound"));
     let store = "s3://ledger-in?region=ap-south-1";
@@ -74,7 +76,7 @@ fn an_endpoint_in_the_environment_is_part_of_a_stores_address() {
     start.env("AWS_ENDPOINT_URL", &endpoint);
     start.envs([("AWS_ACCESS_KEY_ID", "x"), ("AWS_SECRET_ACCESS_KEY", "y")]);
     cluster.start_as(start, 0, &format!("--cold {store}"));
-    create_accounts(&mut cluster.client(1));
+    crate::processes::credits(&mut cluster.client(2));
     let office = Office::of(&cluster);
     office.prepare(1, &format!("[residency]\nstores = ['{store}']\n"));
     office.expect(

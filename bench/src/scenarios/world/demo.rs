@@ -133,10 +133,17 @@ impl Demo {
         let (firsts, others): (Vec<usize>, Vec<usize>) =
             (0..self.nodes.len()).partition(|at| at % NODES == 0);
         others.into_iter().try_for_each(|at| self.start_node(at))?;
+        // A founding needs all nodes, but a first node's API must not answer before the accounts exist.
+        for region in &self.bank.regions {
+            self.bank.start(region, 0, &["--admin=none".to_owned()])?;
+        }
         for (at, region) in self.regions.iter().enumerate() {
             self.traffic.open_accounts(&self.bank, at, region.ledger)?;
         }
-        firsts.into_iter().try_for_each(|at| self.start_node(at))?;
+        for at in firsts {
+            self.kill_node(at)?;
+            self.start_node(at)?;
+        }
         for region in &self.bank.regions {
             self.bank.await_answer(region, 0)?;
         }

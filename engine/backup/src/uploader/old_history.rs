@@ -1,16 +1,19 @@
 //! The uploader's part in old history: it stores a leader's files, and reads parts for any replica.
 
 use std::pin::pin;
+use std::task::Poll;
 
 use cold::store::ObjectStore;
 use raft::old_history::FileError;
+use shard::founding::StoredHistory;
 use shard::history::orders::{Event, Order};
 
 use super::procedures::{Done, Queue};
 use super::{Answer, Uploader, Work};
 use crate::error::ObjectError;
+use crate::identity::Expectation;
 use crate::old_history::{self, PartReader};
-use crate::runner::Runner;
+use crate::runner::{Procedure, Runner};
 
 pub(super) const OLD_READS_AT_ONCE: usize = 64;
 pub(super) const OLD_UPLOADS_AT_ONCE: usize = 10;
@@ -24,11 +27,41 @@ pub(super) struct PreviousStore<S> {
     runner: Runner<S>,
     reader: PartReader,
     reads: Queue,
+    /// The search for a history of this cluster, which a founding waits for.
+    search: Option<Procedure<'static, Result<StoredHistory, ObjectError>>>,
+    /// The monotonic time at which the next search begins, while one is needed.
+    search_at: Option<u64>,
 }
+
+/// The pause after a search that has failed.
+const SEARCH_PAUSE_NS: u64 = 1_000_000_000;
 
 impl<S> PreviousStore<S> {
     pub(super) fn is_idle(&self) -> bool {
-        self.reads.is_empty()
+        self.reads.is_empty() && self.search.is_none() && self.search_at.is_none()
+    }
+}
+
+impl<S: ObjectStore> PreviousStore<S> {
+    /// Tells a node that may be about to found its cluster whether this store has a history of it.
+    fn look_for_history(&mut self, expectation: &Expectation, now: u64, wall: u64) {
+        if self.search_at.take_if(|at| *at <= now).is_some()
+            && expectation.node_founding().id() == 0
+        {
+            let (store, expectation) = (self.runner.store().with_attempts(1), expectation.clone());
+            self.search = Some(Box::pin(
+                async move { expectation.history_in(&store).await },
+            ));
+        }
+        if let Some(search) = &mut self.search
+            && let Poll::Ready(found) = self.runner.poll(search.as_mut(), now, wall)
+        {
+            self.search = None;
+            match found {
+                Ok(history) => expectation.node_founding().set_previous_history(history),
+                Err(_) => self.search_at = Some(now + SEARCH_PAUSE_NS),
+            }
+        }
     }
 }
 
@@ -36,7 +69,15 @@ impl<S: ObjectStore> Uploader<S> {
     /// Lets replicas read from the store `previous` any old history that the current store lacks.
     pub fn read_also(&mut self, previous: S) {
         let runner = Runner::new(previous, self.store.is_encrypted());
+        let node_founding = self.expectation.node_founding();
+        let may_found =
+            node_founding.id() == 0 && node_founding.stored_history() != StoredHistory::Absent;
+        if may_found {
+            node_founding.set_previous_history(StoredHistory::Unknown);
+        }
         self.previous = Some(PreviousStore {
+            search: None,
+            search_at: may_found.then_some(0),
             reader: PartReader::new(runner.store().with_attempts(OLD_READ_ATTEMPTS)),
             reads: Queue::new(OLD_READS_AT_ONCE),
             runner,
@@ -92,6 +133,9 @@ impl<S: ObjectStore> Uploader<S> {
 
     pub(super) fn read_previous(&mut self, now: u64, wall: u64) {
         let mut done = Vec::new();
+        if let Some(previous) = &mut self.previous {
+            previous.look_for_history(&self.expectation, now, wall);
+        }
         if let Some(PreviousStore { runner, reads, .. }) = &mut self.previous {
             let all = async { reads.poll(&mut done) };
             // The future above is always ready, and its results are in `done`.

@@ -37,6 +37,43 @@ fn a_founding_waits_for_all_founders_and_begins_at_the_newest_level() {
 }
 
 #[test]
+fn a_founder_with_a_replaced_disk_consents_and_gets_the_ledger_from_the_others() {
+    for replaced in 1..=3 {
+        let mut world = World::new(3, 1);
+        world.kill(replaced, Crash::Everything);
+        world.rejoining = Some(replaced);
+        world.start(replaced);
+        world.add(0, b"first");
+        assert_eq!(world.settle(0).len(), 1);
+        assert!(ids(&world)[0] != 0 && ids(&world) == [ids(&world)[0]; 3]);
+    }
+}
+
+#[test]
+fn a_replaced_disk_without_a_source_reports_the_history_in_its_store() {
+    let mut world = World::new(1, 1);
+    world.kill_all(Crash::Everything);
+    world.foundings[0].set_stored_history(StoredHistory::Present);
+    world.rejoining = Some(1);
+    world.start(1);
+    world.run_for(5 * SECOND);
+    assert!(has_trouble(&world, 1, "not_founded"));
+}
+
+#[test]
+fn a_folder_with_data_that_has_lost_its_id_takes_none_from_a_new_cluster() {
+    let mut world = World::new(3, 1);
+    world.add(0, b"whose?");
+    world.settle(0);
+    world.run_for(SECOND);
+    world.kill(3, Crash::Everything);
+    world.foundings[2] = NodeFounding::default();
+    world.start(3);
+    world.run_for(2 * SECOND);
+    assert!(ids(&world)[2] == 0 && has_trouble(&world, 3, "other_cluster"));
+}
+
+#[test]
 fn two_new_disks_found_nothing_whenever_the_survivor_returns() {
     for away_ns in [0, SECOND / 1_000, 10 * SECOND] {
         let mut world = World::new(3, 1);

@@ -104,6 +104,10 @@ impl Watched {
 // Every method is forwarded, because a default method would hide the production implementation.
 #[deny(clippy::missing_trait_methods)]
 impl StateMachine for Watched {
+    fn name() -> &'static str {
+        <ledger::Ledger as StateMachine>::name()
+    }
+
     fn admit_for(
         &self,
         requester: Asker,

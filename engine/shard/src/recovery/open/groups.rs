@@ -113,7 +113,6 @@ pub(super) fn recover<D: Device, M: StateMachine>(
             .map(|it| (it.files, it.unread, it.incomplete));
         let (mut files, unread, incomplete) = state.unwrap_or_default();
         can_do_without(unread.as_ref(), recovering.hard_state.base)?;
-
         let mut recovering = if recovering.is_vacant {
             adoption.forget(group);
             faults.retain(|fault| fault.name.group != group.0);
@@ -141,7 +140,6 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         if accepted.covers(group) && faults.iter().any(|fault| fault.name.group == group.0) {
             set_aside_strays(&mut replica.files, archive)?;
         }
-
         replicas.push(replica);
     }
     Ok(Recovered {

@@ -3,9 +3,9 @@
 //! A core sends a *statement* as the first frame of each connection, and again whenever it changes.
 //!
 //! - A node without an id adopts that of a peer.
-//! - The founder with the lowest number draws the id of a new cluster, once all founders have stated
-//!   that they are *blank* (have never taken part in a cluster), and that their object stores have no
-//!   history of it. Until then no founder votes.
+//! - A new cluster gets its id once all founders have stated that they are *blank* (have never taken
+//!   part in a cluster), and that their object stores have no history of it. Until then no founder votes.
+//!   A minority of them may have replaced disks. Of the others, the one with the lowest number draws the id.
 //! - In a cluster from before level 7, the node with the lowest number draws an id once all nodes have
 //!   stated that they have none.
 
@@ -18,7 +18,7 @@ use net::frame::Kind;
 use net::refusal::Refusal;
 use net::transport::{ConnectionId, Outgoing, PeerChange, Transport};
 use raft::config::Damage;
-use raft::ids::{Index, NodeId, Time};
+use raft::ids::{NodeId, Time};
 use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::state_machine::StateMachine;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -34,22 +34,39 @@ use crate::turn::decide;
 /// What a core tells its peers about the founding of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Statement {
-    /// Without an id, the record's level is that of the core's groups.
     record: FoundingRecord,
     is_blank: bool,
     /// True if the core is blank, and knows no sign that the cluster was founded before.
+    consents: bool,
+    /// True if the core consents, and its disk does not replace a lost one.
     may_found: bool,
 }
 
 impl Statement {
     fn encode(&self) -> Outgoing {
         let record = self.record;
-        let flags = [record.is_founder, self.is_blank, self.may_found].map(u8::from);
+        let flags = [
+            record.is_founder,
+            self.is_blank,
+            self.may_found,
+            self.consents,
+        ];
+        let [is_founder, is_blank, may_found, consents] = flags.map(u8::from);
+        let bytes = [
+            record.level,
+            is_founder,
+            is_blank,
+            may_found,
+            consents,
+            0,
+            0,
+            0,
+        ];
         let head = FetchHead {
             id: 0,
-            group: u32::from_le_bytes([record.level, flags[0], flags[1], flags[2]]).into(),
+            group: u64::from_le_bytes(bytes),
             number: record.id,
-            offset: record.original_store,
+            offset: record.original_stores[0],
             bytes: 0,
             kind: FOUNDING,
         };
@@ -57,25 +74,26 @@ impl Statement {
     }
 
     fn decode(head: &FetchHead) -> Self {
-        let [level, is_founder, is_blank, may_found, ..] = head.group.to_le_bytes();
+        let [level, is_founder, is_blank, may_found, consents, ..] = head.group.to_le_bytes();
         let record = FoundingRecord {
             id: head.number,
             level: level.min(LEVEL_MAX),
             is_founder: is_founder != 0,
-            original_store: head.offset,
+            original_stores: [head.offset, 0, 0, 0],
         };
         Self {
             record,
             is_blank: is_blank != 0,
+            consents: consents != 0,
             may_found: may_found != 0,
         }
     }
 
     /// Returns whether two cores are known to belong to different foundings.
     fn is_foreign_to(&self, other: &Self) -> bool {
-        // No cluster has data of a lower level than that at which it was founded.
+        // Only a cluster from before the ids has data on nodes that know no id.
         let is_older =
-            |one: &Self, founded: &Self| !one.is_blank && one.record.level < founded.record.level;
+            |one: &Self, founded: &Self| !one.is_blank && founded.record.level > LEVEL_MIN;
         match (self.record.id, other.record.id) {
             _ if is_planted(Mutant::FoundingUnchecked) => false,
             (0, 0) => false,
@@ -118,20 +136,13 @@ impl Default for Founders {
 
 fn statement(shared: &SharedState<impl StateMachine>, positions: &PeerPositions) -> Statement {
     let (node_founding, replicas) = (&shared.cluster.node_founding, &shared.groups.replicas);
-    let (mut record, is_blank) = (node_founding.record(), positions.is_blank());
-    if record.id == 0 {
-        let written = replicas
-            .iter()
-            .filter(|one| one.raft.last_index() > Index(0));
-        let levels = written.map(|one| one.writes);
-        record.level = levels.max().unwrap_or(LEVEL_MAX);
-    }
-    let may_found = is_blank
-        && node_founding.stored_history() == StoredHistory::Absent
-        && replicas.iter().all(|one| one.raft.damage() == Damage::None);
+    let (record, is_blank) = (node_founding.record(), positions.is_blank());
+    let consents = is_blank && node_founding.stored_history() == StoredHistory::Absent;
+    let may_found = consents && replicas.iter().all(|one| one.raft.damage() == Damage::None);
     Statement {
         record,
         is_blank,
+        consents,
         may_found,
     }
 }
@@ -168,8 +179,8 @@ impl Founders {
             if record.id != 0 {
                 node_founding.found(record.id, record.level, is_founder);
             }
-            if record.original_store != 0 && positions.is_filled_by_peers() {
-                node_founding.note_copy(Some(record.original_store));
+            if record.original_stores[0] != 0 && positions.is_filled_by_peers() {
+                node_founding.note_copy(Some(record.original_stores[0]));
             }
         }
     }
@@ -232,10 +243,19 @@ impl Founders {
     pub(crate) fn awaited(&self, nodes: &[NodeId], own: NodeId, is_new: bool) -> Vec<NodeId> {
         let has_agreed = |node: NodeId| {
             let mut statements = self.statements.values();
-            statements.any(|(from, it)| *from == node && (it.may_found || !is_new))
+            statements.any(|(from, it)| *from == node && (it.consents || !is_new))
         };
         let nodes = nodes.iter().copied();
         Vec::from_iter(nodes.filter(|node| *node != own && !has_agreed(*node)))
+    }
+
+    /// Returns whether every connected peer is blank.
+    pub(crate) fn are_peers_blank(&self) -> bool {
+        self.statements.values().all(|(_, it)| it.is_blank)
+    }
+
+    fn may_found(&self, node: NodeId) -> bool {
+        (self.statements.values()).any(|(from, it)| *from == node && it.may_found)
     }
 
     fn draw(&self, shared: &SharedState<impl StateMachine>, positions: &PeerPositions, now: Time) {
@@ -247,15 +267,19 @@ impl Founders {
         let (own, membership) = (statement(shared, positions), first.known_membership());
         let mut nodes = Vec::from_iter(membership.members().iter().map(|member| member.node));
         let is_due = match own.is_blank {
-            true => own.may_found && self.statements.values().all(|(_, it)| it.is_blank),
+            true => own.may_found && self.are_peers_blank(),
             false => {
                 nodes.extend(&setup.nodes);
                 // During a change of members, two nodes could each take themselves for the lowest.
                 first.known_leader().is_some() && !membership.is_joint()
             }
         };
+        let may_draw =
+            |node: &&NodeId| !own.is_blank || **node == setup.node || self.may_found(**node);
+        let candidates = Vec::from_iter(nodes.iter().filter(may_draw));
         if is_due
-            && nodes.iter().min() == Some(&setup.node)
+            && 2 * candidates.len() > nodes.len()
+            && candidates.into_iter().min() == Some(&setup.node)
             && self.awaited(&nodes, setup.node, own.is_blank).is_empty()
         {
             let id = xxh3_64_with_seed(&now.0.to_le_bytes(), setup.seed).max(1);

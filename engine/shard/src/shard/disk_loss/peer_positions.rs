@@ -231,7 +231,7 @@ impl PeerPositions {
         self.began_blank
     }
 
-    pub(super) const fn is_blank(&self) -> bool {
+    pub(crate) const fn is_blank(&self) -> bool {
         self.is_blank
     }
 

@@ -20,7 +20,7 @@ const WAIT_NS: u64 = 2_000_000_000;
 const START_FOUNDERS: &str = "start all founding nodes, and see what they report. If the cluster has existed before, \
     start the nodes that still have their data";
 const FIND_CLUSTER: &str = "start the nodes that still have their data, or restore the backup. To begin a new ledger \
-    instead, give all nodes an empty prefix or folder in --cold";
+    instead, give all nodes an empty prefix or folder in --cold, and no --cold-previous";
 const REACH_STORE: &str =
     "read the store's last error; check its address, credentials and their rights";
 const JOIN_AGAIN: &str = "stop this node, move its folder aside, and format a new one with --join and --address. \
@@ -85,8 +85,14 @@ impl<M: StateMachine> ShardView<'_, M> {
         let (setup, node_founding) = (self.setup, &self.cluster.node_founding);
         let first = self.groups.replicas.first().filter(|_| setup.core == 0)?;
         let is_voter = first.raft.membership().is_voter(setup.node);
-        (is_voter && first.raft.is_unconfirmed() && self.disk_loss.positions.began_blank())
-            .then_some(())?;
+        let positions = &self.disk_loss.positions;
+        // A replaced disk waits for a founding only if no peer has a ledger to send.
+        let has_no_source = node_founding.id() == 0
+            && positions.is_blank()
+            && first.raft.leader().is_none()
+            && self.disk_loss.founders.are_peers_blank();
+        let waits = first.raft.is_unconfirmed() || has_no_source;
+        (is_voter && waits && positions.began_blank()).then_some(())?;
         let founders = &setup.nodes[..setup.founders];
         let awaited = self.disk_loss.founders.awaited(founders, setup.node, true);
         let awaited = Vec::from_iter(awaited.iter().map(ToString::to_string)).join(", ");
