@@ -295,6 +295,12 @@ fn a_client_that_repeats_a_lost_payment_pays_nobody_twice() {
 
 /// Dismisses the losses that a group reports, as an operator does who has settled them by hand.
 fn dismiss(bank: &mut Bank, location: GroupLocation) {
+    dismiss_own_report(bank, location);
+    assert!(!bank.reports_a_loss());
+}
+
+/// Dismisses the loss in one group, while other groups may go on reporting it.
+fn dismiss_own_report(bank: &mut Bank, location: GroupLocation) {
     assert!(bank.reports_a_loss());
     let payments: Vec<PartnerPayment> = bank.call(location, operation::GET_PARTNER_PAYMENTS, &[]);
     let missing = payments.into_iter().find(PartnerPayment::is_missing);
@@ -303,7 +309,18 @@ fn dismiss(bank: &mut Bank, location: GroupLocation) {
     let marks = [PartnerPayment::SETTLED, PartnerPayment::DISMISSED];
     let marks = marks.map(|mark| missing.marked(mark));
     bank.call::<u8>(location, operation::MARK_PARTNER_PAYMENTS, marks.as_bytes());
-    assert!(!bank.reports_a_loss());
+}
+
+#[test]
+fn a_settlement_by_hand_leaves_the_repair_of_another_payee_to_the_reconciliation() {
+    let (mut bank, _) = with_lost_payment(DE, &[US, IN], true);
+    dismiss_own_report(&mut bank, US);
+    for _ in 0..2 {
+        let report = bank.reconcile();
+        assert!(report.is_settled() && !report.cases[0].is_settled_by_hand);
+        assert_eq!(bank.balance(US.0, SUSPENSE), 0);
+        assert_eq!(bank.balance(IN.0, SUSPENSE).abs(), 7);
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ use ledger::transfer::Transfer;
 
 use crate::reconcile::exchange::{ByGroup, Exchange};
 use crate::reconcile::payment::{Payment, named_groups};
+use crate::reconcile::settlements::Settlements;
 use crate::reconcile::{Case, Entry, Interrupted, Leg, Obstacle};
 use crate::regions::{Region, Regions};
 use crate::{address, numbers};
@@ -227,16 +228,26 @@ impl Bookkeeper {
         })
     }
 
-    /// Books the counter-entries of partial payments. Those that were settled by hand only get the entries of
-    /// earlier runs attached.
+    /// Books the counter-entries of partial payments. The transfers of a region that has settled the loss by
+    /// hand only get the entries of earlier runs attached.
     pub(super) async fn book(
         &self,
         mut cases: Vec<(&mut Case, &Payment)>,
+        settlements: &Settlements,
     ) -> Result<(), Interrupted> {
+        let settled: Vec<BTreeSet<u32>> = cases
+            .iter()
+            .map(|(_, payment)| settlements.covering(&self.map, payment))
+            .collect();
+        let is_settled =
+            |case: usize, leg: &Leg| settled[case].contains(&address::cluster(leg.group));
         let mut dues = Vec::new();
         for (at, (case, payment)) in cases.iter_mut().enumerate() {
+            case.is_settled_by_hand = !settled[at].is_empty();
             match self.sides(case, payment) {
                 Ok(all) => {
+                    case.is_settled_by_hand &= (case.legs.iter().zip(&all))
+                        .all(|(leg, sides)| !sides.contains(&true) || is_settled(at, leg));
                     let cleared = all
                         .into_iter()
                         .enumerate()
@@ -249,13 +260,19 @@ impl Bookkeeper {
                         waits: 0,
                     }));
                 }
-                Err(_) if case.is_settled_by_hand => {}
-                Err(obstacle) => case.obstacle = Some(obstacle),
+                Err(obstacle) => {
+                    case.is_settled_by_hand &= case.legs.iter().all(|leg| is_settled(at, leg));
+                    if !case.is_settled_by_hand {
+                        case.obstacle = Some(obstacle);
+                    }
+                }
             }
         }
         let mut cases: Vec<&mut Case> = cases.into_iter().map(|(case, _)| case).collect();
         self.find_earlier(&mut cases, &mut dues).await?;
-        dues.retain(|due| due.sides.contains(&true) && !cases[due.case].is_settled_by_hand);
+        dues.retain(|due| {
+            due.sides.contains(&true) && !is_settled(due.case, &cases[due.case].legs[due.leg])
+        });
         while !dues.is_empty() {
             dues = self.attempt(&mut cases, dues).await?;
         }

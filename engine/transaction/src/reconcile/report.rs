@@ -51,8 +51,8 @@ pub struct Case {
     pub outcome: Outcome,
     /// The transfers that were posted or, if the payment was voided, those that were reserved.
     pub legs: Vec<Leg>,
-    /// True if the payment is partial, and an operator has declared its loss settled by hand. It then gets
-    /// no new counter-entry.
+    /// True if the payment is partial, and every region that would need a counter-entry has declared the loss
+    /// settled by hand. Such a region gets no new counter-entry, whether or not the others have done the same.
     pub is_settled_by_hand: bool,
     /// The reason why the repair is incomplete.
     pub obstacle: Option<Obstacle>,

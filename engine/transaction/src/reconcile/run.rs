@@ -227,7 +227,9 @@ impl ReconciliationRun {
             let payment = &suspects[&case.number].payment;
             (case, payment)
         });
-        bookkeeper.book(partial.collect()).await?;
+        bookkeeper
+            .book(partial.collect(), &self.settlements)
+            .await?;
         self.cases
             .extend(cases.into_iter().map(|case| (case.number, case)));
         Ok(())
@@ -283,8 +285,7 @@ impl ReconciliationRun {
             timestamp: times.min().unwrap_or(0),
             outcome,
             legs: Vec::new(),
-            is_settled_by_hand: outcome == Outcome::Partial
-                && self.settlements.cover(&self.map, payment),
+            is_settled_by_hand: false,
             obstacle: unknown.or(is_stuck.then_some(Obstacle::Full)),
         })
     }

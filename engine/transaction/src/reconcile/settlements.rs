@@ -4,7 +4,7 @@
 //! every payment that the region posted up to that time and whose part in that cluster is gone. The
 //! region cannot list those payments, because it checks only a sample of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
@@ -43,13 +43,15 @@ impl Settlements {
         Ok(Self(times))
     }
 
-    /// Returns whether a settlement covers a partial payment.
-    pub(super) fn cover(&self, map: &Regions, payment: &Payment) -> bool {
+    /// Returns the clusters that have settled their own parts of a partial payment.
+    pub(super) fn covering(&self, map: &Regions, payment: &Payment) -> BTreeSet<u32> {
         let losers = payment.possible_losers(map);
-        payment.parts(State::Posted).any(|(group, part)| {
-            let time_with = |loser: &u32| self.0.get(&(address::cluster(group), *loser));
-            let mut times = losers.iter().filter_map(time_with);
-            times.any(|time| part.timestamp.get() <= *time)
-        })
+        let covered = payment.parts(State::Posted).filter_map(|(group, part)| {
+            let cluster = address::cluster(group);
+            let mut times = (losers.iter()).filter_map(|loser| self.0.get(&(cluster, *loser)));
+            let is_covered = times.any(|time| part.timestamp.get() <= *time);
+            is_covered.then_some(cluster)
+        });
+        covered.collect()
     }
 }
