@@ -27,6 +27,7 @@ use crate::catalog::group::{Condition, GroupObjects};
 use crate::catalog::{RouteError, newest_moment, oldest_moment, route_avoiding};
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;
+use crate::name;
 use crate::retention::record_loss;
 
 /// The number of lost objects that are remembered. Each check reads them again.
@@ -44,6 +45,8 @@ pub(super) struct Damage {
     /// The groups whose newest manifest cannot be read, because an edit is lost.
     manifests: RefCell<BTreeSet<usize>>,
     is_check_due: Cell<bool>,
+    /// True if a check has found the last published restore point gone, and the publisher does not know yet.
+    pub(super) has_vanished: Cell<bool>,
 }
 
 #[derive(Clone, Copy)]
@@ -197,6 +200,15 @@ async fn check(shared: &MakerState<'_>) -> Result<(), ObjectError> {
 async fn newest_readable(shared: &MakerState<'_>) -> Result<Option<StoredMoment>, ObjectError> {
     let (store, published) = (&shared.store, shared.published.get());
     let mut newest = newest_moment(store, u64::MAX).await?;
+    // A listing may be stale, so the store is asked for the object itself.
+    if let Some(time) = published
+        && newest < published
+        && !store.has(&name::moment(time)).await?
+        && shared.published.get() == published
+    {
+        shared.published.set(None);
+        shared.damage.has_vanished.set(true);
+    }
     while let Some(time) = newest {
         match StoredMoment::get(store, time).await {
             Err(error) if error.is_loss() => {

@@ -46,6 +46,9 @@ pub(super) async fn run(shared: &MakerState<'_>, mut leaps: LeapWatch) -> Infall
             }))
             .await
         {
+            shared.damage.has_vanished.set(true);
+        }
+        if shared.damage.has_vanished.take() {
             shared.published.set(None);
             has_gone_back = true;
             groups.iter_mut().for_each(Holdings::distrust);

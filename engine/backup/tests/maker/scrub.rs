@@ -129,6 +129,20 @@ fn an_idle_cluster_replaces_a_damaged_restore_point() {
 }
 
 #[test]
+fn an_idle_cluster_replaces_deleted_restore_points() {
+    for deleted in [1, usize::MAX] {
+        let mut cluster = backed_up();
+        let before = cluster.report().newest;
+        // Restore points are listed newest first.
+        for name in names(&mut cluster, name::MOMENTS).iter().take(deleted) {
+            cluster.memory().lose(name);
+        }
+        cluster.pass(2 * PERIOD, &[]);
+        assert!(cluster.report().newest > before && is_restorable(&mut cluster));
+    }
+}
+
+#[test]
 fn damage_to_older_objects_is_reported_and_needs_no_snapshot() {
     for kind in [Kind::Segment, Kind::State, Kind::Block, Kind::Moment] {
         let mut cluster = Cluster::new(1);
