@@ -231,7 +231,8 @@ async fn confirm_losses(shared: &MakerState<'_>) -> Result<Vec<ObjectError>, Obj
     let (losses, mut defects) = (&shared.damage.losses, Vec::new());
     let objects = Vec::from_iter(losses.borrow().iter().map(|(object, _)| *object));
     for object in objects {
-        match object.defect(&shared.store).await? {
+        let witness = shared.report.borrow().newest;
+        match object.strict_defect(&shared.store, witness).await? {
             Some(defect) => defects.push(defect),
             None => losses.borrow_mut().retain(|(known, _)| *known != object),
         }

@@ -2,12 +2,17 @@
 
 use cold::manifest::Manifest;
 use cold::name::{Segment, edits_of};
+use cold::store::StoreError;
 
+use super::SECOND;
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;
 use crate::name::{Owner, StateName};
 use crate::runner::Store;
 use crate::state::{self, Block, StoredState};
+
+/// The number of failed reads, each with its own retries, after which an object counts as lost.
+const FAILURES_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Object {
@@ -47,13 +52,56 @@ impl Object {
     /// Reads the whole object, and returns its defect if it is lost although it is needed. An object that
     /// cannot be decrypted has no defect.
     pub(super) async fn defect(self, store: &Store) -> Result<Option<ObjectError>, ObjectError> {
-        match self.read(store).await {
+        self.judge(store, self.read(store).await).await
+    }
+
+    async fn judge(
+        self,
+        store: &Store,
+        outcome: Result<(), ObjectError>,
+    ) -> Result<Option<ObjectError>, ObjectError> {
+        match outcome {
             Err(error) if error.is_loss() => {
                 Ok(self.is_needed(store, &error).await?.then_some(error))
             }
             Err(error) if !error.is_of_keys() => Err(error),
             _ => Ok(None),
         }
+    }
+
+    /// Like [`Self::defect`], but an object is also lost if the store refuses it again and again while it serves
+    /// the restore point of the time `witness`. This is not asked of older objects, which a bucket's rules may
+    /// have moved to an archive.
+    pub(super) async fn strict_defect(
+        self,
+        store: &Store,
+        witness: Option<u64>,
+    ) -> Result<Option<ObjectError>, ObjectError> {
+        let mut failures = 0;
+        loop {
+            let error = match self.read(store).await {
+                Err(error) if self.is_replaceable() && !error.is_permanent() => error,
+                outcome => return self.judge(store, outcome).await,
+            };
+            let ObjectError::Store { name, source } = &error else {
+                return Err(error);
+            };
+            let Some(witness) = witness.filter(|_| !matches!(source, StoreError::Key(_))) else {
+                return Err(error);
+            };
+            StoredMoment::get(store, witness).await?;
+            failures += 1;
+            if failures == FAILURES_MAX {
+                let defect = ObjectError::damaged(name, source);
+                return Ok(self.is_needed(store, &defect).await?.then_some(defect));
+            }
+            store.pause(SECOND).await;
+        }
+    }
+
+    /// Returns whether a new stored snapshot can take the object's place.
+    const fn is_replaceable(self) -> bool {
+        matches!(self, Self::Segment(_) | Self::State(_) | Self::Block(..))
     }
 
     async fn read(self, store: &Store) -> Result<(), ObjectError> {

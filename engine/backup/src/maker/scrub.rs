@@ -20,7 +20,7 @@ use crate::name::Owner;
 use crate::state;
 
 /// The most that a reader reads in one period.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct Rate {
     objects: u64,
     bytes: u64,
@@ -80,6 +80,9 @@ async fn read_newest(shared: &MakerState<'_>) -> Result<(), ObjectError> {
         let lost = shared.damage.names();
         let mut objects = GroupObjects::new(store, &lost, group as u64);
         let Ok(route) = objects.route(cluster, barrier, time, false).await else {
+            // The search for a route fails if the newest stored snapshot's own object cannot be read.
+            let newest = state::list(store, group as u64).await?.pop();
+            read(shared, newest.map(Object::State), NEWEST).await;
             continue;
         };
         let segments = route.segments.into_iter().rev();
@@ -166,8 +169,13 @@ async fn read_restore_points_from(
 
 async fn read(shared: &MakerState<'_>, objects: impl IntoIterator<Item = Object>, rate: Rate) {
     for object in objects {
+        let witness = shared.report.borrow().newest;
+        let found = match rate == NEWEST {
+            true => object.strict_defect(&shared.store, witness).await,
+            false => object.defect(&shared.store).await,
+        };
         // An object about which the store gives no answer waits for the next pass.
-        if let Ok(Some(defect)) = object.defect(&shared.store).await {
+        if let Ok(Some(defect)) = found {
             shared.damage.add(object, defect);
         }
         pause(shared, object.bytes(), rate).await;

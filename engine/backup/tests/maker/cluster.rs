@@ -45,6 +45,8 @@ pub(super) struct Distant {
     pub(super) memory: Option<Memory>,
     pub(super) latency: u64,
     pub(super) is_down: bool,
+    /// The name of an object that the store lists, but refuses to read.
+    pub(super) unreadable: Option<String>,
     pub(super) requests: u64,
     pub(super) now: u64,
     waiting: VecDeque<(u64, u64, Task)>,
@@ -64,6 +66,10 @@ impl ObjectStore for Distant {
             let (_, token, task) = self.waiting.pop_front().unwrap();
             if self.is_down {
                 let result = Err(StoreError::Unavailable("it is down".to_owned()));
+                ended.push(Ended { token, result });
+            } else if matches!(&task, Task::Get { name, .. } if self.unreadable.as_ref() == Some(name))
+            {
+                let result = Err(StoreError::Denied("permission denied".to_owned()));
                 ended.push(Ended { token, result });
             } else {
                 memory.submit(token, task).unwrap();

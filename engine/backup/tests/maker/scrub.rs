@@ -195,3 +195,15 @@ fn thinning_keeps_the_snapshot_that_has_repaired_the_backup() {
     let after = names(&mut cluster, &name::states_of(1));
     assert!(after.len() < before && after.contains(&repair), "{after:?}");
 }
+
+#[test]
+fn an_object_that_the_store_keeps_refusing_is_reported_and_replaced() {
+    for kind in [Kind::Segment, Kind::Block] {
+        let mut cluster = backed_up();
+        let name = names(&mut cluster, &kind.prefix(1)).pop().unwrap();
+        cluster.store().unreadable = Some(name.clone());
+        cluster.pass(9 * PERIOD, &[]);
+        assert_eq!(reported(&cluster), [name]);
+        assert_eq!(names(&mut cluster, &name::states_of(1)).len(), 2);
+    }
+}
