@@ -89,6 +89,17 @@ impl ObjectError {
         !matches!(error, KeyError::Unavailable)
     }
 
+    /// Turns the error into a loss if the key provider works and cannot decrypt the object.
+    pub(crate) fn counting_lost_keys(self) -> Self {
+        match self {
+            Self::Store {
+                name,
+                source: StoreError::Key(error @ (KeyError::Missing(_) | KeyError::Damaged)),
+            } => Self::damaged(&name, format!("it cannot be decrypted: {error}")),
+            other => other,
+        }
+    }
+
     /// Returns true if the object is lost or cannot be decrypted, and the store itself works.
     #[must_use]
     pub const fn is_permanent(&self) -> bool {

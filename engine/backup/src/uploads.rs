@@ -165,7 +165,8 @@ async fn replace_damaged(
             .into_iter()
             .flat_map(|file| &file.blocks)
         {
-            match block.get(store, name.group, owner_of(name)).await {
+            let read = block.get(store, name.group, owner_of(name)).await;
+            match read.map_err(ObjectError::counting_lost_keys) {
                 Err(error) if error.is_loss() => {
                     damaged.push((name, id));
                     break;

@@ -240,7 +240,7 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns whether the best route to this barrier lacks an object. Missing encryption keys do not count.
+    /// Returns whether the best route to this barrier lacks an object, or the key of one.
     pub(crate) async fn condition(
         &mut self,
         cluster: u64,
@@ -248,8 +248,17 @@ impl<'a> GroupObjects<'a> {
         time: u64,
     ) -> Result<Condition, ObjectError> {
         let (is_broken, cause) = match self.route(cluster, barrier, time, false).await {
-            Ok(_) => (false, self.passed_over().find(|it| it.is_loss()).cloned()),
-            Err(obstacle) => (true, obstacle.into_loss()?),
+            Ok(_) => {
+                let mut causes = self
+                    .passed_over()
+                    .cloned()
+                    .map(ObjectError::counting_lost_keys);
+                (false, causes.find(ObjectError::is_loss))
+            }
+            Err(obstacle) => (
+                true,
+                obstacle.into_loss()?.map(ObjectError::counting_lost_keys),
+            ),
         };
         Ok(
             match cause.as_ref().map_or(is_broken, ObjectError::is_loss) {

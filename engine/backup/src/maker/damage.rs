@@ -248,7 +248,7 @@ async fn restorable_until(
 ) -> Result<u64, ObjectError> {
     match route_avoiding(&shared.store, None, lost).await {
         Ok(route) => Ok(route.time),
-        Err(RouteError::Store(error)) => Err(error),
+        Err(RouteError::Store(error)) if !error.is_of_keys() => Err(error),
         Err(error) => {
             match error.nearest() {
                 Some(time) => Ok(time),

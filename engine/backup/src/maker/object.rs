@@ -69,9 +69,9 @@ impl Object {
         }
     }
 
-    /// Like [`Self::defect`], but an object is also lost if the store refuses it again and again while it serves
-    /// the restore point of the time `witness`. This is not asked of older objects, which a bucket's rules may
-    /// have moved to an archive.
+    /// Like [`Self::defect`], but an object is also lost if its key is lost, or if the store refuses it again and
+    /// again while it serves the restore point of the time `witness`. This is not asked of older objects, whose
+    /// keys may have been destroyed on purpose, or which a bucket's rules may have moved to an archive.
     pub(super) async fn strict_defect(
         self,
         store: &Store,
@@ -81,6 +81,9 @@ impl Object {
         loop {
             let error = match self.read(store).await {
                 Err(error) if self.is_replaceable() && !error.is_permanent() => error,
+                Err(error) if self.is_replaceable() => {
+                    return self.judge(store, Err(error.counting_lost_keys())).await;
+                }
                 outcome => return self.judge(store, outcome).await,
             };
             let ObjectError::Store { name, source } = &error else {

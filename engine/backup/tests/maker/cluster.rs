@@ -33,7 +33,7 @@ use transaction::Ask;
 use zerocopy::IntoBytes;
 
 use crate::commands::{command, execute, restore_pieces, take_snapshot};
-use crate::fake_backup::seal;
+use crate::fake_backup::{seal, with_key};
 use crate::simulated_time::EPOCH;
 
 pub(super) const SECOND: u64 = 1_000_000_000;
@@ -201,7 +201,12 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(groups: u64) -> Self {
-        let runner = Runner::new(Distant::default(), false);
+        Self::with_encryption(groups, false)
+    }
+
+    /// An encrypted cluster needs a key; see [`Self::set_key`].
+    pub(super) fn with_encryption(groups: u64, is_encrypted: bool) -> Self {
+        let runner = Runner::new(Distant::default(), is_encrypted);
         let new_group = |number| {
             let mut ledger = Ledger::new(Limits::default()).unwrap();
             ledger.assign_group(number, groups);
@@ -257,6 +262,12 @@ impl Cluster {
 
     pub(super) fn memory(&mut self) -> &mut Memory {
         self.store().memory.get_or_insert_with(Memory::new)
+    }
+
+    /// Replaces the only key.
+    pub(super) fn set_key(&mut self, name: &str, digits: &str) {
+        let memory = std::mem::take(self.memory());
+        *self.memory() = with_key(memory, name, digits);
     }
 
     pub(super) fn report(&self) -> Report {

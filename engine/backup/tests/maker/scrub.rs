@@ -207,3 +207,17 @@ fn an_object_that_the_store_keeps_refusing_is_reported_and_replaced() {
         assert_eq!(names(&mut cluster, &name::states_of(1)).len(), 2);
     }
 }
+
+#[test]
+fn a_stored_snapshot_whose_key_is_lost_is_replaced() {
+    let mut cluster = Cluster::with_encryption(1, true);
+    cluster.set_key("first", "ab");
+    cluster.settings.thin_every = PERIOD * SECOND;
+    cluster.start_maker();
+    cluster.pass(15, &[0]);
+    assert!(is_restorable(&mut cluster));
+    cluster.set_key("other", "cd");
+    assert!(!is_restorable(&mut cluster));
+    cluster.pass(4 * PERIOD, &[0]);
+    assert!(is_restorable(&mut cluster), "{:?}", cluster.report());
+}
