@@ -10,7 +10,7 @@ use engine::clock::SystemClock;
 use engine::{Account, GroupId, Io, Node, Server, Transfer, TransferFlags};
 
 use crate::cluster::{Cluster, quick_options, small_layout, wait_until};
-use crate::counter::{Counter, STAMP, number};
+use crate::counter::{Counter, READ, STAMP, number};
 
 const MONTH_NS: u64 = 30 * 86_400 * 1_000_000_000;
 
@@ -43,6 +43,8 @@ fn chains_keep_their_order_and_moments_go_on_when_one_group_is_a_month_ahead() {
     let machine = move |group, _| Counter::at_time(ahead * u64::from(group == GroupId(0)));
     let mut cluster = Cluster::new(Io::Threads, small_layout(1, 2, 2), None, machine);
     cluster.start(1);
+    let led = cluster.client().request(GroupId(1), READ, Vec::new());
+    led.expect("group 1 has a leader");
     let closed = cluster.client().request(GroupId(0), STAMP, vec![0; 8]);
     closed.expect("an answer");
     cluster.stop(1);

@@ -78,7 +78,8 @@ impl Fixture {
     /// the flag for the key file, or empty.
     pub(super) fn use_further(&mut self, keys: &str) {
         let flags = format!("--cold @store {keys}");
-        self.start_all(&flags);
+        // The unpacked folders are copies.
+        self.start_all(&format!("{flags} --take-over"));
         self.check();
         let written = self.write_on();
         self.start_all(&flags);

@@ -18,7 +18,7 @@ use net::frame::Kind;
 use net::refusal::Refusal;
 use net::transport::{ConnectionId, Outgoing, PeerChange, Transport};
 use raft::config::Damage;
-use raft::ids::{NodeId, Time};
+use raft::ids::{Index, NodeId, Time};
 use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::state_machine::StateMachine;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -36,6 +36,7 @@ use crate::turn::decide;
 struct Statement {
     record: FoundingRecord,
     is_blank: bool,
+    has_entries: bool,
     /// True if the core is blank, and knows no sign that the cluster was founded before.
     consents: bool,
     /// True if the core consents, and its disk does not replace a lost one.
@@ -45,20 +46,13 @@ struct Statement {
 impl Statement {
     fn encode(&self) -> Outgoing {
         let record = self.record;
-        let flags = [
-            record.is_founder,
-            self.is_blank,
-            self.may_found,
-            self.consents,
-        ];
-        let [is_founder, is_blank, may_found, consents] = flags.map(u8::from);
         let bytes = [
             record.level,
-            is_founder,
-            is_blank,
-            may_found,
-            consents,
-            0,
+            record.is_founder.into(),
+            self.is_blank.into(),
+            self.may_found.into(),
+            self.consents.into(),
+            self.has_entries.into(),
             0,
             0,
         ];
@@ -74,7 +68,15 @@ impl Statement {
     }
 
     fn decode(head: &FetchHead) -> Self {
-        let [level, is_founder, is_blank, may_found, consents, ..] = head.group.to_le_bytes();
+        let [
+            level,
+            is_founder,
+            is_blank,
+            may_found,
+            consents,
+            has_entries,
+            ..,
+        ] = head.group.to_le_bytes();
         let record = FoundingRecord {
             id: head.number,
             level: level.min(LEVEL_MAX),
@@ -84,6 +86,7 @@ impl Statement {
         Self {
             record,
             is_blank: is_blank != 0,
+            has_entries: has_entries != 0,
             consents: consents != 0,
             may_found: may_found != 0,
         }
@@ -92,8 +95,9 @@ impl Statement {
     /// Returns whether two cores are known to belong to different foundings.
     fn is_foreign_to(&self, other: &Self) -> bool {
         // Only a cluster from before the ids has data on nodes that know no id.
-        let is_older =
-            |one: &Self, founded: &Self| !one.is_blank && founded.record.level > LEVEL_MIN;
+        let is_older = |one: &Self, founded: &Self| {
+            !one.is_blank && one.has_entries && founded.record.level > LEVEL_MIN
+        };
         match (self.record.id, other.record.id) {
             _ if is_planted(Mutant::FoundingUnchecked) => false,
             (0, 0) => false,
@@ -142,6 +146,7 @@ fn statement(shared: &SharedState<impl StateMachine>, positions: &PeerPositions)
     Statement {
         record,
         is_blank,
+        has_entries: replicas.iter().any(|one| one.raft.last_index() > Index(0)),
         consents,
         may_found,
     }

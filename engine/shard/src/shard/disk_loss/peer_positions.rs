@@ -279,10 +279,16 @@ impl PeerPositions {
             let mut records = self.running(group);
             self.agrees(group, node) && records.all(|one| one.node != node || !one.is_blank)
         };
+        // A blank disk that replaces a lost one abstains, but has no ledger that a founding could hide.
+        let has_nothing = |node: NodeId| {
+            (self.running(group)).any(|one| one.node == node && one.has_answered && one.is_blank)
+        };
         let mut members = membership.members().iter().map(|member| member.node);
         members.clone().any(is_witness)
             && membership.is_election_quorum(|node| node == own || is_witness(node))
-            || self.is_founder && members.all(agrees)
+            || self.is_founder
+                && membership.is_election_quorum(agrees)
+                && members.all(|node| agrees(node) || has_nothing(node))
     }
 
     /// Returns whether the peers with original logs can repair a copied replica without its help.
