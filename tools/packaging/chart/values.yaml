@@ -12,7 +12,7 @@ replicas: 3
 # Other node numbers for some pods, such as `{ "3": 14 }`. The number of a removed node cannot be used again.
 nodeNumbers: {}
 # Whether pods with empty volumes may found a cluster. They do so only if all volumes are empty, and the store has no
-# history of it. It must be false once nodes have been added, removed or restored.
+# history of it. It must be false once nodes have been added, removed or restored, or `cores` has changed.
 founding: true
 # The cores of each node. Request twice as many processors.
 cores: 1

@@ -77,9 +77,9 @@ impl Fixture {
     /// Starts the cluster with its store, checks it, writes on, restarts it and restores it. `keys` is
     /// the flag for the key file, or empty.
     pub(super) fn use_further(&mut self, keys: &str) {
-        let flags = format!("--cold @store {keys}");
-        // The unpacked folders are copies.
-        self.start_all(&format!("{flags} --take-over"));
+        // The unpacked folders are copies, and still count as such after a kill in their first second.
+        let flags = format!("--cold @store --take-over {keys}");
+        self.start_all(&flags);
         self.check();
         let written = self.write_on();
         self.start_all(&flags);

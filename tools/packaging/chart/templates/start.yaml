@@ -29,15 +29,17 @@ data:
     {{- end }}
     format() { quorate format --data-dir $data --cluster {{ include "quorate.cluster" . }} --node $node "$@"; }
     if [ ! -e $data/quorate.toml ]; then
+      {{- if .Values.founding }}
+      # The node itself finds out whether the cluster exists already, and then gets its data from the others.
+      format --nodes {{ join "," $founders }} --groups {{ int .Values.groups }} --cores {{ .Values.cores }}
+      {{- else }}
       # A node that joins a running cluster with a new volume has lost its disk.
       echo --lost-disk >$flags
       sync $flags ${flags%/*}
       format --join {{ join "," $addresses }} --address $HOSTNAME.{{ .Release.Name }}:4000 {{- if .Values.secrets.nodeTls }} --tls /tmp/tls{{ end }} ||
-        {{- if .Values.founding }}
-        { rm $flags && format --nodes {{ join "," $founders }} --groups {{ int .Values.groups }} --cores {{ .Values.cores }}; } ||
-        {{- end }}
         # A restore may fill this volume next, and its node must not start with that flag.
         { [ -e $data/quorate.toml ] || rm -f $flags; exit 1; }
+      {{- end }}
     fi
     [ -e $flags ] || exec quorate start
     # A pod that cannot start offers no way to correct the file.
