@@ -123,13 +123,15 @@ fn number_of_parameter(field: &Field, text: &str) -> Result<u128, Problem> {
 
 /// Describes the values that a field takes.
 fn expected(field: &Field) -> String {
-    let (low, high) = field.bounds();
     match field.kind {
         FieldKind::Choice(names) => format!("one of {}", names.join(", ")),
         FieldKind::Flags(names) => format!("a list of names out of {}", names.join(", ")),
         FieldKind::Switch(_) => "true or false".to_owned(),
         FieldKind::Object => "an object".to_owned(),
-        _ if !field.is_wide() => format!("a whole number from {low} to {high}, without quotes"),
+        _ if !field.is_wide() => {
+            let (low, high) = field.bounds();
+            format!("a whole number from {low} to {high}, without quotes")
+        }
         kind => {
             let other = match (kind, field.bytes) {
                 (FieldKind::Amount, _) => {

@@ -166,6 +166,11 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
             "{line}: {problem}"
         );
     }
+    let (status, problem) = http.request("POST /v1/transfers", JSON, &with("metadata", json!(1)));
+    assert!(
+        status == 400 && problem.to_string().contains("an object"),
+        "{problem}"
+    );
     let crowded = format!("{{{}\"id\":1}}", "\"a\":0,".repeat(1000));
     let (status, problem) = http.request("POST /v1/transactions", JSON, &crowded);
     assert!(
