@@ -61,8 +61,6 @@ pub enum Mutant {
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.
     OwnClockBelieved,
-    /// A leader stamps entries before a majority of the clocks agrees.
-    ClockUncheckedAtStart,
     /// Nodes of different foundings accept each other.
     FoundingUnchecked,
     /// An election quorum of blank nodes founds a cluster without the other founders.

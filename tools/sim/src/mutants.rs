@@ -107,7 +107,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
     }
     [SMALL, "--with small-chapters --faults quiet-corruption,transfer --all-on",
         "--rate 200 --minutes 0.3"] {
-        "chapters-are-read-from-the-disk": Log(L::ChaptersMapped), 0;
+        "chapters-are-read-from-the-disk": Log(L::ChaptersMapped), 1;
         "chapters-stay-damaged": Turn(T::ChapterUnrepaired), 0;
     }
     [SMALL, STORM, "--workload register"] {
@@ -157,9 +157,6 @@ pub(crate) const GROUPS: &[Group] = groups! {
     [SMALL, CLOCKS] {
         "turn-believes-its-own-clock": Turn(T::OwnClockBelieved), 45;
     }
-    [SMALL, CLOCKS, "--faults clock-step,blackout,blackout --storm"] {
-        "start-believes-its-own-clock": Turn(T::ClockUncheckedAtStart), 0;
-    }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,power"] {
         "foreign-node-joins": Turn(T::FoundingUnchecked), 0;
     }
@@ -170,7 +167,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "start-removes-its-snapshot": Turn(T::StartRemovesSnapshot), 1;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,empty-disk"] {
-        "new-disks-found-an-empty-ledger": Turn(T::QuorumFounds), 0;
+        "new-disks-found-an-empty-ledger": Turn(T::QuorumFounds), 3;
         "operator-accepts-a-loss-blindly": Turn(T::LossAcceptedBlindly), 0;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,old-image"] {

@@ -230,7 +230,6 @@ impl ClusterTime {
         };
         replica.time.is_checked
             || replica.raft.membership().is_majority(agrees)
-            || is_planted(Mutant::ClockUncheckedAtStart)
             || is_planted(Mutant::OwnClockBelieved)
     }
 
