@@ -166,17 +166,14 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
             "{line}: {problem}"
         );
     }
-    let (status, problem) = http.request("POST /v1/transfers", JSON, &with("metadata", json!(1)));
-    assert!(
-        status == 400 && problem.to_string().contains("an object"),
-        "{problem}"
-    );
     let crowded = format!("{{{}\"id\":1}}", "\"a\":0,".repeat(1000));
-    let (status, problem) = http.request("POST /v1/transactions", JSON, &crowded);
-    assert!(
-        status == 400 && problem.to_string().contains("`a`"),
-        "{problem}"
-    );
+    for (line, body, words) in [
+        ("POST /v1/transfers", with("metadata", json!(1)), "object"),
+        ("POST /v1/transactions", crowded, "`a`"),
+    ] {
+        let (status, problem) = http.request(line, JSON, &body);
+        assert!(status == 400 && problem.to_string().contains(words));
+    }
     let (_, results) = http.request("POST /v1/transfers", JSON, &with("flags", Value::Null));
     assert_eq!(results[0]["status"], "created");
 }
