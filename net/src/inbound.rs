@@ -46,19 +46,6 @@ pub struct Inbound {
     is_starved: bool,
 }
 
-/// A receive buffer that is lent out for an asynchronous read, which cannot borrow its [`Inbound`].
-#[derive(Debug)]
-pub struct Lent {
-    buffer: Buffer,
-    space: Range<usize>,
-}
-
-impl AsMut<[u8]> for Lent {
-    fn as_mut(&mut self) -> &mut [u8] {
-        &mut self.buffer[self.space.clone()]
-    }
-}
-
 impl Inbound {
     /// Creates a receiver for frames of `cluster` within `limits`, which takes its buffers from
     /// `pool`.
@@ -92,27 +79,10 @@ impl Inbound {
     ///
     /// After `PoolExhausted`, stop reading, and try again once frames have been dropped.
     pub fn space(&mut self) -> Result<&mut [u8], PoolExhausted> {
-        let space = self.ready_space()?;
+        self.is_starved = true;
+        let space = self.find_space()?;
+        self.is_starved = false;
         Ok(&mut self.buffer.as_mut().expect("made ready above")[space])
-    }
-
-    /// Acts as [`Inbound::space`], but hands over the buffer until [`Inbound::restore`] returns it.
-    pub fn lend(&mut self) -> Result<Lent, PoolExhausted> {
-        let space = self.ready_space()?;
-        Ok(Lent {
-            buffer: self.buffer.take().expect("made ready above"),
-            space,
-        })
-    }
-
-    /// Takes a lent buffer back, with `count` bytes received into it.
-    pub fn restore(&mut self, lent: Lent, count: usize, now: u64) {
-        assert!(
-            self.buffer.is_none(),
-            "a buffer is restored once, to where it came from"
-        );
-        self.buffer = Some(lent.buffer);
-        self.filled(count, now);
     }
 
     /// Reports that `count` bytes were read into the buffer from `space`. `now` is the monotonic
@@ -170,15 +140,6 @@ impl Inbound {
     /// and while the frame waits for a buffer, which is not the sender's fault.
     pub(crate) fn idle_since(&self) -> Option<u64> {
         (self.filled > 0 && !self.is_starved).then_some(self.filled_at)
-    }
-
-    /// Makes the buffer large enough for the current frame, and returns the range that the next
-    /// read may fill.
-    fn ready_space(&mut self) -> Result<Range<usize>, PoolExhausted> {
-        self.is_starved = true;
-        let space = self.find_space()?;
-        self.is_starved = false;
-        Ok(space)
     }
 
     fn find_space(&mut self) -> Result<Range<usize>, PoolExhausted> {

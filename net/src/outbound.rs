@@ -176,14 +176,6 @@ impl Outbound {
             .map_or(&self.gathered[..], |piece| &piece[..])
     }
 
-    /// Acts as [`Outbound::next_chunk`], but returns a shared handle, for an asynchronous write.
-    pub fn lend_chunk(&mut self) -> Option<Bytes> {
-        if self.pieces.is_empty() {
-            self.seal();
-        }
-        self.pieces.front().cloned()
-    }
-
     /// Removes the first `count` bytes from the queue, because they were written.
     pub fn wrote(&mut self, count: usize) {
         assert!(

@@ -285,22 +285,6 @@ fn an_exhausted_pool_stops_reading_and_goes_on_when_frames_are_dropped() {
 }
 
 #[test]
-fn a_lent_buffer_comes_back_with_what_was_read() {
-    let sent = outgoing(10, &[100]);
-    let mut queue = outbound(Codec::None);
-    queue.push(sent.clone()).expect("room");
-    let mut receiver = inbound();
-    while let Some(chunk) = queue.lend_chunk() {
-        let mut lent = receiver.lend().expect("room");
-        lent.as_mut()[..chunk.len()].copy_from_slice(&chunk);
-        receiver.restore(lent, chunk.len(), 5);
-        queue.wrote(chunk.len());
-    }
-    let frame = receiver.next_frame().expect("undamaged").expect("whole");
-    assert_same(&[sent], &[frame]);
-}
-
-#[test]
 fn a_full_queue_is_busy_and_tokens_come_out_when_written() {
     let mut queue = Outbound::new(CLUSTER, FrameLimits::PEER, 1000, 3);
     let frame = |token, len| Outgoing {
