@@ -7,11 +7,13 @@
 //! - Later appends for the same follower wait until the read has finished. The follower would
 //!   reject them if they arrived first, and everything would be sent again.
 
-use raft::ids::{Index, NodeId};
-use raft::message::{Body, Message};
+use raft::ids::{EntryId, Index, NodeId, Term};
+use raft::message::{Append, Body, Message};
 use rustc_hash::FxHashMap;
 
+use crate::group::entry::Entry;
 use crate::limits;
+use crate::peers::packet;
 
 /// One shard's append messages that wait for their entries to be read from the log.
 #[derive(Debug, Default)]
@@ -44,6 +46,36 @@ pub(crate) struct Behind {
     /// earlier append is obsolete.
     pub(crate) is_anew: bool,
     last: Index,
+}
+
+impl Behind {
+    /// Returns the appends without the `entries` that were just sent in `term` for `sent`.
+    ///
+    /// If a read takes longer than the leader waits for an answer, the leader repeats its append, which
+    /// would read the same entries again. The repetition keeps its commit index and its read-index round.
+    pub(crate) fn without_sent(
+        mut self,
+        term: Term,
+        sent: &Append,
+        entries: &[Entry],
+    ) -> Vec<Message> {
+        let mut appends = (self.messages.iter_mut())
+            .filter_map(|message| match &mut message.body {
+                Body::Append(append) if message.term == term => Some(append),
+                _ => None,
+            })
+            .peekable();
+        if appends.peek().is_some_and(|first| first.prev == sent.prev) {
+            for append in appends {
+                let range = append.first()..=append.last;
+                let last = entries.iter().rfind(|entry| range.contains(&entry.index));
+                if let Some(&Entry { index, term, .. }) = last {
+                    *append = packet::split(append, EntryId { index, term }).1;
+                }
+            }
+        }
+        self.messages
+    }
 }
 
 impl CatchUp {

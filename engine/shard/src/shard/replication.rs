@@ -218,7 +218,9 @@ impl Replication {
             term,
             body: Body::Append(back),
         });
-        let next = rest.into_iter().chain(behind.messages);
+        let next = rest
+            .into_iter()
+            .chain(behind.without_sent(term, append, &entries));
         let next = next.map(|message| (waiting.to, waiting.slot, message));
         shared.turn.outbound.splice(..0, next);
     }

@@ -82,7 +82,6 @@ fn catch_up_ns(latency_ns: u64) -> u64 {
 
 /// With the slower disk, reading the entries of one append takes longer than the leader waits for its answer.
 #[test]
-#[ignore = "known fault: a disk that is ten times slower takes 17 times as long"]
 fn a_slow_disk_reads_the_entries_for_a_follower_only_once() {
     let [fast, slow] = [2_000_000, 20_000_000].map(catch_up_ns);
     assert!(
