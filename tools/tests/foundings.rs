@@ -65,8 +65,12 @@ fn a_copy_writes_to_the_originals_store_only_when_it_takes_over() {
     copy(cluster.path("original"), cluster.path("node-1"));
     let objects = |cluster: &Cluster| crate::processes::files_below(&cluster.path("store"));
     let before = objects(&cluster);
-    // The second start finds a folder that looks like an original.
-    for id in [2, 3] {
+    // The second start finds a folder that looks like an original, and the third no record of the copy.
+    for id in [2, 3, 4] {
+        if id == 4 {
+            cluster.stop(&[0]);
+            fs::remove_file(cluster.path("node-1/founding")).expect("it is ours");
+        }
         cluster.start(0, "");
         create_transfers(&mut cluster.client(id), &transfers(id, 1));
         await_trouble(&cluster, "store_fails", "--take-over");

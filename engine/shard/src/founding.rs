@@ -44,6 +44,8 @@ struct State {
     record: FoundingRecord,
     save: Option<SaveFounding>,
     is_saved: bool,
+    /// True if the folder had no record at this start.
+    was_missing: bool,
     /// The reason why the last attempt to save the record has failed.
     unsaved: Option<String>,
     stored_history: StoredHistory,
@@ -86,6 +88,7 @@ impl NodeFounding {
         let state = State {
             record,
             is_saved: found.is_some(),
+            was_missing: found.is_none(),
             save,
             known_store,
             ..State::default()
@@ -181,6 +184,15 @@ impl NodeFounding {
                     record.original_stores = [store, latest, second, oldest];
                 }
             });
+        }
+    }
+
+    /// Records that the folder has entries which were written after its record. If that record is missing,
+    /// it may have said that the cluster is a copy.
+    pub(crate) fn expect_record(&self) {
+        let was_missing = self.state().was_missing;
+        if was_missing {
+            self.note_copy(None);
         }
     }
 

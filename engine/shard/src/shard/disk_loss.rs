@@ -8,6 +8,7 @@ pub(crate) mod peer_positions;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Transport};
 use raft::ids::Time;
+use raft::levels::DIGESTS_LEVEL;
 use raft::state_machine::StateMachine;
 use wal::marks::Trust;
 
@@ -63,6 +64,9 @@ impl DiskLoss {
             if slots.any(|slot| self.comparisons.is_accepting(slot)) {
                 shared.cluster.node_founding.note_copy(None);
             }
+        }
+        if (shared.groups.replicas.iter()).any(|one| one.writes >= DIGESTS_LEVEL) {
+            shared.cluster.node_founding.expect_record();
         }
         self.positions.note_blank(&shared.groups);
         self.founders.apply(shared, io.transport);
