@@ -25,6 +25,7 @@ pub(super) fn advice<'a>(
         let copies = replicas.values().find_map(|replica| replica.copies);
         replicas.len() < copies.map_or(members as usize, usize::from)
     });
+    let has_entries = (groups.values().flat_map(BTreeMap::values)).any(|replica| replica.last > 0);
     let mut survivors: BTreeMap<u32, Vec<&ReplicaStatus>> = BTreeMap::new();
     for (node, replica) in groups.values().filter_map(|all| survivor(all, members)) {
         survivors.entry(node).or_default().push(replica);
@@ -46,9 +47,13 @@ pub(super) fn advice<'a>(
             true => "start the missing nodes, which may have more. If they are lost",
             false => "if the nodes have not repaired each other within a minute",
         };
-        let fix = format!(
-            "{first}, stop node {node} and continue from it: `quorate start --accept-loss {listed}` with its usual flags"
-        );
+        // Continuing from empty logs would replace the ledger by an empty one.
+        let fix = match has_entries {
+            true => format!(
+                "{first}, stop node {node} and continue from it: `quorate start --accept-loss {listed}` with its usual flags"
+            ),
+            false => format!("{first}, restore the backup: `quorate backup restore --help`"),
+        };
         (text, fix)
     };
     survivors.into_iter().map(describe).collect()
@@ -103,6 +108,10 @@ fn the_node_with_the_most_is_named_once_damage_halts_the_group() {
     );
     let (_, fix) = advice(&[("votes", 0, 0), ("votes", 0, 0)]).expect("halted");
     assert!(fix.starts_with("start the missing nodes"), "{fix}");
+    assert!(
+        fix.contains("restore the backup") && !fix.contains("--accept-loss"),
+        "{fix}"
+    );
     assert_eq!(
         advice(&[("votes", 0, 0), ("none", 2, 9), ("none", 2, 9)]),
         None
