@@ -61,6 +61,8 @@ pub enum Mutant {
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.
     OwnClockBelieved,
+    /// A leader stamps entries without waiting for the others' clocks, and compares them only at heartbeats.
+    ClockUncheckedAtStart,
     /// Nodes of different foundings accept each other.
     FoundingUnchecked,
     /// An election quorum of blank nodes founds a cluster without the other founders.

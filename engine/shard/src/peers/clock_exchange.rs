@@ -76,7 +76,7 @@ impl Cluster {
         now: Time,
         wall: u64,
     ) {
-        if !is_planted(Mutant::OwnClockBelieved) {
+        if !is_planted(Mutant::OwnClockBelieved) && !is_planted(Mutant::ClockUncheckedAtStart) {
             (self.time).compare(now, wall, || newest_written(&groups.replicas));
         }
     }

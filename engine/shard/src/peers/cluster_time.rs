@@ -230,6 +230,7 @@ impl ClusterTime {
         };
         replica.time.is_checked
             || replica.raft.membership().is_majority(agrees)
+            || is_planted(Mutant::ClockUncheckedAtStart)
             || is_planted(Mutant::OwnClockBelieved)
     }
 
