@@ -290,6 +290,38 @@ fn a_group_that_has_lost_its_step_of_a_split_or_an_assignment_repeats_it() {
     }
 }
 
+#[test]
+fn two_lost_splits_are_repeated_although_the_group_of_the_first_has_vanished() {
+    let mut cluster = Cluster::of(1).cores(3).started();
+    cluster.remote().await_health();
+    cluster.remote().text("account create 1 2 --ledger 7");
+    cluster.remote().text("account create 3 4 --ledger 8");
+    cluster.stop(&[0]);
+    let lost =
+        ["core-000", "core-001"].map(|core| (cluster.folder_of(0).join(core), cluster.path(core)));
+    lost.iter()
+        .for_each(|(folder, earlier)| copy(folder, earlier));
+    cluster.start(0, "");
+    cluster.remote().await_health();
+    cluster.remote().text("cluster split --ledgers 7");
+    let directory = cluster.remote().json("cluster split --ledgers 8");
+    let kept = Transfer::new(2, 8, 1).between(3, 4).with_amount(5);
+    assert!(results_of(client_of(&cluster).create_transfers(&[kept]))[0].is_created());
+    cluster.stop(&[0]);
+    for (folder, earlier) in lost {
+        std::fs::remove_dir_all(&folder).expect("it is ours");
+        std::fs::rename(earlier, folder).expect("it was copied");
+    }
+    cluster.start(0, "");
+    (cluster.remote()).until("cluster assign", |_, now| *now == directory);
+    let paid = results_of(client_of(&cluster).create_transfers(&[moved_payment(), kept]));
+    assert!(paid[0].is_created());
+    assert_eq!(
+        paid[1].transfer_status(),
+        Some(CreateTransferStatus::Exists)
+    );
+}
+
 /// Returns a stopped cluster of two nodes in which group 0 has lost the split of ledger 7. Its files on
 /// both nodes are copies from before the split. The second node's copy is older than the first node
 /// remembers, so the group halts until the loss is accepted. With `is_child_halted`, the second node has
@@ -365,7 +397,6 @@ fn a_group_that_has_lost_its_split_books_nothing_while_the_new_group_is_halted()
 }
 
 #[test]
-#[ignore = "known fault: in some runs group 0 books the payment"]
 fn a_group_that_has_lost_its_split_books_nothing_after_the_second_accepted_loss() {
     let mut cluster = waiting_for_the_new_group();
     cluster.stop(&[0]);

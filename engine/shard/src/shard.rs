@@ -124,6 +124,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let progress = self.io.wal.poll(now.0);
         let has_failed = progress.failed.is_some() && !is_planted(Mutant::FailureUnnoticed);
         self.shared.turn.activity.has_news = has_failed || progress.completed > 0;
+        if self.shared.turn.awaits_other_cores {
+            let context = &mut self.shared.context(&mut self.io);
+            context.turn.activity.has_news |=
+                self.splits.hear_other_cores(context, own_clock.wall());
+        }
         self.durable(now);
         let began = now;
         let (now, busy) = self.receive(began, clock);
@@ -318,7 +323,8 @@ fn decide_all(
         // Memory is freed only by writing state to chapter files, so waiting is futile if those writes
         // make no progress.
         let is_stuck = is_crowded && !expects_space;
-        if leads && (is_stuck || !shared.cluster.time.may_stamp(replica)) {
+        let may_lack_split = turn.awaits_other_cores || replica.has_write_awaiting_split();
+        if leads && (is_stuck || may_lack_split || !shared.cluster.time.may_stamp(replica)) {
             turn.waiting.forget(&replica.waiting);
             decide::refuse(replica, &mut turn.replies, Status::Busy);
         }

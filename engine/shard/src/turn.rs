@@ -82,7 +82,7 @@ pub struct Turn {
     /// may have become unneeded.
     pub(crate) look_at_log: bool,
     /// True while another core of the node may still load a group that was split off one of this
-    /// core's groups. No loss is accepted meanwhile.
+    /// core's groups. Nothing is proposed and no loss is accepted meanwhile.
     pub(crate) awaits_other_cores: bool,
 }
 

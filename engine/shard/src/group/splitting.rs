@@ -96,6 +96,14 @@ impl<M: StateMachine> Replica<M> {
         self.halted_child().is_some() || self.lacks_split() && !is_step()
     }
 
+    /// Returns whether a write was queued before the replica learned that it lacks a split.
+    #[inline]
+    pub(crate) fn has_write_awaiting_split(&self) -> bool {
+        let mut waiting = self.waiting.iter();
+        (self.lacks_split() || self.halted_child().is_some())
+            && waiting.any(|one| self.awaits_split(one.head.operation, &one.payload))
+    }
+
     /// Remembers which splits the replica has dealt with. Call it before a snapshot replaces its state.
     pub(crate) fn note_splits(&mut self) {
         if self.raft.is_unconfirmed() || self.raft.damage() == Damage::Votes {

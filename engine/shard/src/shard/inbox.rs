@@ -143,7 +143,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 let exchange = &mut self.digest_exchange;
                 return exchange.receive(shared, io.transport, connection, &head, bulk, now);
             }
-            CLOCK => cluster.reply_with_clock(io.transport, connection, &head, clock.own_wall()),
+            CLOCK => {
+                let context = &mut self.shared.context(&mut self.io);
+                (self.splits).reply_with_clock(context, connection, head, clock.own_wall());
+            }
             DISTANCES => cluster.reply_with_distances(setup, io.transport, connection, &head, now),
             ENCRYPTION => {
                 let (groups, metrics) = (&shared.groups, &mut shared.metrics);

@@ -12,8 +12,8 @@
 //!
 //! A node also tells its peers from which groups its new groups were split, and which of them it leads. A
 //! parent group that has lost a split's log entry thus learns of that, and refuses writes until it has repeated
-//! the split. A core takes part in accepting a loss only after it has sent this report, so the report arrives
-//! before the parent's first write.
+//! the split. A core sends this report before it takes part in accepting a loss, and before it tells its clock, which
+//! a restarted leader needs from a majority. So the report arrives before the parent's first write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
@@ -112,6 +112,8 @@ pub(crate) struct Splits<M> {
     sent: FxHashMap<ConnectionId, Report>,
     /// The number of groups that the peer on each connection has reported.
     received: FxHashMap<ConnectionId, u64>,
+    /// The peers' requests for the clock that have not been answered yet.
+    clock_requests: BTreeMap<ConnectionId, FetchHead>,
 }
 
 impl<M: StateMachine> Splits<M> {
@@ -127,6 +129,7 @@ impl<M: StateMachine> Splits<M> {
             report: None,
             sent: FxHashMap::default(),
             received: FxHashMap::default(),
+            clock_requests: BTreeMap::new(),
         }
     }
 
@@ -136,6 +139,42 @@ impl<M: StateMachine> Splits<M> {
         self.note_own_children(&shared.groups, shared.cluster.founding_groups);
         self.node.cores_loaded.fetch_add(1, Ordering::Release);
         shared.turn.awaits_other_cores = true;
+    }
+
+    /// Ends the wait for the node's other cores if all have loaded their replicas, and returns whether it has.
+    pub(super) fn hear_other_cores<I: Interfaces<Machine = M>>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        wall: u64,
+    ) -> bool {
+        if self.node.cores_loaded.load(Ordering::Acquire) < context.setup.cores {
+            return false;
+        }
+        context.turn.awaits_other_cores = false;
+        self.answer_clock_requests(context, wall);
+        self.tell_parents(context.groups);
+        true
+    }
+
+    /// Handles a peer's request for the clock. The reply follows this core's complete report.
+    pub(super) fn reply_with_clock<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        connection: ConnectionId,
+        head: FetchHead,
+        wall: u64,
+    ) {
+        self.clock_requests.insert(connection, head);
+        if !context.turn.awaits_other_cores {
+            self.answer_clock_requests(context, wall);
+        }
+    }
+
+    fn answer_clock_requests<I: Interfaces>(&mut self, context: &mut Context<'_, I>, wall: u64) {
+        self.report(context);
+        for (connection, head) in std::mem::take(&mut self.clock_requests) {
+            (context.cluster).reply_with_clock(&mut context.io.transport, connection, &head, wall);
+        }
     }
 
     /// Returns whether the peer on this connection has been sent what this core knows.
@@ -189,8 +228,6 @@ impl<M: StateMachine> Splits<M> {
             }
             is_empty
         });
-        context.turn.awaits_other_cores =
-            self.node.cores_loaded.load(Ordering::Acquire) < context.setup.cores;
         self.note_own_children(context.groups, context.cluster.founding_groups);
         self.report(context);
         self.tell_parents(context.groups);
@@ -348,6 +385,7 @@ impl<M: StateMachine> Splits<M> {
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.sent.remove(&connection);
         self.received.remove(&connection);
+        self.clock_requests.remove(&connection);
     }
 }
 

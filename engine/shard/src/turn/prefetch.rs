@@ -221,7 +221,7 @@ pub(crate) fn propose_own<M: StateMachine>(
     now: Time,
     time: u64,
 ) -> bool {
-    if replica.halted_child().is_some() {
+    if turn.awaits_other_cores || replica.halted_child().is_some() {
         return false;
     }
     let range = replica.raft.propose(1, body.len() as u64);

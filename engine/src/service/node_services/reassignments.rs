@@ -55,13 +55,20 @@ pub(super) async fn carry_out(calls: Calls, has_store: bool) {
             if let Some(proposed) = proposed {
                 reassign(&calls, &proposed).await;
             } else {
-                // Check one group in each round. The range includes the group after the last known one,
-                // because group 0 may have forgotten that group.
-                let group = 1 + round % published.groups();
+                let group = group_to_check(round, published.groups(), calls.layout().cores);
                 repair(&calls, &published, group, has_store, &mut refused).await;
             }
         }
         calls.pause(EVERY_NS).await;
+    }
+}
+
+/// Returns the group that is compared with group 0 in this round. Besides the known `groups`, that is in
+/// turn each core's next one, because group 0 may have forgotten it, and the groups between may have vanished.
+fn group_to_check(round: u64, groups: u64, cores: u16) -> u64 {
+    match 1 + round % groups {
+        known if known < groups => known,
+        next => next + round / groups % u64::from(cores),
     }
 }
 
