@@ -312,6 +312,15 @@ impl Raft {
         }
     }
 
+    /// Records that an `Append` for `to` still waits for its payloads. The member cannot have answered
+    /// it, so the leader does not take it for lost.
+    pub fn payload_loading(&mut self, to: NodeId) {
+        let leader_state = self.leader_state.as_deref_mut();
+        if let Some(progress) = leader_state.and_then(|leader_state| leader_state.peer(to)) {
+            progress.active = true;
+        }
+    }
+
     /// Resumes replication to `to` after `payload_missing`, because the payloads were loaded or
     /// compacted away.
     pub fn payload_ready(&mut self, to: NodeId) {

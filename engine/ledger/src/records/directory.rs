@@ -305,6 +305,19 @@ impl Directory {
             .is_some_and(|(own, other)| (&own.ledgers, own.to) == (&other.ledgers, other.to))
     }
 
+    /// Returns the next version as `later` has it, if `later` continues this directory. The times in the
+    /// two may differ, because a reassignment that is repeated after a loss gets a new one.
+    #[must_use]
+    pub fn continued_by(&self, later: &Self) -> Option<Self> {
+        let mut pairs = self.reassignments.iter().zip(&later.reassignments);
+        let is_same =
+            pairs.all(|(own, other)| (&own.ledgers, own.to) == (&other.ledgers, other.to));
+        let next = later.reassignments.get(self.reassignments.len());
+        let mut continued = self.clone();
+        continued.push(next.filter(|_| is_same)?.clone()).ok()?;
+        Some(continued)
+    }
+
     /// Returns the last reassignment. There must be one.
     pub(crate) fn last(&self) -> &Reassignment {
         &self.reassignments[self.reassignments.len() - 1]

@@ -7,13 +7,11 @@
 //! - Later appends for the same follower wait until the read has finished. The follower would
 //!   reject them if they arrived first, and everything would be sent again.
 
-use raft::ids::{EntryId, Index, NodeId, Term};
-use raft::message::{Append, Body, Message};
+use raft::ids::{Index, NodeId};
+use raft::message::{Body, Message};
 use rustc_hash::FxHashMap;
 
-use crate::group::entry::Entry;
 use crate::limits;
-use crate::peers::packet;
 
 /// One shard's append messages that wait for their entries to be read from the log.
 #[derive(Debug, Default)]
@@ -48,36 +46,6 @@ pub(crate) struct Behind {
     last: Index,
 }
 
-impl Behind {
-    /// Returns the appends without the `entries` that were just sent in `term` for `sent`.
-    ///
-    /// If a read takes longer than the leader waits for an answer, the leader repeats its append, which
-    /// would read the same entries again. The repetition keeps its commit index and its read-index round.
-    pub(crate) fn without_sent(
-        mut self,
-        term: Term,
-        sent: &Append,
-        entries: &[Entry],
-    ) -> Vec<Message> {
-        let mut appends = (self.messages.iter_mut())
-            .filter_map(|message| match &mut message.body {
-                Body::Append(append) if message.term == term => Some(append),
-                _ => None,
-            })
-            .peekable();
-        if appends.peek().is_some_and(|first| first.prev == sent.prev) {
-            for append in appends {
-                let range = append.first()..=append.last;
-                let last = entries.iter().rfind(|entry| range.contains(&entry.index));
-                if let Some(&Entry { index, term, .. }) = last {
-                    *append = packet::split(append, EntryId { index, term }).1;
-                }
-            }
-        }
-        self.messages
-    }
-}
-
 impl CatchUp {
     /// Queues an append with entries if an earlier append to the same follower waits for a log
     /// read. Otherwise returns the message, which can be sent now.
@@ -107,6 +75,11 @@ impl CatchUp {
     #[must_use]
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.given_back.is_empty()
+    }
+
+    /// Returns the followers and slots with a read in progress.
+    pub(crate) fn loading(&self) -> impl Iterator<Item = (NodeId, u32)> {
+        self.behind.keys().copied()
     }
 
     /// Returns whether another log read may be started.

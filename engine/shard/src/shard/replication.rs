@@ -143,8 +143,12 @@ impl Replication {
     }
 
     /// Notifies the groups whose appends were returned to Raft that they may retry, as far as log
-    /// reads are available.
+    /// reads are available. The groups whose appends are being read must not retry, or a slow disk
+    /// would read everything twice.
     pub(super) fn retry_appends(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
+        for (to, slot) in self.catch_up.loading() {
+            shared.groups[slot].raft.payload_loading(to);
+        }
         for (to, slot) in self.catch_up.may_ask_again() {
             let replica = &mut shared.groups[slot];
             replica.raft.payload_ready(to);
@@ -218,9 +222,7 @@ impl Replication {
             term,
             body: Body::Append(back),
         });
-        let next = rest
-            .into_iter()
-            .chain(behind.without_sent(term, append, &entries));
+        let next = rest.into_iter().chain(behind.messages);
         let next = next.map(|message| (waiting.to, waiting.slot, message));
         shared.turn.outbound.splice(..0, next);
     }

@@ -106,8 +106,8 @@ async fn repair(
     let (all, own) = (read(calls, 0).await?, read(calls, group).await?);
     let is_unpublished = version(&own) > version(&all);
     let next = if is_unpublished {
-        let is_next = all.proposed.is_none() && own.published.at(version(&all)) == all.published;
-        is_next.then(|| own.published.at(version(&all) + 1))?
+        let next = all.published.continued_by(&own.published);
+        next.filter(|_| all.proposed.is_none())?
     } else {
         let mut later = (1..)
             .zip(all.published.reassignments())
