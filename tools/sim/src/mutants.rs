@@ -158,7 +158,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "turn-believes-its-own-clock": Turn(T::OwnClockBelieved), 45;
     }
     [SMALL, CLOCKS, "--faults clock-step,blackout,blackout,blackout --rate 100 --storm"] {
-        "start-believes-its-own-clock": Turn(T::ClockUncheckedAtStart), 0;
+        "start-believes-its-own-clock": Turn(T::ClockUncheckedAtStart), 1;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,power"] {
         "foreign-node-joins": Turn(T::FoundingUnchecked), 0;
