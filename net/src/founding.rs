@@ -18,8 +18,8 @@ pub(crate) const fn compare(own: u64, other: u64) -> Result<(), Refusal> {
 
 /// The founding id that the connections of a client demand of the nodes. Clones share it.
 ///
-/// By default a client learns the id from the first node that it reaches, and nodes of other
-/// foundings refuse it from then on.
+/// By default a client learns the id from the first node that knows a leader, and uses no node of
+/// another founding from then on. A lone node at a reused address thus cannot capture a new client.
 #[derive(Clone, Debug, Default)]
 pub struct ExpectedFounding {
     id: Arc<AtomicU64>,
@@ -38,10 +38,10 @@ impl ExpectedFounding {
         self.id.load(Ordering::Relaxed)
     }
 
-    /// Records the id of a node that has accepted the client.
+    /// Records the id of a node that knows a leader, unless the client has one.
     pub(crate) fn learn(&self, id: u64) {
-        if id != 0 && !self.is_of_node {
-            self.id.store(id, Ordering::Relaxed);
+        if !self.is_of_node {
+            let _ = (self.id).compare_exchange(0, id, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 }

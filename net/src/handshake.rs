@@ -34,6 +34,9 @@ pub const LEVEL_MAX: u8 = 7;
 /// The first format level at which the handshake between nodes compares their founding ids.
 pub(crate) const FOUNDING_LEVEL: u16 = 7;
 
+/// What a client that knows no founding id sends in its place, to ask for the node's.
+pub(crate) const ANY_FOUNDING: u64 = u64::MAX;
+
 /// The lowest format level at which a cluster runs, which every peer must therefore support.
 pub const LEVEL_MIN: u8 = 6;
 
@@ -133,8 +136,8 @@ pub struct Hello {
     pub cluster: u64,
     /// The incarnation of the dialer's process, or 0 for a client.
     pub incarnation: u64,
-    /// The digest of the dialer's layout. A client repeats the value of the last WELCOME from its
-    /// cluster, or sends 0 before the first.
+    /// The digest of the dialer's layout. A client sends the founding id that it expects, or all ones
+    /// if it knows none.
     pub layout_digest: u64,
 }
 
@@ -155,10 +158,10 @@ pub struct Welcome {
     pub cluster: u64,
     /// The incarnation of the acceptor's process.
     pub incarnation: u64,
-    /// The digest of the acceptor's layout. A client gets the founding id instead, if there is one.
+    /// The digest of the acceptor's layout.
     pub layout_digest: u64,
-    /// The founding id that a node shows to a peer, or 0 if it knows none. It is `None` for a client
-    /// and below level 7.
+    /// The founding id of the acceptor, or 0 if it knows none. It is `None` if either side
+    /// does not support level 7.
     pub founding: Option<u64>,
 }
 
@@ -379,12 +382,12 @@ impl Hello {
     }
 
     fn welcome_client(&self, own: &Identity, version: u16) -> Result<Welcome, Refusal> {
-        // A node of level 6 shows clients its layout's digest, which says nothing about the founding.
-        if self.layout_digest != own.layout_digest {
+        if self.layout_digest != ANY_FOUNDING {
             founding::compare(own.founding, self.layout_digest)?;
         }
         Ok(Welcome {
-            layout_digest: own.founding,
+            // A client of version 0.1.3 sends 0, and refuses a longer WELCOME.
+            founding: (self.layout_digest != 0).then_some(own.founding),
             ..own.welcome(version, self.codec)
         })
     }

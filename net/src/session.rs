@@ -7,16 +7,16 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::founding::ExpectedFounding;
+use crate::founding::{self, ExpectedFounding};
 use crate::frame::{Codec, FrameError, Kind, VERSION_MAX};
-use crate::handshake::{CLIENT_VERSION, Hello, Welcome};
+use crate::handshake::{ANY_FOUNDING, CLIENT_VERSION, Hello, Welcome};
 use crate::inbound::Inbound;
 use crate::inspect::InspectHead;
 use crate::limits::{FrameLimits, Limits, MIB};
 use crate::outbound::Outbound;
 use crate::pool::Pool;
 use crate::refusal::Refusal;
-use crate::request::RequestHead;
+use crate::request::{ReplyHead, RequestHead};
 use crate::transport::{Frame, Outgoing, SendError};
 
 /// The reason why a client's session has ended.
@@ -81,7 +81,10 @@ impl Session {
         } = Limits::default();
         let hello = Hello {
             version_max: CLIENT_VERSION,
-            layout_digest: founding.get(),
+            layout_digest: match founding.get() {
+                0 => ANY_FOUNDING,
+                id => id,
+            },
             ..Hello::from_client(cluster, codec)
         };
         let limits = FrameLimits::HANDSHAKE;
@@ -125,10 +128,18 @@ impl Session {
                         FrameLimits::CLIENT,
                         client_queue_bytes_max,
                     );
-                    self.founding.learn(welcome.layout_digest);
                     self.welcome = Some(welcome);
                 }
-                (Kind::REPLY | Kind::REPORT, Some(_)) => return Ok(Some(frame)),
+                (Kind::REPLY | Kind::REPORT, Some(welcome)) => {
+                    let names_leader = || {
+                        frame.kind == Kind::REPLY
+                            && ReplyHead::decode(&frame.head).is_ok_and(|head| head.leader != 0)
+                    };
+                    if self.founding.get() == 0 && names_leader() {
+                        self.founding.learn(welcome.founding.unwrap_or(0));
+                    }
+                    return self.check_founding().map(|()| Some(frame));
+                }
                 (Kind::GOODBYE, _) => {
                     let refusal = Refusal::decode(&frame.head)
                         .map_err(|_| SessionError::WrongKind(frame.kind))?;
@@ -137,7 +148,13 @@ impl Session {
                 (kind, _) => return Err(SessionError::WrongKind(kind)),
             }
         }
-        Ok(None)
+        self.check_founding().map(|()| None)
+    }
+
+    /// Fails if the client has learned another founding on another connection.
+    fn check_founding(&self) -> Result<(), SessionError> {
+        let theirs = self.welcome.and_then(|it| it.founding).unwrap_or(0);
+        founding::compare(self.founding.get(), theirs).map_err(SessionError::ToldOff)
     }
 
     /// Queues a request. The pieces of `bulk` form the payload, and `bulk_crc` is the CRC-32 of
@@ -185,7 +202,7 @@ impl Session {
         bulk: &[Bytes],
         bulk_crc: u32,
     ) -> Result<(), SendError> {
-        if self.welcome.is_none() {
+        if self.welcome.is_none() || self.check_founding().is_err() {
             return Err(SendError::Closed);
         }
         let mut frame = self.outbound.spare().unwrap_or_default();

@@ -285,24 +285,36 @@ fn nodes_of_two_foundings_open_no_connection() {
 }
 
 #[test]
-fn a_client_stays_with_the_founding_that_it_has_reached_first() {
+fn a_client_stays_with_the_first_founding_that_has_a_leader() {
     let (mut world, expected) = (World::new(1, 1), ExpectedFounding::default());
-    let mut connect = |id| {
+    let head = RequestHead::decode(&request_frame(Bytes::new()).head).expect("a request");
+    let mut ask = |id, leader| {
         world.node(1).change_peers(PeerChange::Founded(id));
         let pool = Pool::new(Session::POOL_BYTES);
         let mut session = Session::new(CLUSTER, Codec::None, pool, expected.clone());
-        let mut stream = client(&world, 1);
-        while session.welcome().is_none() {
-            stream.drive(&mut session, &mut Vec::new())?;
+        let (mut stream, mut frames) = (client(&world, 1), Vec::new());
+        while frames.is_empty() {
+            stream.drive(&mut session, &mut frames)?;
             world.step(MILLISECOND);
+            for (_, event) in std::mem::take(&mut world.log) {
+                if let Event::Opened(connection, _) = event {
+                    let mut reply = head.reply(Status::NotLeader);
+                    reply.leader = leader;
+                    let frame = Outgoing::bare(Kind::REPLY, &reply.encode());
+                    world.node(1).send(connection, frame).expect("room");
+                }
+            }
         }
-        Ok(())
+        Ok(session)
     };
-    let refused = Err(SessionError::ToldOff(Refusal::OtherFounding));
-    assert_eq!(
-        [0, 5, 0, 6, 5].map(&mut connect),
-        [Ok(()), Ok(()), Ok(()), refused, Ok(())]
-    );
+    let refusal = SessionError::ToldOff(Refusal::OtherFounding);
+    ask(0, 1).expect("a node without an id");
+    let mut lone = ask(6, 0).expect("a node without a leader");
+    ask(5, 1).expect("the first cluster with a leader");
+    assert_eq!(ask(6, 1).err(), Some(refusal));
+    assert_eq!(lone.request(&head, &[], 0), Err(SendError::Closed));
+    assert_eq!(lone.next_frame().err(), Some(refusal));
+    ask(0, 1).and(ask(5, 0)).expect("both may be its own");
 }
 
 #[test]
