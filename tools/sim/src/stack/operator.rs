@@ -273,7 +273,20 @@ impl Stack {
             complete: BTreeSet::new(),
         };
         self.operator.backups.remove(&cluster);
+        if !world.can_go_back(cluster) {
+            return;
+        }
+        // The new founding keeps the id, so that the clients and the other regions need no restart.
+        let members = world.nodes_of(cluster)[0].members.clone();
+        let records = members
+            .iter()
+            .map(|node| world.nodes[*node].founding.record());
+        let mut record = records.max_by_key(|it| it.id).unwrap_or_default();
+        record.is_founder = record.id != 0;
         self.put_back(world, cluster, backup, "cluster-founded-again");
+        for node in members {
+            world.nodes[node].set_founding(record);
+        }
     }
 
     fn put_back(&mut self, world: &mut World, cluster: usize, backup: Backup, name: &'static str) {
