@@ -79,6 +79,7 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
             _ => &disk::LOG_DAMAGED,
         },
         EngineError::LogFailed { .. } => &disk::DISK_FAILED,
+        EngineError::StateDamaged { .. } => &disk::STATE_DAMAGED,
         EngineError::Panicked { .. } => &internal::INVARIANT_BROKEN,
     };
     let failure = Failure::new(entry, error.to_string(), location);

@@ -218,6 +218,12 @@ impl Ledger {
         Some(self.books.accounts.row(row).to_wire())
     }
 
+    /// Flips one of the 1,024 bits of the account in this row, as a fault of the memory or the disk would.
+    #[cfg(feature = "testing")]
+    pub fn flip_account_bit(&mut self, row: usize, bit: usize) {
+        self.books.accounts.flip(row, bit);
+    }
+
     /// Returns the transfer with this id. A transfer in old history (below the horizon) is found
     /// only through `query_slice`, which can wait for pages to be loaded.
     #[must_use]
@@ -879,6 +885,14 @@ impl StateMachine for Ledger {
             counts.spent,
             self.books.pendings.open_count() as u64,
         ])
+    }
+
+    fn scrub(&mut self, budget: &mut usize) -> bool {
+        self.books.accounts.scrub(budget)
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.books.accounts.is_damaged()
     }
 
     fn due(&self) -> Option<(u64, u8)> {

@@ -2,6 +2,7 @@
 //! copy-on-write snapshots. They know none of the ledger's rules.
 
 pub(crate) mod account_blocks;
+pub(crate) mod account_checksums;
 pub(crate) mod account_state;
 pub(crate) mod buckets;
 pub(crate) mod freezing;

@@ -58,6 +58,11 @@ pub(crate) fn attach_due(machine: &mut impl StateMachine, budget: usize) -> Vec<
     std::iter::from_fn(|| attach_next(machine, budget)).collect()
 }
 
+/// Runs the scrub up to the end of its present pass.
+pub(crate) fn scrub(machine: &mut impl StateMachine) {
+    while !machine.scrub(&mut 4096) {}
+}
+
 /// Writes a whole snapshot in pieces of `budget` bytes.
 pub(crate) fn take_snapshot(machine: &mut impl StateMachine, budget: usize) -> Vec<u8> {
     let mut bytes = Vec::new();

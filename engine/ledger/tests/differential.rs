@@ -21,7 +21,7 @@ use zerocopy::IntoBytes;
 
 use crate::aged::Aged;
 use crate::changes;
-use crate::commands::{command, execute};
+use crate::commands::{command, execute, scrub};
 use crate::credit_limits;
 use crate::periods;
 use crate::script::{World, cases, results};
@@ -456,6 +456,8 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
         done += size;
     }
     check_end(&world);
+    scrub(&mut world.ledger);
+    assert!(!world.ledger.is_damaged() && !world.twin.ledger.is_damaged());
     credit_limits::check_world(&world);
     changes::check_world(&world);
     periods::check_world(&world, |bound| outcome.random.below(bound));

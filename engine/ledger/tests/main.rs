@@ -15,6 +15,7 @@ mod chains;
 mod changes;
 mod closing;
 mod credit_limits;
+mod damage;
 mod differential;
 mod history;
 mod horizon;

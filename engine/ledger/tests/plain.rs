@@ -13,7 +13,7 @@ use rand_core::{Rng, SeedableRng};
 use std::collections::BTreeSet;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::commands::{command, execute, reply_to, take_snapshot};
+use crate::commands::{command, execute, reply_to, scrub, take_snapshot};
 
 fn apply(ledger: &mut Ledger, index: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
     execute(ledger, command(index, index << 20, operation, payload))
@@ -105,6 +105,8 @@ fn transfers_have_the_same_effects_together_as_one_by_one() {
                 replies[0] == replies[1] && together.digest() == alone.digest(),
                 "seed {seed}, entry {index}"
             );
+            scrub(&mut together);
+            assert!(!together.is_damaged(), "seed {seed}, entry {index}");
             let ids = Vec::from_iter(events.iter().map(|one| one.id));
             let lookup = |ledger: &Ledger| reply_to(ledger, LOOKUP_TRANSFERS, ids.as_bytes());
             let (one, other) = (lookup(&together), lookup(&alone));

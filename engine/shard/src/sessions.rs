@@ -659,6 +659,14 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.table.digest(self.inner.digest())
     }
 
+    fn scrub(&mut self, budget: &mut usize) -> bool {
+        self.inner.scrub(budget)
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.inner.is_damaged()
+    }
+
     fn begin_snapshot(&mut self) -> bool {
         self.table.freeze();
         let begun = self.inner.begin_snapshot();

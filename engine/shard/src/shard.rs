@@ -409,8 +409,8 @@ fn apply_all(
 }
 
 fn send_replies(turn: &mut Turn, io: &mut Io<impl Device, impl Transport>) -> Option<()> {
-    if io.archive.has_lost() {
-        // Send no replies, because they may depend on bytes that the disk could not read.
+    if io.archive.has_lost() || turn.replies.damaged.is_some() {
+        // Send no replies, because they may depend on bytes that are lost or damaged.
         return None;
     }
     turn.replies.send(&mut io.transport);

@@ -10,6 +10,7 @@ pub mod restoring;
 pub(crate) mod serve;
 mod serve_entry;
 pub(crate) mod shortages;
+pub(crate) mod state_scrub;
 pub(crate) mod state_upload;
 
 use raft::ids::Time;
@@ -18,6 +19,7 @@ use crate::snapshot::chapter_scrub::ChapterScrub;
 use crate::snapshot::fetch::Fetches;
 use crate::snapshot::maintenance::Maintenance;
 use crate::snapshot::serve::Serves;
+use crate::snapshot::state_scrub::StateScrub;
 use crate::snapshot::state_upload::StateUploads;
 
 /// The state of one shard's work on snapshots and chapters.
@@ -27,6 +29,7 @@ pub(crate) struct Snapshots {
     pub(crate) serves: Serves,
     pub(crate) state_uploads: StateUploads,
     pub(crate) chapter_scrub: ChapterScrub,
+    pub(crate) state_scrub: StateScrub,
     pub(crate) old: old_history::OldHistories,
     /// The time until which the unused files of an interrupted snapshot installation are kept.
     pub(crate) strays_until: Option<Time>,

@@ -260,6 +260,14 @@ pub enum EngineError {
         /// The core's number.
         core: u16,
     },
+    /// A group's state in memory is damaged. A restart rebuilds it from the snapshot and the log.
+    #[error(
+        "the state of group {group} is damaged in this machine's memory or in its files of accounts"
+    )]
+    StateDamaged {
+        /// The group's number.
+        group: u64,
+    },
     /// A core panicked, which is a bug. The other cores were stopped.
     #[error("core {core} panicked: {report}")]
     Panicked {
@@ -271,12 +279,15 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    /// Returns whether the node ended because one of its state files became unreadable. After a
-    /// restart, the node reports the file and fetches it from its peers. Valid only for errors that
+    /// Returns whether the node ended because a state in memory was damaged, or one of its state files
+    /// became unreadable. A restart rebuilds the state, or fetches the file. Valid only for errors that
     /// [`crate::node::Node::wait`] returned.
     #[must_use]
     pub fn is_repaired_by_restart(&self) -> bool {
-        matches!(self, Self::File { action: "read", .. })
+        matches!(
+            self,
+            Self::File { action: "read", .. } | Self::StateDamaged { .. }
+        )
     }
 
     /// Returns the resource that the process lacked, if that is the cause. No file is damaged then.

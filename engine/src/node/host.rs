@@ -149,6 +149,10 @@ impl<M: StateMachine> Turn for Hosted<M> {
         self.shard.has_lost_file()
     }
 
+    fn damaged_group(&self) -> Option<GroupId> {
+        self.shard.damaged_group()
+    }
+
     fn refusal(&self) -> Option<std::io::Error> {
         let peer = self.shard.lacks_keys_of()?;
         Some(std::io::Error::other(KeysError::ClusterEncrypted(peer.0)))

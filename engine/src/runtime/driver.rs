@@ -27,7 +27,7 @@ use std::time::Duration;
 use net::config::TransportConfig;
 use net::tls::stream::Reception;
 use net::transport::Transport;
-use raft::ids::Time;
+use raft::ids::{GroupId, Time};
 pub use shard::shard::NextTurn;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
@@ -64,6 +64,11 @@ pub trait Turn {
         false
     }
 
+    /// Returns the group, if the shard stopped because a group's state in memory is damaged.
+    fn damaged_group(&self) -> Option<GroupId> {
+        None
+    }
+
     /// Returns the reason why the shard stopped, if it stopped because this node is not allowed to
     /// store the cluster's data.
     fn refusal(&self) -> Option<io::Error> {
@@ -82,6 +87,9 @@ fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
     const EIO: i32 = 5;
     if let Some(refusal) = turn.refusal() {
         return EngineError::file("write", format!("core-{core:03}"))(refusal);
+    }
+    if let Some(GroupId(group)) = turn.damaged_group() {
+        return EngineError::StateDamaged { group };
     }
     if turn.has_lost_file() {
         let path = format!("core-{core:03}/archive");

@@ -290,7 +290,7 @@ impl ServerBuilder {
             match result {
                 Err(error) if error.is_repaired_by_restart() && !is_stopped => {
                     log::error!(target: TARGET,
-                        "{error}. The node restarts; `quorate status` names the file, and its peers replace it"
+                        "{error}. The node restarts and rebuilds its state; `quorate status` names any damaged file"
                     )
                 }
                 result => return result,

@@ -95,6 +95,11 @@ entries! {
         explanation: "A start with a new number of cores copies the logs, and then moves the other files by renaming them. \
             That needs level 6, intact logs, free space for a copy of the logs, and a data folder on one file system. \
             The folder is unchanged." }
+    STATE_DAMAGED { code: "E3018", title: "a group's state in memory is damaged", exit: Failed,
+        fix: ["start the node again, and test the machine's memory and the disk of --accounts-dir"],
+        explanation: "An account no longer matches its checksum, or the state machine keeps refusing a chapter that it has \
+            written itself. The node sends no further reply and keeps no snapshot of that state. Its next start rebuilds \
+            the state from the snapshot and the log." }
     KEYS_WRONG { code: "E3050", title: "the keys cannot be used", exit: Usage,
         fix: ["for a key file, create it with quorate keys new, let only its owner read it, and give:  --keys file:<path>",
             "for a key service, write a program as docs/security.md describes, and give:  --keys command:<program>",

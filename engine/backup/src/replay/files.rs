@@ -202,8 +202,8 @@ impl<'a> Files<'a> {
         let next = |piece: &mut _| machine.next_snapshot_piece(PIECE_BYTES_MAX / 2, piece);
         let written = self.write(name, next).await;
         machine.abandon_snapshot();
-        if self.archive.has_lost() {
-            // A failed read of an evicted chapter yields zeros, so the state may be wrong.
+        if self.archive.has_lost() || machine.is_damaged() {
+            // The state may rest on bytes that the disk or the memory has not returned intact.
             return Err(ArchiveError::Missing);
         }
         Ok(written?.1)

@@ -431,12 +431,13 @@ impl TransferCreation<'_> {
                 credit,
             };
             self.books.pendings.open(&reservation, hash);
-            let account = self.books.accounts.row_mut(debit);
+            let mut account = self.books.accounts.row_mut(debit);
             account.debits_pending += amount;
-            close_if(account, flags.has(TransferFlags::CLOSING_DEBIT));
-            let account = self.books.accounts.row_mut(credit);
+            close_if(&mut account, flags.has(TransferFlags::CLOSING_DEBIT));
+            drop(account);
+            let mut account = self.books.accounts.row_mut(credit);
             account.credits_pending += amount;
-            close_if(account, flags.has(TransferFlags::CLOSING_CREDIT));
+            close_if(&mut account, flags.has(TransferFlags::CLOSING_CREDIT));
         } else {
             self.books.accounts.row_mut(debit).debits_posted += amount;
             if !is_planted(Mutant::CreditForgotten) || amount < 990 {

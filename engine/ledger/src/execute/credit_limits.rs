@@ -54,7 +54,7 @@ impl Books {
         if limit.account as usize >= self.accounts.len() || has_limit && limit.change >= rows {
             return Err(malformed);
         }
-        let account = self.accounts.row_mut(AccountRow(limit.account));
+        let mut account = self.accounts.row_mut(AccountRow(limit.account));
         if account.credit_limit != 0 || has_limit && !account.flags.has(LIMITED) {
             return Err(malformed);
         }

@@ -7,6 +7,9 @@
 //! - Rows may live in memory-mapped spill files, which the operating system pages in and out. In
 //!   that case a command first prefetches all rows that it needs, except those on recently used
 //!   pages.
+//! - Every write updates the rows' checksums. A row in a spill file is verified at each access, because
+//!   the kernel may have read it from the disk again. Rows in memory are verified by the scrub, and all
+//!   rows by a snapshot.
 
 use core::ops::Range;
 use std::collections::BTreeSet;
@@ -15,6 +18,7 @@ use raft::state_machine::RestoreError;
 use zerocopy::little_endian::U128;
 
 use crate::memory::account_blocks::AccountBlocks;
+use crate::memory::account_checksums::{AccountChecksums, RowMut};
 use crate::memory::account_state::AccountState;
 use crate::memory::freezing::Freezing;
 use crate::memory::id_index::{IdHasher, IdIndex};
@@ -29,11 +33,22 @@ use crate::tables::cursors::Parked;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AccountRow(pub(crate) u32);
 
+/// The rows for direct writes, each of which the writer must report to the checksums.
+pub(crate) struct Unwatched<'a> {
+    pub(crate) accounts: &'a mut Pages<AccountState>,
+    pub(crate) checksums: &'a mut AccountChecksums,
+}
+
 /// The most ledgers that the table lists.
 const LEDGERS_LISTED: usize = 256;
 
 pub(crate) struct AccountTable {
     rows: Freezing<AccountState>,
+    checksums: AccountChecksums,
+    /// The number of rows that the present pass of the scrub has verified.
+    scrubbed: usize,
+    /// The number of rows that the snapshot in progress has verified.
+    verified: usize,
     rows_max: usize,
     /// The number of rows that open transactions have reserved.
     pub(crate) kept: usize,
@@ -54,6 +69,9 @@ impl AccountTable {
     pub(crate) fn new(rows_max: usize, hasher: IdHasher) -> Self {
         Self {
             rows: Freezing::new(),
+            checksums: AccountChecksums::new(false),
+            scrubbed: 0,
+            verified: 0,
             rows_max,
             kept: 0,
             index: IdIndex::new(rows_max),
@@ -69,6 +87,8 @@ impl AccountTable {
     pub(crate) fn draw_from(&mut self, source: ChunkSource) {
         self.rows.draw_from(source);
         self.touched = Some(Touched::default());
+        self.verify(0..self.len());
+        self.compute_checksums();
     }
 
     /// Returns whether rows may be in spill files, so that an access may have to wait for the disk.
@@ -146,7 +166,7 @@ impl AccountTable {
 
     /// Returns all accounts in order of creation, which is also the order of their timestamps.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &AccountState> {
-        (0..self.rows.len()).map(|row| self.rows.get(row))
+        (0..self.rows.len()).map(|row| self.get(row))
     }
 
     /// Returns a superset of the ledgers that have accounts, or `None` if there are more than
@@ -157,9 +177,17 @@ impl AccountTable {
 
     /// Returns the rows of the accounts that were created within `period`.
     pub(crate) fn range_within(&self, period: Period) -> Range<usize> {
-        let rows = &self.rows;
-        rows.partition_point(|account| account.timestamp < period.first)
-            ..rows.partition_point(|account| account.timestamp <= period.last)
+        self.partition_point(|timestamp| timestamp < period.first)
+            ..self.partition_point(|timestamp| timestamp <= period.last)
+    }
+
+    /// Returns the first row for whose timestamp `before` is false.
+    fn partition_point(&self, before: impl Fn(u64) -> bool) -> usize {
+        let found = self.rows.partition_point(|row| before(row.timestamp));
+        // The rows are sorted, so the result is right if the two rows beside it are intact.
+        self.verify_spilled(found.saturating_sub(1));
+        self.verify_spilled(found);
+        found
     }
 
     /// Returns, in order, the accounts in these rows that may have this ledger and code, each with
@@ -172,29 +200,41 @@ impl AccountTable {
         code: u16,
     ) -> impl Iterator<Item = (usize, &AccountState)> {
         let rows = self.blocks.candidates(rows, ledger, code);
-        rows.map(|row| (row, self.rows.get(row)))
+        rows.map(|row| (row, self.get(row)))
     }
 
     #[inline(always)]
     pub(crate) fn row(&self, row: AccountRow) -> &AccountState {
-        self.rows.get(row.0 as usize)
+        self.get(row.0 as usize)
     }
 
     #[inline(always)]
-    pub(crate) fn row_mut(&mut self, row: AccountRow) -> &mut AccountState {
+    fn get(&self, row: usize) -> &AccountState {
+        self.verify_spilled(row);
+        self.rows.get(row)
+    }
+
+    #[inline(always)]
+    pub(crate) fn row_mut(&mut self, row: AccountRow) -> RowMut<'_> {
         let row = row.0 as usize;
+        self.verify_spilled(row);
         if !self.parked.is_empty() {
             core::hint::cold_path();
             let account = self.rows.get(row);
             self.parked.each(|read| read.account_changes(row, account));
         }
-        self.rows.get_mut(row)
+        self.checksums.follow(row, self.rows.get_mut(row))
     }
 
-    /// Returns the rows for writing, unless a read or a snapshot in progress must see accounts before they change.
+    /// Returns the rows for writing, unless a read or a snapshot in progress must see accounts before they
+    /// change, or each access must be verified.
     #[inline(always)]
-    pub(crate) fn unwatched(&mut self) -> Option<&mut Pages<AccountState>> {
-        self.rows.thawed().filter(|_| self.parked.is_empty())
+    pub(crate) fn unwatched(&mut self) -> Option<Unwatched<'_>> {
+        let is_unwatched = self.parked.is_empty() && !self.is_elsewhere();
+        Some(Unwatched {
+            accounts: self.rows.thawed().filter(|_| is_unwatched)?,
+            checksums: &mut self.checksums,
+        })
     }
 
     #[inline]
@@ -206,7 +246,7 @@ impl AccountTable {
     #[inline]
     pub(crate) fn find_hashed(&self, id: u128, hash: u64) -> Option<AccountRow> {
         self.index
-            .find(hash, |row| self.rows.get(row as usize).id == id)
+            .find(hash, |row| self.get(row as usize).id == id)
             .map(AccountRow)
     }
 
@@ -257,6 +297,7 @@ impl AccountTable {
         self.index.insert(self.hasher.hash(account.id), row);
         self.blocks.add(row as usize, account.ledger, account.code);
         list(&mut self.ledgers, account.ledger);
+        self.checksums.push(row as usize, &account);
         self.rows.push(account);
     }
 
@@ -284,6 +325,7 @@ impl AccountTable {
     /// Removes the accounts for which `keep` is false, which renumbers the others. Paused reads of this
     /// table must begin again.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&AccountState) -> bool) {
+        self.verify(0..self.len());
         (self.index, self.blocks, self.parked) = (
             IdIndex::new(self.rows_max),
             AccountBlocks::default(),
@@ -301,10 +343,12 @@ impl AccountTable {
             }
             is_kept
         });
+        self.compute_checksums();
     }
 
     pub(crate) fn freeze(&mut self) {
         self.rows.freeze();
+        self.verified = 0;
     }
 
     pub(crate) fn thaw(&mut self) {
@@ -317,6 +361,9 @@ impl AccountTable {
         if self.is_elsewhere() {
             self.rows.fetch_frozen(count);
         }
+        // The present rows vouch for their copies, because a write hides no earlier damage.
+        self.verify(self.verified..self.verified + count);
+        self.verified += count;
         self.rows
             .take_frozen(count, |account| take(&account.to_wire()))
     }
@@ -329,11 +376,13 @@ impl AccountTable {
             .expect("a chain takes back only what it added");
         let row = u32::try_from(self.rows.len()).expect("limits keep row numbers in 31 bits");
         self.index.remove(self.hasher.hash(account.id), row);
+        self.checksums.pop(row as usize, &account);
     }
 
     /// Returns the newest account's timestamp, or 0 if the table is empty.
     pub(crate) fn last_timestamp(&self) -> u64 {
-        self.rows.last().map_or(0, |account| account.timestamp)
+        let newest = self.len().checked_sub(1);
+        newest.map_or(0, |row| self.get(row).timestamp)
     }
 
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
@@ -348,7 +397,56 @@ impl AccountTable {
             None => self.rows.bytes(),
             Some(touched) => self.rows.copied_bytes() + touched.bytes(),
         };
-        rows + self.index.bytes() + self.blocks.bytes()
+        rows + self.index.bytes() + self.blocks.bytes() + self.checksums.bytes()
+    }
+
+    /// Implements [`raft::state_machine::StateMachine::scrub`] for the rows in memory and their index.
+    pub(crate) fn scrub(&mut self, budget: &mut usize) -> bool {
+        if self.is_elsewhere() {
+            return true;
+        }
+        let first = self.scrubbed.min(self.len());
+        let end = (self.len()).min(first + budget.div_ceil(size_of::<AccountState>()));
+        self.verify(first..end);
+        for row in first..end {
+            let hash = self.hasher.hash(self.rows.get(row).id);
+            if (self.index.find(hash, |found| found as usize == row)).is_none() {
+                self.checksums.record_damage();
+            }
+        }
+        *budget = budget.saturating_sub((end - first) * size_of::<AccountState>());
+        self.scrubbed = if end == self.len() { 0 } else { end };
+        end == self.len()
+    }
+
+    /// Returns whether a row or the index has ever been found damaged.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.checksums.is_damaged()
+    }
+
+    /// Flips a bit of a row, as a fault of the memory or the disk would.
+    #[cfg(feature = "testing")]
+    pub(crate) fn flip(&mut self, row: usize, bit: usize) {
+        zerocopy::IntoBytes::as_mut_bytes(self.rows.get_mut(row))[bit / 8] ^= 1 << (bit % 8);
+    }
+
+    #[inline(always)]
+    fn verify_spilled(&self, row: usize) {
+        if self.is_elsewhere() {
+            core::hint::cold_path();
+            self.verify(row..row + 1);
+        }
+    }
+
+    fn verify(&self, rows: Range<usize>) {
+        (self.checksums).verify(rows, self.len(), |row| self.rows.get(row));
+    }
+
+    fn compute_checksums(&mut self) {
+        self.checksums.clear(self.is_elsewhere());
+        for row in 0..self.len() {
+            self.checksums.push(row, self.rows.get(row));
+        }
     }
 }
 

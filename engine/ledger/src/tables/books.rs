@@ -217,7 +217,7 @@ impl Books {
         })
     }
 
-    /// Checks that the rows of a tier-0 chapter equal the corresponding rows in memory. Chapters of
+    /// Checks that the rows and balances of a tier-0 chapter equal those in memory. Chapters of
     /// higher tiers always pass.
     pub(crate) fn check_rows(&self, chapter: &Chapter) -> Result<(), RestoreError> {
         let rows = chapter.rows();
@@ -225,8 +225,9 @@ impl Books {
             return Ok(());
         }
         let (mut index, mut wrong) = (0, None);
-        chapter.read(0..rows.len(), |stored| {
-            if *stored != *self.transfers.event(TransferRow::new(rows.start + index)) {
+        chapter.read_whole(0..rows.len(), |stored, balances| {
+            let row = TransferRow::new(rows.start + index);
+            if *stored != *self.transfers.event(row) || balances != self.transfers.balances(row) {
                 wrong.get_or_insert(RestoreError::Malformed(index as u64 * 128));
             }
             index += 1;
@@ -372,12 +373,13 @@ impl Books {
     pub(crate) fn release(&mut self, reservation: &Reservation) {
         let amount = reservation.transfer.amount.get();
         let flags = reservation.transfer.flags();
-        let account = self.accounts.row_mut(reservation.debit);
+        let mut account = self.accounts.row_mut(reservation.debit);
         account.debits_pending -= amount;
         if flags.has(TransferFlags::CLOSING_DEBIT) {
             account.flags = account.flags.without(AccountFlags::CLOSED);
         }
-        let account = self.accounts.row_mut(reservation.credit);
+        drop(account);
+        let mut account = self.accounts.row_mut(reservation.credit);
         account.credits_pending -= amount;
         if flags.has(TransferFlags::CLOSING_CREDIT) {
             account.flags = account.flags.without(AccountFlags::CLOSED);

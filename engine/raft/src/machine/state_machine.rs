@@ -300,6 +300,18 @@ pub trait StateMachine {
     /// Running replicas compare it every few seconds, and less often if it takes over 20 ms.
     fn digest(&self) -> u128;
 
+    /// Verifies about `budget` further bytes of the state in memory that the digest does not read, and
+    /// subtracts them from `budget`. Returns true at the end of a pass, and then begins the next one.
+    fn scrub(&mut self, _budget: &mut usize) -> bool {
+        true
+    }
+
+    /// Returns whether any method has found the state in memory damaged. The node then sends no further
+    /// reply, and restarts from its snapshot and log. It must be as cheap as reading a counter.
+    fn is_damaged(&self) -> bool {
+        false
+    }
+
     /// Returns the latest timestamp in the state, in nanoseconds since the Unix epoch, or 0 if the
     /// state has none. A new leader continues from that time.
     fn time(&self) -> u64 {

@@ -55,6 +55,9 @@ pub(crate) struct Digests {
     /// The applied index at the last round of comparisons.
     pub(crate) seen: Index,
     pub(crate) verdict: Verdict,
+    /// True while the replica doubts its own state. Its samples then match no other replica's, so it
+    /// is rebuilt exactly if a majority agrees without it.
+    pub(crate) is_doubtful: bool,
 }
 
 impl Digests {
@@ -104,6 +107,26 @@ impl Digests {
         self.samples.back()
     }
 
+    /// Returns whether a majority of the voters confirms a snapshot of this replica, because they had
+    /// its digest at its entry, or this replica's digest at a later one. The voters for which
+    /// `is_exempt` is true count without a comparison.
+    pub(crate) fn confirm(
+        &self,
+        snapshot: &Compared,
+        membership: &Membership,
+        is_exempt: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let covers = |sample: &Sample| {
+            sample.after.index > snapshot.after.index
+                || (sample.after, sample.digest) == (snapshot.after, snapshot.digest)
+        };
+        let agrees = |node, sample: &Sample| {
+            covers(sample) && sample.others.contains(&(node, sample.digest))
+        };
+        membership
+            .is_majority(|node| is_exempt(node) || self.samples.iter().any(|it| agrees(node, it)))
+    }
+
     /// Records the digest that the node `from` had after an entry, and judges this replica's. Returns
     /// the latter, if there is a sample.
     pub(crate) fn compare(
@@ -137,7 +160,7 @@ impl Digests {
     }
 }
 
-/// A digest that a peer reports.
+/// A digest that a peer or a snapshot reports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Compared {
     pub(crate) after: EntryId,

@@ -39,6 +39,8 @@ pub struct GroupFiles {
     pub corrupt: Index,
     /// The bytes of entries that were appended to the log since the latest snapshot was begun.
     pub log_bytes: u64,
+    /// The number of times in a row that the state machine has refused a chapter of its own making.
+    pub refusals: u32,
     /// True if the state machine does not support snapshots.
     pub is_plain: bool,
     /// True while a newer state is being fetched. No snapshots or chapters of the present state are

@@ -267,7 +267,8 @@ impl<M: StateMachine> Replica<M> {
     pub(crate) fn sample_digest(&mut self, clock: &impl Clock) {
         let (index, began) = (self.applied, clock.now());
         if let Some(term) = self.raft.term_at(index).filter(|_| index > Index(0)) {
-            let digest = self.machine.digest();
+            let doubt = u128::from(self.digests.is_doubtful) * u128::from(self.raft.id().0);
+            let digest = self.machine.digest() ^ doubt;
             (self.digests).sample(EntryId { term, index }, digest, began, clock.now());
         }
     }

@@ -234,6 +234,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     serves: Serves::new(retention.serve_bytes_per_second, now),
                     state_uploads: StateUploads::default(),
                     chapter_scrub: ChapterScrub::new(scrub_rate, now),
+                    state_scrub: Default::default(),
                     old: OldHistories::new(scrub_rate),
                     strays_until: has_strays.then(|| now.plus(limits::STRAYS_NS)),
                 },

@@ -212,6 +212,8 @@ impl Background {
         self.log_space
             .cover_corruption(context, snapshots, archived_log, now);
         snapshots.scrub_chapters(context, &mut archived_log.offloading, now);
+        let (replicas, replies) = (&mut context.groups.replicas, &mut context.turn.replies);
+        snapshots.state_scrub.advance(replicas, replies, now);
         archived_log.tend(context, now);
         snapshots.tidy_up(context, now);
         snapshots.old.tick(context, &archived_log.offloading, now);

@@ -35,6 +35,13 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.io.archive.has_lost()
     }
 
+    /// Returns a group whose state in memory is damaged. Opening the shard again rebuilds that state
+    /// from the snapshot and the log.
+    #[must_use]
+    pub const fn damaged_group(&self) -> Option<GroupId> {
+        self.shared.turn.replies.damaged
+    }
+
     /// Returns the group's leader, as far as this node knows.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {

@@ -2,11 +2,13 @@
 //! chapter files to the client of the object store.
 //!
 //! ```text
-//! barrier -> snapshot durable -> log stored up to it -> files read in pieces -> snapshot stored
+//! barrier -> snapshot durable -> log stored up to it -> digest confirmed -> files read in pieces -> snapshot stored
 //! ```
 //!
 //! - A snapshot is uploaded only after the log up to its index. So a leader that has checked the
 //!   stored log against its own has also checked the stored snapshots.
+//! - A snapshot is uploaded only after a majority's digests have confirmed it. The state of a replica
+//!   that is about to be outvoted thus never becomes the base of a restore.
 //! - A snapshot leaves out the files of old transfers (old history), and is uploaded only after the
 //!   store has those files.
 //! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.
@@ -19,15 +21,19 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
+use raft::levels::DIGESTS_LEVEL;
 use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, Name};
 
 use crate::context::{Context, Interfaces};
 use crate::group::chapter_list::ChapterList;
+use crate::group::digests::Compared;
 use crate::group::manifest::Manifest;
+use crate::group::replica::Replica;
 use crate::history::offload::Offloading;
 use crate::history::orders::{Event, Order};
 use crate::limits;
+use crate::peers::{Peer, Peers};
 use crate::snapshot::Snapshots;
 
 /// The bit that marks the token of an archive read as belonging to the upload of a snapshot. The
@@ -91,6 +97,22 @@ fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
     manifest.chapters.listed().0 <= stored
 }
 
+/// Returns whether a majority of the voters is known to have had the state in a snapshot. A running
+/// node whose version compares no digests counts as agreeing, so that the backup goes on during an upgrade.
+fn is_confirmed<M>(replica: &Replica<M>, manifest: &Manifest, peers: &Peers) -> bool {
+    let is_older =
+        |peer: &Peer| peer.is_up() && peer.level < DIGESTS_LEVEL && replica.writes < DIGESTS_LEVEL;
+    let is_exempt = |node| {
+        node == replica.raft.id() || peers.of_group(replica.group, node).is_some_and(is_older)
+    };
+    let (after, digest) = (manifest.last, manifest.digest);
+    (replica.digests).confirm(
+        &Compared { after, digest },
+        replica.raft.membership(),
+        is_exempt,
+    )
+}
+
 /// Returns the index of a newer snapshot that was requested while this upload still waits for old
 /// history to reach the store. The newer snapshot is uploaded instead, because an operator may end the
 /// wait by accepting the loss of that history, and the older snapshot would not record that acceptance.
@@ -133,6 +155,7 @@ impl Snapshots {
                     .led
                     .get(&slot)
                     .is_some_and(|led| led.has_passed())
+                && is_confirmed(replica, &upload.manifest, &context.cluster.peers)
             {
                 upload.due = None;
                 let command = Order::StoreState {

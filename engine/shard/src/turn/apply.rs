@@ -133,6 +133,7 @@ pub(crate) fn apply_entries<M: StateMachine>(
             replica.sample_digest(clock);
         }
     }
+    replies.look_for_damage(replica);
     replica.reach(replica.level);
     replica.raft.applied(replica.applied);
     replica.applied < replica.commit

@@ -10,6 +10,7 @@ pub use net::request::Status;
 use net::request::{ReplyHead, RequestHead};
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
 use raft::ids::{GroupId, Index, NodeId, Term, Time};
+use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 
 use crate::group::replica::{Asked, Replica, Stamps};
@@ -32,6 +33,8 @@ pub(crate) struct Replies {
     core: u16,
     /// The counters of answered and refused requests.
     pub counts: ReplyCounts,
+    /// A group whose state in memory is damaged. No reply is sent from then on, and the core stops.
+    pub(crate) damaged: Option<GroupId>,
 }
 
 /// A reply that is held back until its entry has as many copies as the client demands, at as many
@@ -82,6 +85,16 @@ impl Position {
 }
 
 impl Replies {
+    /// Withholds all replies if this replica's state machine has found damage, and returns whether it has.
+    #[inline]
+    pub(crate) fn look_for_damage<M: StateMachine>(&mut self, replica: &Replica<M>) -> bool {
+        let is_damaged = replica.machine.is_damaged();
+        if is_damaged {
+            self.damaged = Some(replica.group);
+        }
+        is_damaged
+    }
+
     /// Creates an empty reply queue for the core with this number.
     #[must_use]
     pub(crate) fn of_core(core: u16) -> Self {
@@ -280,6 +293,9 @@ impl Replies {
     /// Hands all queued replies to the transport, and closes the connections whose send queue is
     /// full.
     pub(crate) fn send<T: Transport>(&mut self, transport: &mut T) {
+        if self.damaged.is_some() {
+            return;
+        }
         let mut queue = std::mem::take(&mut self.queue);
         for (connection, outgoing) in queue.drain(..) {
             if outgoing.kind == Kind::REPLY

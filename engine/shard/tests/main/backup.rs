@@ -120,6 +120,28 @@ fn a_new_leader_stores_the_log_and_the_state_that_its_predecessor_owed() {
 }
 
 #[test]
+fn no_snapshot_is_stored_before_a_majority_has_confirmed_it() {
+    let vault = Vault::default();
+    let mut world = cluster(3, ROOMY, &vault);
+    add_many(&mut world, 0..10, 1_000);
+    world.run_for(3 * SECOND);
+    let leader = world.elect();
+    let absent = leader % 3 + 1;
+    world.kill(absent, Crash::Everything);
+    crate::digests::flip(&world, leader, 1);
+    let index = write_barrier(&mut world, true);
+    world.run_for(10 * SECOND);
+    assert!(world.shard(leader).replicas()[0].files.snapshot_index().0 >= index);
+    assert!(vault.entry(0, index).is_some() && vault.states().is_empty());
+
+    // The third replica decides, and the next leader stores its own snapshot.
+    let wrong = world.shard(leader).replicas()[0].files.snapshot_index().0;
+    world.start(absent);
+    world.run_until(20 * SECOND, "a state", |_| !vault.states().is_empty());
+    assert!(vault.states()[0] > wrong);
+}
+
+#[test]
 fn a_snapshot_outlives_its_replacement_until_it_is_stored_and_the_log_goes_on_meanwhile() {
     let vault = Vault::default();
     let mut world = cluster(1, SMALL, &vault);

@@ -5,14 +5,22 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use net::request::Status;
 use raft::ids::GroupId;
+use raft::state_machine::StateMachine;
+use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
 use crate::accepted_loss::troubles;
+use crate::snapshots::{SMALL, add_many};
+use crate::tally::{ADD, BARRIER, LOOK, Tally};
 use crate::world::{SECOND, World, WorldOptions};
 
-fn flip(world: &World, node: u32, bits: u128) {
+fn machine(world: &World, node: u32) -> &Tally {
     let machine = world.shard(node).machine_of(GroupId(0));
-    machine.expect("it is there").flipped.set(bits);
+    machine.expect("it is there")
+}
+
+pub(crate) fn flip(world: &World, node: u32, bits: u128) {
+    machine(world, node).flipped.set(bits);
 }
 
 fn has_diverged(world: &World, node: u32) -> bool {
@@ -57,7 +65,7 @@ fn an_outvoted_replica_stops_is_set_aside_and_is_rebuilt() {
         while !has_diverged(&world, odd) {
             assert!(world.now() < end, "nobody compares");
             if is_busy {
-                world.request(leader, 0, crate::tally::ADD, b"more", false);
+                world.request(leader, 0, ADD, b"more", false);
             }
             world.run_for(SECOND / 5);
         }
@@ -107,4 +115,82 @@ fn three_different_states_are_all_reported_and_none_is_discarded() {
     (1..=3).for_each(|node| flip(&world, node, node.into()));
     world.run_for(10 * SECOND);
     assert!((1..=3).all(|node| has_diverged(&world, node) && world.payloads(node, 0).len() == 20));
+}
+
+#[test]
+fn the_scrub_reaches_damage_in_an_idle_state_and_a_restart_rebuilds_that_state() {
+    let (mut world, leader) = filled(4);
+    machine(&world, leader).damage_at.set(Some(4 << 20));
+    world.run_until(3 * SECOND, "it stops", |it| !it.is_up(leader));
+    world.start(leader);
+    assert_eq!(world.settle(0).len(), 20);
+}
+
+#[test]
+fn no_reply_and_no_snapshot_comes_from_a_damaged_state() {
+    for operation in [ADD, LOOK, BARRIER] {
+        let mut world = World::with(1, 1, SMALL);
+        world.elect();
+        world.add(0, b"before");
+        machine(&world, 1).damage_at.set(Some(usize::MAX));
+        // The barriers are so large that a snapshot begins, and the log so slow that it ends first.
+        world.disks[0].set_latency_ns(SECOND / 50, SECOND / 40);
+        let payload = crate::snapshots::noise(1, if operation == BARRIER { 40_000 } else { 8 });
+        let id = world.request(1, 0, operation, &payload, false);
+        if operation == BARRIER {
+            world.request(1, 0, operation, &payload, false);
+        }
+        world.run_for(SECOND);
+        assert!(world.stopped[0], "{operation}");
+        assert_eq!(world.status(id), None);
+        assert_eq!(world.files(1, FileKind::Manifest), []);
+        world.start(1);
+        world.run_for(2 * SECOND);
+        assert_eq!(world.settle(0)[0], b"before");
+    }
+}
+
+/// Starts a cluster in which the state machines of these nodes refuse their first chapter.
+fn refusing(nodes: u32, refusers: &[u32]) -> World {
+    let mut world = World::with(nodes, 1, SMALL);
+    world.elect();
+    for node in refusers {
+        machine(&world, *node).refuses_chapters.set(true);
+    }
+    add_many(&mut world, 0..24, 100);
+    world
+}
+
+#[test]
+fn a_replica_that_keeps_refusing_its_chapter_is_rebuilt_from_its_peers() {
+    let mut world = refusing(3, &[2]);
+    world.run_until(10 * SECOND, "it is outvoted", |it| has_diverged(it, 2));
+    world.run_for(15 * SECOND);
+    assert_eq!(troubles(&world, 2), [""; 0]);
+    assert_eq!(
+        (machine(&world, 2).chapters(), world.settle(0).len()),
+        (1, 24)
+    );
+}
+
+#[test]
+fn no_replica_is_discarded_if_all_refuse_their_chapter() {
+    let mut world = refusing(3, &[1, 2, 3]);
+    world.run_for(20 * SECOND);
+    let is_kept = |node| machine(&world, node).refuses_chapters.get();
+    assert!((1..=3).all(|node| has_diverged(&world, node) && is_kept(node)));
+}
+
+#[test]
+fn a_single_node_that_keeps_refusing_its_chapter_replays_its_log_after_a_pause() {
+    let mut world = refusing(1, &[1]);
+    world.run_for(500 * SECOND);
+    assert!(world.is_up(1));
+    world.run_until(200 * SECOND, "it stops", |it| !it.is_up(1));
+    world.start(1);
+    world.run_for(2 * SECOND);
+    assert_eq!(
+        (machine(&world, 1).chapters(), world.settle(0).len()),
+        (1, 24)
+    );
 }

@@ -55,6 +55,12 @@ pub(crate) struct Tally {
     chain: u128,
     /// The bits of the digest that a fault of the memory has flipped.
     pub(crate) flipped: Cell<u128>,
+    /// The bytes that the scrub must verify before it reaches damage, if there is any. Every use of the
+    /// state finds that damage at once.
+    pub(crate) damage_at: Cell<Option<usize>>,
+    has_found_damage: Cell<bool>,
+    /// True if the state is such that the state machine refuses the chapters that it makes.
+    pub(crate) refuses_chapters: Cell<bool>,
     /// The payloads that are not in an attached chapter yet.
     payloads: Vec<Vec<u8>>,
     chapters: Vec<Arc<dyn ChapterBytes>>,
@@ -99,6 +105,10 @@ impl Tally {
             .iter()
             .flat_map(|chapter| chapter_of(chapter.bytes()).expect("checked when it was attached"));
         attached.chain(self.payloads.iter().cloned()).collect()
+    }
+
+    fn use_state(&self) {
+        self.has_found_damage.set(self.damage_at.get().is_some());
     }
 
     /// Encodes the chapter that comes `behind` chapters after the one that is due.
@@ -216,6 +226,7 @@ impl StateMachine for Tally {
             }
             return;
         }
+        self.use_state();
         self.count += 1;
         self.levels.push(self.level);
         let checksum = u128::from(crc32fast::hash(command.payload));
@@ -226,6 +237,7 @@ impl StateMachine for Tally {
     }
 
     fn query(&self, _operation: u8, _payload: &[u8], reply: &mut Vec<u8>) {
+        self.use_state();
         reply.extend_from_slice(&self.count.to_le_bytes());
     }
 
@@ -262,6 +274,19 @@ impl StateMachine for Tally {
         self.chain ^ self.flipped.get()
     }
 
+    fn scrub(&mut self, budget: &mut usize) -> bool {
+        let Some(left) = self.damage_at.get_mut() else {
+            return true;
+        };
+        *left = left.saturating_sub(std::mem::take(budget));
+        *self.has_found_damage.get_mut() |= *left == 0;
+        false
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.has_found_damage.get()
+    }
+
     fn time(&self) -> u64 {
         self.newest
     }
@@ -288,6 +313,7 @@ impl StateMachine for Tally {
     }
 
     fn next_snapshot_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+        self.use_state();
         let snapshot = self.snapshot.as_ref().expect("it was begun");
         let is_last = cut(snapshot, self.drawn, budget, piece);
         self.drawn += piece.len();
@@ -382,7 +408,7 @@ impl StateMachine for Tally {
             return Err(RestoreError::Malformed(0));
         }
         if self.taken.is_none() {
-            if checks && bytes.bytes() != self.due_bytes(0) {
+            if self.refuses_chapters.get() || checks && bytes.bytes() != self.due_bytes(0) {
                 return Err(RestoreError::Malformed(0));
             }
             self.payloads.drain(..self.chapter);

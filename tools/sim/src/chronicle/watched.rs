@@ -321,6 +321,14 @@ impl StateMachine for Watched {
         self.machine.digest()
     }
 
+    fn scrub(&mut self, budget: &mut usize) -> bool {
+        self.machine.kept_mut().is_none_or(|it| it.scrub(budget))
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.machine.kept().is_some_and(StateMachine::is_damaged)
+    }
+
     fn due(&self) -> Option<(u64, u8)> {
         self.machine.kept()?.due()
     }

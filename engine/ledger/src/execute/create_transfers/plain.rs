@@ -16,6 +16,7 @@ use crate::records::account::AccountFlags;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::status::{CreateResult, CreateTransferStatus};
 use crate::records::transfer::Transfer;
+use crate::tables::account_table::Unwatched;
 use crate::tables::digest::Digest;
 use crate::tables::lane::Timestamps;
 
@@ -134,7 +135,10 @@ fn move_amounts(
     ahead: &[Ahead],
     coming: Coming<impl Fn(usize)>,
     times: Timestamps,
-    accounts: &mut Pages<AccountState>,
+    Unwatched {
+        accounts,
+        checksums,
+    }: Unwatched<'_>,
     digest: &mut Digest,
     lines: &mut [[u64; 8]; AHEAD],
 ) -> usize {
@@ -144,7 +148,8 @@ fn move_amounts(
         let Some((debit, credit)) = ahead.rows() else {
             break;
         };
-        let Some((debit, credit)) = accounts.two_mut(debit.0 as usize, credit.0 as usize) else {
+        let (debit_row, credit_row) = (debit.0 as usize, credit.0 as usize);
+        let Some((debit, credit)) = accounts.two_mut(debit_row, credit_row) else {
             break;
         };
         let (amount, ledger) = (event.amount.get() as u64, event.ledger.get());
@@ -165,6 +170,7 @@ fn move_amounts(
         }
         (from[1], to[3]) = (debits, credits);
         (debit.debits_posted, credit.credits_posted) = (debits.into(), credits.into());
+        checksums.post(debit_row, credit_row, amount);
         *line = [
             from[0], from[1], from[2], from[3], to[0], to[1], to[2], to[3],
         ];

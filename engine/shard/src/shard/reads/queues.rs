@@ -458,6 +458,7 @@ impl Reads {
         }
         let began = meter.now();
         let index = read.advance(replica, &mut |cost| meter.spend(cost));
+        serving.replies.look_for_damage(replica);
         replica.request_ns += meter.now().since(began);
         match index {
             None if read.wait(replica).is_for_pages() => {

@@ -16,6 +16,12 @@ use crate::limits;
 use crate::snapshot::Snapshots;
 use crate::snapshot::maintenance::handing_down;
 
+/// The number of refusals of a chapter after which the state from which it is made counts as damaged.
+const REFUSALS_MAX: u32 = 5;
+/// The least nanoseconds that a core runs before it restarts for a refused chapter. A state machine
+/// that refuses it after a replay too must not keep the core's other groups from serving.
+const RESTART_AFTER_NS: u64 = 600_000_000_000;
+
 impl Snapshots {
     /// Handles a snapshot, chapter or manifest that could not be written.
     pub(crate) fn not_made<I: Interfaces>(
@@ -60,6 +66,10 @@ impl Snapshots {
                 chapters,
             } => {
                 replica.machine.abandon_snapshot();
+                if context.turn.replies.look_for_damage(replica) {
+                    // Without a manifest, the next start ignores the file.
+                    return;
+                }
                 context.metrics.maintenance.snapshot_bytes += file.length;
                 let manifest = Manifest {
                     group: replica.group.0,
@@ -117,7 +127,9 @@ impl Snapshots {
             let archive = &mut *context.io.archive;
             self.maintenance
                 .take_back(slot, None, replica, archive, now);
+            count_refusal(context, slot, now);
         } else {
+            (replica.files.refusals, replica.digests.is_doubtful) = (0, false);
             let name = chapter_name(replica.group.0, number);
             replica.files.strays.remove(&name);
             replica.files.chapters.push(file);
@@ -125,6 +137,7 @@ impl Snapshots {
             context.metrics.maintenance.chapters += 1;
             context.metrics.maintenance.chapter_bytes += file.length;
         }
+        let replica = &mut context.groups[slot];
         if replica.machine.due_chapter().is_some() {
             self.maintenance.want_chapter(slot, replica);
         }
@@ -246,5 +259,21 @@ impl Snapshots {
             }
             is_pinned
         });
+    }
+}
+
+/// Counts the refusal of a chapter, and has the replica's state rebuilt if the refusals persist: from its
+/// peers if they can outvote it, and otherwise from its own snapshot and log.
+fn count_refusal<I: Interfaces>(context: &mut Context<'_, I>, slot: u32, now: Time) {
+    let replica = &mut context.groups[slot];
+    replica.files.refusals = replica.files.refusals.saturating_add(1);
+    if replica.files.refusals < REFUSALS_MAX {
+        return;
+    }
+    let own = replica.raft.id();
+    if replica.raft.membership().is_majority(|node| node != own) {
+        replica.digests.is_doubtful = true;
+    } else if now.since(context.metrics.condition.opened_at) >= RESTART_AFTER_NS {
+        context.turn.replies.damaged = Some(replica.group);
     }
 }

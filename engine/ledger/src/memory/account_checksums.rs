@@ -1,0 +1,183 @@
+//! Checksums of the account rows, which find a row that has changed without a write.
+//!
+//! The checksum of a block of rows is the sum of all its 64-bit words, each multiplied by a constant of
+//! its field and by a weight of its row, modulo 2^64.
+//!
+//! - All factors are odd, so damage within one word always shows.
+//! - A write adds only its difference to the checksum. That is cheap, and it never hides earlier damage.
+//! - The checksums are no part of the replicated state, and stay in memory.
+
+use core::cell::Cell;
+use core::mem::offset_of;
+use core::ops::{Deref, DerefMut, Range};
+
+use crate::memory::account_state::AccountState;
+
+/// The rows of a block in memory, as a power of two. The checksums of a million accounts then fit into
+/// the processor's cache.
+const MEMORY_BLOCK_BITS: u32 = 5;
+/// The rows of a block in a spill file, as a power of two. Each access verifies its whole block.
+const SPILLED_BLOCK_BITS: u32 = 1;
+
+/// The constant of each word of a row. They are the powers of one odd number.
+const FACTORS: [u64; 16] = {
+    let (mut factors, mut word) = ([0x9E37_79B9_7F4A_7C15_u64; 16], 1);
+    while word < factors.len() {
+        factors[word] = factors[word - 1].wrapping_mul(factors[0]);
+        word += 1;
+    }
+    factors
+};
+
+type Words = [u64; 16];
+
+pub(crate) struct AccountChecksums {
+    sums: Vec<u64>,
+    block_bits: u32,
+    is_damaged: Cell<bool>,
+}
+
+impl AccountChecksums {
+    /// Returns the checksums of an empty table, whose rows are in memory or in spill files.
+    pub(crate) fn new(is_spilled: bool) -> Self {
+        Self {
+            sums: Vec::new(),
+            block_bits: [MEMORY_BLOCK_BITS, SPILLED_BLOCK_BITS][usize::from(is_spilled)],
+            is_damaged: Cell::new(false),
+        }
+    }
+
+    /// Forgets all rows, but not the damage that was found in them.
+    pub(crate) fn clear(&mut self, is_spilled: bool) {
+        *self = Self {
+            is_damaged: self.is_damaged.clone(),
+            ..Self::new(is_spilled)
+        };
+    }
+
+    /// Includes the table's newest row.
+    pub(crate) fn push(&mut self, row: usize, account: &AccountState) {
+        if row >> self.block_bits == self.sums.len() {
+            self.sums.push(0);
+        }
+        self.add(row, combine(&words(account)));
+    }
+
+    /// Excludes a row that was removed.
+    pub(crate) fn pop(&mut self, row: usize, account: &AccountState) {
+        self.add(row, combine(&words(account)).wrapping_neg());
+    }
+
+    /// Includes an amount that was added to the posted balances of two rows, which still fit into 64 bits.
+    #[inline(always)]
+    pub(crate) fn post(&mut self, debit: usize, credit: usize, amount: u64) {
+        let low = |offset: usize| FACTORS[offset / 8 + usize::from(cfg!(target_endian = "big"))];
+        let debits = low(offset_of!(AccountState, debits_posted));
+        let credits = low(offset_of!(AccountState, credits_posted));
+        self.add(debit, amount.wrapping_mul(debits));
+        self.add(credit, amount.wrapping_mul(credits));
+    }
+
+    /// Lends a row for writing, and includes the changes when the loan ends.
+    #[inline(always)]
+    pub(crate) fn follow<'a>(
+        &'a mut self,
+        row: usize,
+        account: &'a mut AccountState,
+    ) -> RowMut<'a> {
+        RowMut {
+            before: words(account),
+            checksums: self,
+            account,
+            row,
+        }
+    }
+
+    /// Verifies the blocks with these rows of a table that has `len` rows, and records any damage.
+    #[inline(never)]
+    pub(crate) fn verify<'a>(
+        &self,
+        rows: Range<usize>,
+        len: usize,
+        get: impl Fn(usize) -> &'a AccountState,
+    ) {
+        let bits = self.block_bits;
+        for block in rows.start >> bits..rows.end.min(len).div_ceil(1 << bits) {
+            let rows = block << bits..len.min((block + 1) << bits);
+            let terms = rows.map(|row| combine(&words(get(row))).wrapping_mul(weight(row)));
+            if terms.fold(0, u64::wrapping_add) != self.sums[block] {
+                self.record_damage();
+            }
+        }
+    }
+
+    pub(crate) fn record_damage(&self) {
+        self.is_damaged.set(true);
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.get()
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.sums.len() * size_of::<u64>()
+    }
+
+    #[inline(always)]
+    fn add(&mut self, row: usize, difference: u64) {
+        let sum = &mut self.sums[row >> self.block_bits];
+        *sum = sum.wrapping_add(difference.wrapping_mul(weight(row)));
+    }
+}
+
+/// An account row that is being written.
+pub(crate) struct RowMut<'a> {
+    checksums: &'a mut AccountChecksums,
+    account: &'a mut AccountState,
+    row: usize,
+    before: Words,
+}
+
+impl Deref for RowMut<'_> {
+    type Target = AccountState;
+
+    #[inline(always)]
+    fn deref(&self) -> &AccountState {
+        self.account
+    }
+}
+
+impl DerefMut for RowMut<'_> {
+    #[inline(always)]
+    fn deref_mut(&mut self) -> &mut AccountState {
+        self.account
+    }
+}
+
+impl Drop for RowMut<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        // Subtracting word by word lets the compiler leave out the fields that were not written.
+        let after = words(self.account);
+        let differences = core::array::from_fn(|word| after[word].wrapping_sub(self.before[word]));
+        self.checksums.add(self.row, combine(&differences));
+    }
+}
+
+#[inline(always)]
+fn words(account: &AccountState) -> Words {
+    zerocopy::transmute!(*account)
+}
+
+#[inline(always)]
+fn combine(words: &Words) -> u64 {
+    let terms = words.iter().zip(FACTORS);
+    terms.fold(0, |sum, (word, factor)| {
+        sum.wrapping_add(word.wrapping_mul(factor))
+    })
+}
+
+#[inline(always)]
+const fn weight(row: usize) -> u64 {
+    (row as u64) << 1 | 1
+}

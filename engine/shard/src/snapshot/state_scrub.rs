@@ -1,0 +1,42 @@
+//! The scrub of the states in memory, which finds damage in rows that no entry touches.
+
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+
+use crate::group::replica::Replica;
+use crate::turn::reply::Replies;
+
+/// The bytes that a core verifies at one heartbeat, which are 2,048 accounts.
+const HEARTBEAT_BYTES: usize = 256 << 10;
+/// The bytes that the visit of a replica counts for besides its state.
+const VISIT_BYTES: usize = 256;
+/// The least nanoseconds between the beginnings of two passes over a core's replicas.
+const PASS_NS: u64 = 1_000_000_000;
+
+/// One shard's progress in the present pass.
+#[derive(Debug, Default)]
+pub(crate) struct StateScrub {
+    slot: usize,
+    next_pass: Time,
+}
+
+impl StateScrub {
+    /// Has the next state machines verify a part of their states. Call it with every heartbeat.
+    pub(crate) fn advance<M: StateMachine>(
+        &mut self,
+        replicas: &mut [Replica<M>],
+        replies: &mut Replies,
+        now: Time,
+    ) {
+        if self.slot >= replicas.len() && now >= self.next_pass {
+            (self.slot, self.next_pass) = (0, now.plus(PASS_NS));
+        }
+        let mut budget = HEARTBEAT_BYTES;
+        while let Some(replica) = replicas.get_mut(self.slot).filter(|_| budget > 0) {
+            let has_ended = replica.is_void || replica.machine.scrub(&mut budget);
+            replies.look_for_damage(replica);
+            self.slot += usize::from(has_ended);
+            budget = budget.saturating_sub(VISIT_BYTES);
+        }
+    }
+}
