@@ -455,9 +455,7 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
         });
         done += size;
     }
-    check_end(&world);
-    scrub(&mut world.ledger);
-    assert!(!world.ledger.is_damaged() && !world.twin.ledger.is_damaged());
+    check_end(&mut world);
     credit_limits::check_world(&world);
     changes::check_world(&world);
     periods::check_world(&world, |bound| outcome.random.below(bound));
@@ -469,7 +467,9 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
 }
 
 /// Checks the stored transfers, the counts and the balance limits at the end of a run.
-fn check_end(world: &World) {
+fn check_end(world: &mut World) {
+    scrub(&mut world.ledger);
+    assert!(!world.ledger.is_damaged() && !world.twin.ledger.is_damaged());
     for transfer in world.model.transfers() {
         assert_eq!(world.transfer(transfer.id.get()), Some(transfer));
     }

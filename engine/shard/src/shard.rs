@@ -31,7 +31,7 @@ pub(crate) mod status;
 
 use net::transport::Transport;
 use raft::effects::Role;
-use raft::ids::Time;
+use raft::ids::{GroupId, Time};
 use raft::state_machine::StateMachine;
 use wal::{Device, Wal};
 
@@ -76,7 +76,7 @@ pub enum NextTurn {
     /// one.
     Wait(Option<Time>),
     /// The driver must stop the node. Either the log has failed permanently, so that nothing more
-    /// may be acknowledged, or a chapter can no longer be read ([`Shard::has_lost_file`]).
+    /// may be acknowledged, or a part of the state is lost ([`Shard::lost_state`]).
     Stop,
 }
 
@@ -95,6 +95,16 @@ pub struct Shard<D: Device, T, M> {
     pub(crate) sites: Sites,
     pub(crate) shutdown: Shutdown,
     pub(crate) background: Background,
+}
+
+/// A part of the state that a running shard has lost, and that opening it again restores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LostState {
+    /// A chapter (an immutable file of state that is read in place) has become unreadable. The next start
+    /// reports it, and the affected groups recover from their peers.
+    File,
+    /// This group's state in memory is damaged. The next start rebuilds it from the snapshot and the log.
+    Memory(GroupId),
 }
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {

@@ -14,7 +14,7 @@ use shard::founding::NodeFounding;
 use shard::metrics::incident::Incident;
 use shard::recovery::open::{Meanwhile, OpenError};
 use shard::setup::Setup;
-use shard::shard::{NextTurn, NodeSplits, SetAside, Shard};
+use shard::shard::{LostState, NextTurn, NodeSplits, SetAside, Shard};
 use wal::archive::folder::{ArchiveThread, FolderArchive};
 
 use crate::config::clock::{NodeClock, SystemClock};
@@ -145,12 +145,8 @@ impl<M: StateMachine> Turn for Hosted<M> {
         self.shard.has_stirred()
     }
 
-    fn has_lost_file(&mut self) -> bool {
-        self.shard.has_lost_file()
-    }
-
-    fn damaged_group(&self) -> Option<GroupId> {
-        self.shard.damaged_group()
+    fn lost_state(&mut self) -> Option<LostState> {
+        self.shard.lost_state()
     }
 
     fn refusal(&self) -> Option<std::io::Error> {

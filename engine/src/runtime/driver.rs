@@ -28,7 +28,7 @@ use net::config::TransportConfig;
 use net::tls::stream::Reception;
 use net::transport::Transport;
 use raft::ids::{GroupId, Time};
-pub use shard::shard::NextTurn;
+pub use shard::shard::{LostState, NextTurn};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::config::clock::SystemClock;
@@ -58,14 +58,8 @@ pub trait Turn {
         false
     }
 
-    /// Returns whether the shard stopped because one of its archive files became unreadable. A
-    /// restart can repair that.
-    fn has_lost_file(&mut self) -> bool {
-        false
-    }
-
-    /// Returns the group, if the shard stopped because a group's state in memory is damaged.
-    fn damaged_group(&self) -> Option<GroupId> {
+    /// Returns the part of the state whose loss has stopped the shard. A restart can repair that.
+    fn lost_state(&mut self) -> Option<LostState> {
         None
     }
 
@@ -88,14 +82,14 @@ fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
     if let Some(refusal) = turn.refusal() {
         return EngineError::file("write", format!("core-{core:03}"))(refusal);
     }
-    if let Some(GroupId(group)) = turn.damaged_group() {
-        return EngineError::StateDamaged { group };
+    match turn.lost_state() {
+        Some(LostState::Memory(GroupId(group))) => EngineError::StateDamaged { group },
+        Some(LostState::File) => {
+            let path = format!("core-{core:03}/archive");
+            EngineError::file("read", path)(io::Error::from_raw_os_error(EIO))
+        }
+        None => EngineError::LogFailed { core },
     }
-    if turn.has_lost_file() {
-        let path = format!("core-{core:03}/archive");
-        return EngineError::file("read", path)(io::Error::from_raw_os_error(EIO));
-    }
-    EngineError::LogFailed { core }
 }
 
 /// Runs turns until the core should sleep. Returns the time at which it must wake up, or `None` if

@@ -17,7 +17,7 @@ use crate::metrics::notice::Notice;
 use crate::metrics::report::CoreReport;
 use crate::metrics::slow::SlowRequest;
 use crate::shard::status::{ShardView, inspect};
-use crate::shard::{Counts, Shard};
+use crate::shard::{Counts, LostState, Shard};
 use crate::turn::reply::ReplyCounts;
 
 impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
@@ -28,18 +28,10 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.slow.refresh(copy, now);
     }
 
-    /// Returns whether a chapter (an immutable file of state that is read in place) has become
-    /// unreadable. When the shard is opened again, it reports the chapter, and the affected groups
-    /// recover from their peers.
-    pub fn has_lost_file(&mut self) -> bool {
-        self.io.archive.has_lost()
-    }
-
-    /// Returns a group whose state in memory is damaged. Opening the shard again rebuilds that state
-    /// from the snapshot and the log.
-    #[must_use]
-    pub const fn damaged_group(&self) -> Option<GroupId> {
-        self.shared.turn.replies.damaged
+    /// Returns the part of the state that was lost, if the shard has stopped for that reason.
+    pub fn lost_state(&mut self) -> Option<LostState> {
+        let damaged = self.shared.turn.replies.damaged.map(LostState::Memory);
+        damaged.or_else(|| self.io.archive.has_lost().then_some(LostState::File))
     }
 
     /// Returns the group's leader, as far as this node knows.
