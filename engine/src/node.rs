@@ -8,6 +8,7 @@ mod erased;
 mod host;
 pub mod monitor;
 mod plan;
+pub mod protections;
 pub mod security;
 
 use std::net::SocketAddr;
@@ -38,6 +39,7 @@ use crate::runtime::{descriptors, memory};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{Gateway, GatewaySetup};
 use crate::storage::folder::Folder;
+use crate::storage::keys::StoreRecord;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
 
@@ -70,6 +72,7 @@ impl Node {
             cores: None,
             monitor: None,
             cold_keys: None,
+            clear_accounts: None,
             backup: None,
             old_history: Default::default(),
             location: String::new(),
@@ -227,6 +230,7 @@ impl Start<'_> {
         let plan = Plan::new(dir, formatted, cores, node, options, addresses, &security)?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
+        protect(dir, options, &security, self.backup.as_ref())?;
         log_start(&notices, layout, listen, options, dir);
         let gateway = options.tigerbeetle.as_ref();
         let mut report = SecurityReport::new(&security, gateway, &counters);
@@ -308,6 +312,27 @@ fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Look
         .map(|(named, endpoint)| (named, endpoint.clone()))
         .collect();
     Lookup::start(names, notices).map_err(|source| EngineError::Start { core: 0, source })
+}
+
+/// Refuses a start that lacks one of the node's protections, and records those that it has.
+fn protect(
+    dir: &Path,
+    options: &Options,
+    security: &Security,
+    backup: Option<&BackupAge>,
+) -> Result<(), EngineError> {
+    let has_keys = security.keys().is_some();
+    let all = protections::of_node(options, security, has_keys);
+    protections::require(dir, &all)?;
+    protections::remember(dir, &all)?;
+    let cold = options.history.as_ref().and_then(|it| it.cold.as_ref());
+    let record = StoreRecord::of(dir);
+    match (cold, backup) {
+        (Some(cold), _) if !has_keys && cold.keys.is_none() => record.set_clear(),
+        (Some(_), Some(backup)) => backup.set_clear_objects(record.trouble()),
+        _ => {}
+    }
+    Ok(())
 }
 
 fn log_start(

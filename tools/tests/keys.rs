@@ -14,7 +14,7 @@ use std::path::Path;
 use engine::GroupId;
 
 use self::bank::{Bank, CANARY, files};
-use crate::processes::until;
+use crate::processes::{CLUSTER, until};
 use crate::shell::Shell;
 
 const KINDS: [&str; 5] = [
@@ -104,7 +104,7 @@ fn known_values_are_in_no_file_and_everything_is_read_with_a_new_key_alone() {
 }
 
 #[test]
-fn without_keys_they_are_in_all_files_until_the_node_gets_keys() {
+fn without_keys_they_are_in_all_files_and_in_none_once_the_node_is_healthy_with_keys() {
     let mut bank = Bank::new();
     let node = bank.start(None);
     bank.fill();
@@ -117,10 +117,53 @@ fn without_keys_they_are_in_all_files_until_the_node_gets_keys() {
             .all(|kind| found.iter().any(|it| it == kind) || *kind == "/sealed-"),
         "{found:?}"
     );
+    let (cold, check) = (bank.cold(), "keys check --keys file:k");
+    bank.fails(&format!("{check} {cold}"), &["IN CLEAR"]);
+
+    // A copy from before the encryption is only reported, because nothing may destroy it.
+    bank.shell("mkdir -p n/set-aside/1-core-000");
     let node = bank.start(Some("file:k"));
+    until("the node names the copy", || {
+        (bank.status()["beside"]["troubles"].to_string()).contains("1-core-000 is a copy")
+    });
+    bank.fails(
+        &format!("{check} --data-dir n"),
+        &["IN CLEAR n/set-aside/1-core-000"],
+    );
+    drop(node);
+
+    let node = bank.start(Some("file:k"));
+    bank.shell("rm -r n/set-aside");
+    let at = format!("--cluster {CLUSTER} --addresses {}", bank.address());
+    Shell::new(bank.path()).with(&at).await_health();
+    bank.run(&format!("{check} --data-dir n {cold}"));
     bank.check();
     drop(node);
-    assert_eq!(leaks(&bank.path().join("n")), ["/segment-"]);
+    assert_eq!(leaks(bank.path()), [""; 0]);
+    bank.run(&format!("backup verify --keys file:k {cold}"));
+}
+
+#[test]
+fn a_log_that_cannot_be_copied_is_reported_until_a_later_start_encrypts_it() {
+    let bank = Bank::new();
+    let node = bank.start_with(None, "");
+    bank.open_accounts();
+    drop(node);
+    // A moved log counts as complete only after a start has confirmed it.
+    bank.shell("cp -a n moved && rm -r n && mv moved n");
+    let (check, mut is_first) = ("keys check --keys file:k --data-dir n", true);
+    until("a start has encrypted the log", || {
+        let _node = bank.start_with(Some("file:k"), "--take-over");
+        bank.open_accounts();
+        let is_clear = bank.status()["beside"]["troubles"][0]["what"] == "clear_data";
+        assert!(!std::mem::take(&mut is_first) || is_clear);
+        if is_clear {
+            bank.fails(check, &["its encryption is incomplete"]);
+        }
+        !is_clear
+    });
+    bank.run(check);
+    assert_eq!(leaks(bank.path()), [""; 0]);
 }
 
 #[test]
@@ -139,10 +182,6 @@ fn a_folder_of_the_first_release_opens_without_and_with_keys() {
         until("it has the digest that the first release had", || {
             bank.status()["groups"][0]["digest"] == digest.trim()
         });
-        assert_eq!(
-            bank.status()["beside"]["keys"]["clear_records"].as_bool(),
-            keys.map(|_| true)
-        );
     }
     let sealed = "n/core-000/archive/sealed-00000000-00000000000000000001";
     assert!(bank.read(sealed).starts_with(b"QRTCIPH1"));

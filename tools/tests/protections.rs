@@ -34,6 +34,45 @@ fn a_start_without_a_protection_that_the_node_has_had_is_refused() {
 }
 
 #[test]
+fn the_protections_of_a_store_and_of_a_region_are_remembered_by_an_embedded_server_too() {
+    let mut cluster = Cluster::of(1).id(7).formatted();
+    let (shell, folder) = (cluster.local(), cluster.folder_of(0));
+    shell.text("keys new k");
+    shell.text("cert new --domain bank.example --regions de,us --out bank");
+    let region = |name: &str, cluster: u8| {
+        let peering = free_address(1);
+        format!(
+            "[[region]]\nname = '{name}'\ncluster = {cluster}\nledgers = ['{cluster}0..{cluster}9']\npeering = ['{peering}']\n"
+        )
+    };
+    fs::write(
+        cluster.path("bank.toml"),
+        region("de", 7) + &region("us", 8),
+    )
+    .expect("a file");
+    let all = [
+        "--map bank.toml --region-tls bank/region-de",
+        "--cold-keys k",
+        "--cold-retention lock:1",
+    ];
+    let cold = format!("--cold file://{}", cluster.path("store").display());
+    cluster
+        .start(0, &format!("{cold} {}", all.join(" ")))
+        .says("is running");
+    cluster.kill(0);
+    for missing in all {
+        let given = all.join(" ").replace(missing, "");
+        let start = format!("start --data-dir {} {cold} {given}", folder.display());
+        let flag = missing.split(' ').next().expect("a flag");
+        shell.ends(&start, 2, &["E1008", flag]);
+    }
+    let refusal = engine::Server::builder(&folder)
+        .start()
+        .expect_err("it has no map");
+    assert!(refusal.to_string().contains("map-used"), "{refusal}");
+}
+
+#[test]
 fn other_users_cannot_read_a_folder_store_or_an_export() {
     let mut cluster = Cluster::of(1).formatted();
     let (store, lake) = (cluster.path("store"), cluster.path("lake"));

@@ -87,6 +87,9 @@ fn a_region_that_was_started_without_its_map_is_not_split() {
     let mut de = bank.client(0);
     let sent = pays(&mut bank, &mut de, 0, 1, &mut 0);
     bank.check(&sent);
+    for node in 0..bank[1].count() {
+        std::fs::remove_file(bank[1].folder_of(node).join("map-used")).expect("it was written");
+    }
     bank[1].start_all("");
     let line = format!(
         "cluster split --ledgers {} --output json",

@@ -5,9 +5,6 @@
 
 mod files;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
 use wal::cipher::DataKeys;
@@ -46,18 +43,11 @@ fn append(opened: &mut Opened<MemoryDevice>, indexes: &[u64]) {
 
 #[test]
 fn a_log_goes_from_clear_to_one_key_to_the_next_and_each_part_is_read_and_repaired() {
-    let (disk, clear) = (
-        MemoryDisk::new(SEGMENT_BYTES, 1),
-        Arc::<AtomicU64>::default(),
-    );
+    let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
     append(&mut open(&disk, None), &[1]);
-    append(
-        &mut open(&disk, Some(keys(1).accepting_clear(Arc::clone(&clear)))),
-        &[2],
-    );
-    assert_eq!(clear.load(Ordering::Relaxed), 1);
+    append(&mut open(&disk, Some(keys(1).accepting_clear())), &[2]);
     let rotated = LogKeys::new(DataKeys::new(&[2; _], &[[1; _]]), [2; _]);
-    let mut opened = open(&disk, Some(rotated.accepting_clear(clear)));
+    let mut opened = open(&disk, Some(rotated.accepting_clear()));
     append(&mut opened, &[3]);
     assert_eq!(shown(&opened), [1, 2].map(made));
     let image = disk.image();
@@ -187,7 +177,7 @@ fn forgeries(keys: Option<&LogKeys>) -> (usize, usize) {
 fn records_that_are_changed_or_moved_behind_right_checksums_pass_only_without_keys() {
     assert_eq!(forgeries(None), (91, 91));
     assert_eq!(
-        forgeries(Some(&keys(1).accepting_clear(Arc::default()))),
+        forgeries(Some(&keys(1).accepting_clear())),
         (91 + OVERHEAD_BYTES, 0)
     );
 }

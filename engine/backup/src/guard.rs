@@ -46,9 +46,9 @@ impl<S: ObjectStore> SharedStore<S> {
     fn send(&mut self, token: u64, task: Task) -> Result<(), Busy> {
         let (requests, bytes) = match &task {
             Task::NewKey | Task::OpenKey(_) => (0, 0),
-            Task::Create { pieces, .. } | Task::Part { pieces, .. } => {
-                (1, pieces.iter().map(|piece| piece.len() as u64).sum())
-            }
+            Task::Create { pieces, .. }
+            | Task::Replace { pieces, .. }
+            | Task::Part { pieces, .. } => (1, pieces.iter().map(|piece| piece.len() as u64).sum()),
             _ => (1, 0),
         };
         self.objects.submit(token, task)?;
@@ -102,7 +102,7 @@ pub struct Guard<S> {
 /// request does not modify the store.
 const fn lease_of(task: &Task) -> Option<u64> {
     match task {
-        Task::Delete { .. } => Some(DELETE_LEASE_NS),
+        Task::Delete { .. } | Task::Replace { .. } => Some(DELETE_LEASE_NS),
         Task::Create { .. }
         | Task::Begin { .. }
         | Task::Part { .. }
@@ -112,6 +112,7 @@ const fn lease_of(task: &Task) -> Option<u64> {
         Task::Get { .. }
         | Task::Head { .. }
         | Task::List { .. }
+        | Task::ListRemnants { .. }
         | Task::LockOf { .. }
         | Task::NewKey
         | Task::OpenKey(_) => None,

@@ -129,8 +129,7 @@ impl Store {
         self.port.perform(task).await
     }
 
-    /// Returns the port, through which tests run the jobs of the cold tier.
-    #[cfg(feature = "testing")]
+    /// Returns the port, on which the procedures of the cold tier run.
     #[must_use]
     pub const fn port(&self) -> &StorePort {
         &self.port

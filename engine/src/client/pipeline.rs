@@ -15,7 +15,7 @@ use serde_json::Value;
 use transaction::Ask;
 
 use super::leaders::{Attempts, Outcome};
-use super::members::{Placement, placed_progress};
+use super::members::{Placed, Placement, placed_progress};
 use super::search::OVERDUE_NS;
 use super::{ATTEMPT_MIN, Client, left, nanos};
 use crate::config::clock::SystemClock;
@@ -143,10 +143,20 @@ impl Client {
 
     /// Returns the node's site, address, keys and object store, as its core 0 reports them.
     pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
+        Some(self.report_of(node)?.placement)
+    }
+
+    /// Returns the cluster's members, as the node's core 0 knows them.
+    pub(crate) fn members_at(&mut self, node: NodeId) -> Option<Vec<NodeId>> {
+        let members = self.report_of(node)?.progress.nodes.nodes;
+        Some(members.iter().map(|member| NodeId(member.id)).collect())
+    }
+
+    fn report_of(&mut self, node: NodeId) -> Option<Placed> {
         let mut connection = self.take_connection(node, 0, ATTEMPT_MIN).ok()?;
         let reported = placed_progress(&mut connection, None, ATTEMPT_MIN).ok()??;
         self.connections.insert((node, 0), connection);
-        Some(reported.placement)
+        Some(reported)
     }
 
     /// Returns the status of a node's core 0, without its groups.

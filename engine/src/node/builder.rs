@@ -43,6 +43,8 @@ pub struct NodeBuilder {
     pub(super) monitor: Option<Monitor>,
     /// The keys of the object store, once they have been read.
     pub(crate) cold_keys: Option<FileKeeper>,
+    /// The folder into which accounts are paged out, if it is not on an encrypted volume.
+    pub(crate) clear_accounts: Option<PathBuf>,
     /// The age of the backup, which the node's status shows.
     pub(crate) backup: Option<BackupAge>,
     pub(crate) old_history: OldHistoryOptions,
@@ -106,6 +108,16 @@ impl NodeBuilder {
         Ok(self)
     }
 
+    /// Fails if the node has keys, and would page its accounts out in clear.
+    fn check_accounts(&self) -> Result<(), EngineError> {
+        let Some(folder) = self.security.keys().and(self.clear_accounts.as_ref()) else {
+            return Ok(());
+        };
+        let cause =
+            std::io::Error::other("the node has keys, and this is not on a dm-crypt volume");
+        Err(EngineError::file("keep accounts in", folder)(cause))
+    }
+
     /// Opens the folder and starts its cores. `machine` creates a group's empty state machine, into
     /// which the snapshot and the log are then restored. Returns when all cores are running.
     ///
@@ -125,6 +137,7 @@ impl NodeBuilder {
         self,
         machine: &dyn Fn() -> MakeMachine<M>,
     ) -> Result<Node, EngineError> {
+        self.check_accounts()?;
         let node_founding = founding::open(&self.dir, M::name(), self.losses.takes_over)?;
         let all = self.with_cold_keys()?.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
@@ -188,7 +201,6 @@ impl NodeBuilder {
         })?;
         node.expected_store = offload_threads.first().map(OffloadThread::expectation);
         node.expected_founding = node_founding.expected();
-        keys.inspect(|keys| keys.opened());
         Ok(node)
     }
 }

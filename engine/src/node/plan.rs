@@ -15,6 +15,7 @@ use crate::config::error::EngineError;
 use crate::config::{Layout, Options};
 use crate::network::addresses::Addresses;
 use crate::node::NodeBuilder;
+use crate::node::protections;
 use crate::node::security::Security;
 use crate::runtime::{cpus, driver};
 use crate::service::gateway::GatewaySecurity;
@@ -112,6 +113,8 @@ impl NodeBuilder {
         )?;
         let layout = plan.layout;
         security.check_certificate(dir, &layout, node)?;
+        let has_keys = provider.is_some() || security.keys().is_some();
+        protections::require(dir, &protections::of_node(options, security, has_keys))?;
         match provider {
             None => FolderKeys::check(security.keys(), dir)?,
             Some(mut provider) => {

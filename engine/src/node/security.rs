@@ -46,7 +46,9 @@ pub struct Security {
     region: Option<Region>,
     keys: Option<FolderKeys>,
     pub(super) stores_clear: bool,
-    gateway_users: Option<LocalUsers>,
+    pub(super) gateway_users: Option<LocalUsers>,
+    /// True if the gateway exists only for this process, so that its users are no choice of the operator.
+    pub(super) is_gateway_private: bool,
 }
 
 impl Security {
@@ -83,6 +85,14 @@ impl Security {
     pub fn with_gateway_users(mut self, users: LocalUsers) -> Self {
         self.gateway_users = Some(users);
         self
+    }
+
+    /// The gateway serves only this process's own user and root, as a means of the HTTP API. Unlike
+    /// [`Self::with_gateway_users`], the data folder does not remember this.
+    #[must_use]
+    pub fn with_private_gateway(mut self) -> Self {
+        self.is_gateway_private = true;
+        self.with_gateway_users(LocalUsers::new(&[]))
     }
 
     /// Makes the node part of a region, so that payments of its clients may reach other regions.
@@ -350,6 +360,8 @@ impl SecurityReport {
                 or say --trust-network";
             found.push(Trouble::warning(kinds::OPEN_PORT, text, fix));
         }
+        found.extend(self.security.keys.iter().flat_map(FolderKeys::troubles));
+        found.extend(self.backup.as_ref().and_then(BackupAge::clear_objects));
         if let Some(region) = &self.security.region {
             of_certificate(region.tls(), "its region's certificate", &mut found);
             found.extend(region.troubles());

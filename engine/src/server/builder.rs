@@ -26,7 +26,7 @@ use crate::server::{Server, ServerStopper};
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::{Gateway, with_sessions};
 use crate::service::region::peering_port::PeeringPort;
-use crate::service::restore_points::{FinalRestorePoint, Periods, RestorePoints};
+use crate::service::restore_points::{FinalRestorePoint, Periods, RestorePoints, encrypting};
 use crate::service::{node_services, spill};
 use crate::storage::folder::{Folder, FormatOptions};
 use crate::storage::keys::{KeysError, Provider};
@@ -144,6 +144,7 @@ impl ServerBuilder {
     /// Returns the file system's error if such a file cannot be created there.
     pub fn accounts_in(mut self, folder: &Path) -> io::Result<Self> {
         self.memory.accounts = Some(spill::source(folder)?);
+        self.node.clear_accounts = (!spill::is_on_encrypted_volume(folder)).then(|| folder.into());
         Ok(self)
     }
 
@@ -324,6 +325,7 @@ impl ServerBuilder {
                 accounts,
             };
             services.push(rebuilding.start().map_err(failed)?);
+            services.extend(encrypting::start(restore_points, &self.node.dir).map_err(failed)?);
         }
         if let Some(region) = region {
             let port = PeeringPort::open(region, layout, id, founding.clone(), tls.clone())?;

@@ -6,6 +6,7 @@
 //! its own.
 
 mod comparison;
+pub(crate) mod encrypting;
 mod last;
 
 use std::cell::RefCell;

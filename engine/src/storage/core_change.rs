@@ -19,11 +19,13 @@ use shard::recovery::core_change::CoreChange;
 use wal::archive::Name;
 use wal::archive::folder::OFFERED;
 use wal::device::file::FileDevice;
+use wal::{DeviceError, WalError};
 
 use crate::config::CORES_MAX;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::files::sync_dir;
+use crate::runtime::core::patiently;
 use crate::storage::folder::{ARCHIVE, Folder, core_dir};
 use crate::storage::keys::FolderKeys;
 use crate::storage::{log, uploads};
@@ -34,7 +36,7 @@ pub const CHANGE_CORES: &str = "change the cores of";
 /// The subfolders of a core's file archive. `OLD` holds the files of old transfers, and `SET_ASIDE` the
 /// unused files that are kept for the operator.
 const OLD: &str = "old";
-const SET_ASIDE: &str = "set-aside";
+pub(super) const SET_ASIDE: &str = "set-aside";
 /// The empty file with which renaming is tried.
 const TRIAL: &str = "trial.partial";
 
@@ -67,7 +69,7 @@ pub(crate) fn change(
     }
     ::log::info!(target: TARGET, "changes from {from} to {cores} cores, and copies its logs for that");
     let new = new_folder(dir, cores);
-    let copied = check_renaming(&folder, &new).and_then(|()| copy_logs(&folder, &new, cores, keys));
+    let copied = check_renaming(&folder, &new).and_then(|()| copy_into(&folder, &new, cores, keys));
     if let Err(error) = copied {
         // If this removal fails, the next start removes the rest.
         let _ = fs::remove_dir_all(&new);
@@ -129,36 +131,55 @@ fn check_renaming(folder: &Folder, new: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn copy_logs(folder: &Folder, new: &Path, cores: u16, keys: Option<&FolderKeys>) -> io::Result<()> {
-    let (layout, node) = (folder.layout(), folder.node());
-    for core in 0..cores {
-        fs::create_dir_all(core_dir(new, core).join(ARCHIVE))?;
+fn copy_into(folder: &Folder, new: &Path, cores: u16, keys: Option<&FolderKeys>) -> io::Result<()> {
+    let targets = Vec::from_iter((0..cores).map(|core| core_dir(new, core)));
+    for target in &targets {
+        fs::create_dir_all(target.join(ARCHIVE))?;
     }
-    let open = |parent: &Path, core| {
-        // A new log may exceed the node's limit. The core truncates it before it accepts writes.
-        let options = log::options(layout, node, core, u64::MAX, 0);
-        let keys = keys.map(FolderKeys::of_log).transpose();
-        let keys = keys.map_err(|_| wal::WalError::KEY_MISSING)?;
-        let device = FileDevice::open(&core_dir(parent, core), layout.segment_bytes, 1, None)?;
-        Ok((device.with_keys(keys), options))
-    };
+    copy_logs(folder, &targets, keys)?;
+    sync(new)
+}
+
+/// Opens the log at `path` as that of this core of a stopped node.
+pub(super) fn open_log(
+    folder: &Folder,
+    path: &Path,
+    core: u16,
+    keys: Option<&FolderKeys>,
+) -> Result<(FileDevice, wal::Options), WalError> {
+    // A new log may exceed the node's limit. The core truncates it before it accepts writes.
+    let options = log::options(folder.layout(), folder.node(), core, u64::MAX, 0);
+    let keys = keys.map(FolderKeys::of_log).transpose();
+    let keys = keys.map_err(|_| WalError::KEY_MISSING)?;
+    let open = || FileDevice::open(path, folder.layout().segment_bytes, 1, None);
+    // The io_uring of a killed process holds the log's lock for a moment longer.
+    let device = patiently(open, |error| *error == DeviceError::Locked)?;
+    Ok((device.with_keys(keys), options))
+}
+
+/// Copies the logs durably into new ones, each in a folder of `targets`.
+pub(super) fn copy_logs(
+    folder: &Folder,
+    targets: &[PathBuf],
+    keys: Option<&FolderKeys>,
+) -> io::Result<()> {
+    let (layout, node) = (folder.layout(), folder.node());
     let change = CoreChange {
         node,
         groups: layout.groups,
         from: layout.cores,
-        to: cores,
+        to: targets.len() as u16,
     };
-    let (old, created) = (&mut |core| open(folder.dir(), core), &mut |core| {
-        open(new, core)
-    });
+    let old = &mut |core| open_log(folder, &core_dir(folder.dir(), core), core, keys);
+    let created = &mut |core| open_log(folder, &targets[usize::from(core)], core, keys);
     (change.copy_logs(old, created, SystemClock.wall())).map_err(io::Error::other)?;
-    for core in (0..cores).map(|core| core_dir(new, core)) {
+    for target in targets {
         // Sync every file, including the watermarks (the record of how far the log was durable), for
         // which the log itself never waits.
-        entries(&core)?.iter().try_for_each(|path| sync(path))?;
-        sync(&core)?;
+        entries(target)?.iter().try_for_each(|path| sync(path))?;
+        sync(target)?;
     }
-    sync(new)
+    Ok(())
 }
 
 /// Takes the remaining steps of a change to this number of cores, if there are any.
@@ -239,7 +260,7 @@ fn group_of(path: &Path, subfolder: &str) -> Option<u64> {
 }
 
 /// Returns whether a file belongs to the log, is unfinished, or is the list of verified chapters.
-fn is_replaced(path: &Path) -> bool {
+pub(super) fn is_replaced(path: &Path) -> bool {
     let name = path
         .file_name()
         .and_then(|name| name.to_str())
@@ -251,18 +272,18 @@ fn is_replaced(path: &Path) -> bool {
 }
 
 /// Lists a folder, which may be missing.
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed?.map(|entry| Ok(entry?.path())).collect(),
     }
 }
 
-fn move_into(folder: &Path, path: &Path) -> io::Result<()> {
+pub(super) fn move_into(folder: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     fs::rename(path, folder.join(path.file_name().unwrap_or_default()))
 }
 
-fn sync(path: &Path) -> io::Result<()> {
+pub(super) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }

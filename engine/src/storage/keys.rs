@@ -12,17 +12,19 @@ mod comparison;
 mod core_dumps;
 mod error;
 mod keyring_files;
+mod logs;
 mod provider;
 mod restoring;
+mod store_record;
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use wal::archive::encrypting;
-use wal::archive::folder::OFFERED;
+use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
+use wal::archive::folder::{OFFERED, UNFINISHED};
+use wal::archive::{Name, encrypting};
 use wal::cipher::DataKeys;
 use wal::cipher::file::EncryptedFile;
 use wal::cipher::keyring::{Keyring, Stage};
@@ -35,8 +37,11 @@ use self::keyring_files::KeyringFiles;
 pub use self::keyring_files::damaged_keyrings;
 pub use self::provider::Provider;
 pub(crate) use self::provider::read_cold_keys;
+pub(crate) use self::store_record::StoreRecord;
 use crate::config::error::EngineError;
+use crate::storage::core_change::{SET_ASIDE, entries};
 use crate::storage::folder::{self, Folder};
+use crate::storage::known_store::KnownStore;
 use crate::storage::set_aside;
 
 /// The open keys of one data folder, for [`crate::security::Security::with_keys`].
@@ -45,13 +50,16 @@ pub struct FolderKeys {
     dir: PathBuf,
     provider: Provider,
     keyring: Keyring,
-    /// The number of unencrypted records that the logs contained when they were opened.
-    clear_records: Arc<AtomicU64>,
+    /// The reason why the logs could not be encrypted at this start.
+    logs_obstacle: Option<String>,
+    /// The copies in `set-aside` that were made before the encryption.
+    clear_copies: Vec<PathBuf>,
 }
 
 impl FolderKeys {
     /// Opens the keys of a folder whose node is not running. The first call creates the keys and
-    /// encrypts the folder's files, which cannot be undone.
+    /// encrypts the folder's files and logs, which cannot be undone. Logs that cannot be copied yet, for
+    /// example because they are damaged, are left to a later call, and the node reports that.
     ///
     /// # Errors
     /// Fails if the keys or the folder cannot be used. If [`KeysError::is_passing`] is true, the
@@ -76,10 +84,24 @@ impl FolderKeys {
             for core in 0..folder.layout().cores {
                 encrypt_archive(&folder.archive_dir(core), &keyring.keys())?;
             }
+            set_aside::remove_partial_copies(dir).map_err(EngineError::file("tidy", dir))?;
+            if KnownStore::last_number(dir) != 0 {
+                StoreRecord::of(dir).set_clear();
+            }
             keyring.reach(Stage::ClearRecords);
             files.write(&keyring)?;
         }
-        Self::with_keyring(dir, provider, keyring)
+        let mut keys = Self::with_keyring(dir, provider, keyring)?;
+        if keys.has_clear_records() {
+            keys.logs_obstacle = logs::encrypt(&folder, &keys)?;
+            if keys.logs_obstacle.is_none() {
+                keys.keyring.reach(Stage::Encrypted);
+                files.write(&keys.keyring)?;
+            }
+        }
+        // `set-aside` may be a link to a disk that is not mounted, which must not prevent a start.
+        keys.clear_copies = clear_copies(dir, &mut keys.provider).unwrap_or_default();
+        Ok(keys)
     }
 
     fn with_keyring(dir: &Path, provider: Provider, keyring: Keyring) -> Result<Self, KeysError> {
@@ -87,7 +109,8 @@ impl FolderKeys {
             dir: dir.canonicalize().map_err(EngineError::file("open", dir))?,
             provider,
             keyring,
-            clear_records: Arc::default(),
+            logs_obstacle: None,
+            clear_copies: Vec::new(),
         })
     }
 
@@ -117,27 +140,28 @@ impl FolderKeys {
         let keys = LogKeys::new(self.keyring.keys(), salt);
         Ok(match self.keyring.stage() {
             Stage::Encrypted => keys,
-            _ => keys.accepting_clear(Arc::clone(&self.clear_records)),
+            _ => keys.accepting_clear(),
         })
     }
 
-    /// Returns whether the logs still contained unencrypted records when the node started.
+    /// Returns whether the logs may still contain unencrypted records.
     pub(crate) fn has_clear_records(&self) -> bool {
-        self.clear_records.load(Ordering::Relaxed) > 0
+        self.keyring.stage() < Stage::Encrypted
     }
 
-    /// Records, once all logs are open, that none of them had an unencrypted record. Later starts
-    /// then refuse such records.
-    pub(crate) fn opened(&self) {
-        if self.keyring.stage() == Stage::ClearRecords
-            && !self.has_clear_records()
-            && let Ok(files) = KeyringFiles::lock(&self.dir)
-            && let Some(mut keyring) = files.reopen(&self.keyring)
-        {
-            keyring.reach(Stage::Encrypted);
-            // If the write fails, the next start tries again.
-            let _ = files.write(&keyring);
-        }
+    /// Returns a trouble for each part of the folder that is still in clear.
+    pub(crate) fn troubles(&self) -> impl Iterator<Item = Trouble> {
+        let logs = self.logs_obstacle.iter().map(|cause| {
+            let text = format!("the log has records in clear, and could not be encrypted at the start: {cause}");
+            let fix = "restart the node when it has caught up and its disk has room for a copy of the log; if the log stays damaged, give the node a new disk";
+            Trouble::failure(kinds::CLEAR_DATA, text, fix)
+        });
+        let copies = self.clear_copies.iter().filter(|copy| copy.exists());
+        logs.chain(copies.map(|copy| {
+            let text = format!("{} is a copy from before the encryption", copy.display());
+            let fix = "move it to a safe place, or delete it if you no longer need it";
+            Trouble::failure(kinds::CLEAR_DATA, text, fix)
+        }))
     }
 }
 
@@ -168,6 +192,24 @@ pub fn encrypted_copies(dir: &Path) -> Result<Vec<PathBuf>, KeysError> {
     let mut copies = set_aside::copies_in(dir).map_err(EngineError::file("list", dir))?;
     copies.retain(|copy| is_encrypted(copy));
     Ok(copies)
+}
+
+/// Returns the copies in a folder's `set-aside` that were made before its encryption was complete.
+///
+/// # Errors
+/// Fails if the copies cannot be listed.
+pub fn clear_copies(dir: &Path, provider: &mut Provider) -> Result<Vec<PathBuf>, KeysError> {
+    let mut copies = set_aside::copies_in(dir).map_err(EngineError::file("list", dir))?;
+    copies.retain(|copy| !is_encrypted(copy) || is_partly_clear(copy, provider).unwrap_or(false));
+    Ok(copies)
+}
+
+/// Returns whether an encrypted folder still has files or log records in clear.
+///
+/// # Errors
+/// Fails like [`check`].
+pub fn is_partly_clear(dir: &Path, provider: &mut Provider) -> Result<bool, KeysError> {
+    Ok(open_keyring(dir, provider)?.1.stage() < Stage::Encrypted)
 }
 
 /// Checks that the provider can unwrap all keys of a folder. The folder's node may be running.
@@ -208,7 +250,13 @@ fn encrypt_archive(archive: &Path, keys: &DataKeys) -> Result<(), EngineError> {
             }
         }
     }
-    let files = encrypting::files(archive).map_err(EngineError::file("list", archive))?;
+    let mut files = encrypting::files(archive).map_err(EngineError::file("list", archive))?;
+    let aside = archive.join(SET_ASIDE);
+    for path in entries(&aside).map_err(EngineError::file("list", &aside))? {
+        let name = (path.file_stem()).and_then(|stem| Name::parse(stem.to_str()?));
+        let is_numbered = path.extension().is_some_and(|number| number != UNFINISHED);
+        files.extend(name.filter(|_| is_numbered).map(|name| (name, path)));
+    }
     if files.is_empty() {
         return Ok(());
     }
@@ -218,8 +266,7 @@ fn encrypt_archive(archive: &Path, keys: &DataKeys) -> Result<(), EngineError> {
     }
     let retired =
         wal::archive::retired::folders(archive).map_err(EngineError::file("list", archive))?;
-    retired
-        .iter()
+    (retired.iter().chain(aside.exists().then_some(&aside)))
         .try_for_each(|folder| crate::config::files::sync_dir(folder))?;
     crate::config::files::sync_dir(archive)
 }
@@ -237,7 +284,7 @@ fn check_archive(archive: &Path, keys: &DataKeys) -> Result<(), KeysError> {
 }
 
 #[test]
-fn the_files_that_a_split_has_offered_are_encrypted_too() {
+fn the_files_that_were_offered_or_set_aside_are_encrypted_too() {
     let archive = tempfile::tempdir().expect("a folder");
     let (offer, name) = (
         archive.path().join(OFFERED).join("1"),
@@ -247,14 +294,16 @@ fn the_files_that_a_split_has_offered_are_encrypted_too() {
             number: 0,
         },
     );
-    let path = offer.join(name.to_string());
-    std::fs::create_dir_all(offer)
-        .and_then(|()| std::fs::write(&path, "rows"))
-        .expect("it is ours");
+    let aside = archive.path().join(SET_ASIDE).join(format!("{name}.1"));
+    let paths = [offer.join(name.to_string()), aside];
+    for path in &paths {
+        std::fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| std::fs::write(path, "rows"))
+            .expect("it is ours");
+    }
     encrypt_archive(archive.path(), &DataKeys::new(&[7; 32], &[])).expect("it is writable");
-    assert!(
-        File::open(path)
-            .and_then(|file| EncryptedFile::open(file, Some(name)))
-            .is_ok()
-    );
+    for path in paths {
+        let file = File::open(path).and_then(|file| EncryptedFile::open(file, Some(name)));
+        assert!(file.is_ok());
+    }
 }

@@ -14,6 +14,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use crate::storage::core_change::entries;
 use crate::storage::folder::ARCHIVE;
 
 /// The name of the folder of copies within the data folder.
@@ -21,16 +22,17 @@ const FOLDER: &str = "set-aside";
 
 /// Returns the paths of the complete copies within a data folder.
 pub(crate) fn copies_in(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = match fs::read_dir(data_dir.join(FOLDER)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let mut copies: Vec<_> = entries
-        .map(|entry| Ok(entry?.path()))
-        .collect::<io::Result<_>>()?;
+    let mut copies = entries(&data_dir.join(FOLDER))?;
     copies.retain(|copy| copy.extension().is_none());
     copies.sort_unstable();
     Ok(copies)
+}
+
+/// Removes the copies that a crash has interrupted.
+pub(crate) fn remove_partial_copies(data_dir: &Path) -> io::Result<()> {
+    let all = entries(&data_dir.join(FOLDER))?.into_iter();
+    all.filter(|copy| copy.extension().is_some_and(|it| it == "partial"))
+        .try_for_each(|copy| remove_partial(&copy))
 }
 
 /// Copies the folder of a core whose thread waits meanwhile, and returns the path of the copy.

@@ -57,6 +57,8 @@ struct Known {
     /// For each group, the last chapter (a file of past transfers) that this node has failed to rebuild
     /// from the log.
     unrebuilt: BTreeMap<u64, Value>,
+    /// The trouble to report while the store has objects from before the encryption.
+    clear_objects: Option<Trouble>,
 }
 
 /// The progress of a node's wait for its final restore point.
@@ -85,6 +87,7 @@ impl BackupAge {
             stop: Stop::NotRequested,
             lacks_restore_point: false,
             unrebuilt: BTreeMap::new(),
+            clear_objects: None,
         })))
     }
 
@@ -166,6 +169,14 @@ impl BackupAge {
 
     pub(crate) fn set_lacks_restore_point(&self, lacks_restore_point: bool) {
         self.known().lacks_restore_point = lacks_restore_point;
+    }
+
+    pub(crate) fn clear_objects(&self) -> Option<Trouble> {
+        self.known().clear_objects.clone()
+    }
+
+    pub(crate) fn set_clear_objects(&self, trouble: Option<Trouble>) {
+        self.known().clear_objects = trouble;
     }
 
     /// Records why a chapter was not rebuilt. `has_looked` is false if the previous object store was

@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use cold::key::FileKeeper;
 use cold::rewrap;
+use cold::store::StoreError;
 use engine::clock::SystemClock;
-use engine::keys::Provider;
+use engine::keys::{KeysError, Provider};
 use net::tls::fault::Date;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::disk;
@@ -30,7 +31,7 @@ Examples:
   quorate keys check --keys file:newest-only --data-dir /var/lib/quorate --cold s3://ledger/eu
 
 The nodes may keep running during these commands. The exit code is 3 if some stored objects \
-cannot be decrypted, or if check finds no encrypted object in the store.";
+cannot be decrypted, or if check finds data in clear or no encrypted object in the store.";
 
 /// The hint for a store in which no object is encrypted.
 const NOTHING: &str = "  NOTHING was opened with these keys. If the nodes have stored encrypted objects, the address is wrong: compare it with their --cold";
@@ -39,6 +40,13 @@ const NOTHING: &str = "  NOTHING was opened with these keys. If the nodes have s
 const KEEP_OLD_KEYS: &str = "  Destroy NO key yet. Run `quorate keys rotate --cold` with all keys, old and new, and check again.
   A node may have stored an object under an old key after the rotation, and earlier versions did not rotate the volumes.
   If the key of a volume is gone, the running nodes rebuild the volume from the chapters, and the check then passes.";
+
+/// The advice for a store with objects in clear.
+const AWAIT_ENCRYPTION: &str = "  The nodes encrypt the store in their --cold once all of them have keys, and `quorate status` shows what they wait for.
+  They never change another store, such as that in --cold-previous: delete it when you no longer need it.";
+
+/// The number of old versions and temporary files in clear that are listed by name.
+const NAMED_MAX: usize = 20;
 
 /// Flags of `quorate keys`.
 #[derive(Clone, Debug, Args)]
@@ -64,7 +72,7 @@ enum Action {
         #[arg(long, value_name = "PROVIDER")]
         previous_keys: Option<String>,
     },
-    /// Check that the provider's keys decrypt everything, before you destroy older keys
+    /// Check that the provider's keys decrypt everything, and that nothing is in clear
     Check(Targets),
 }
 
@@ -192,6 +200,24 @@ fn visit_folder(
         .collect()
 }
 
+/// Returns a line for each part of a data folder that is still in clear.
+fn clear_parts(dir: &Path, provider: &mut Provider) -> Result<Vec<String>, KeysError> {
+    let own = engine::keys::is_partly_clear(dir, provider)?.then(|| {
+        format!(
+            "{}: its encryption is incomplete; restart its node",
+            dir.display()
+        )
+    });
+    let copies = engine::keys::clear_copies(dir, provider)?.into_iter();
+    let copies = copies.map(|copy| {
+        format!(
+            "{}: a copy from before the encryption; move it away or delete it",
+            copy.display()
+        )
+    });
+    Ok(own.into_iter().chain(copies).collect())
+}
+
 /// Unwraps all data keys of the data folder and the object store. With `rotates` it also wraps them
 /// again with the newest key.
 fn visit(
@@ -200,49 +226,90 @@ fn visit(
     rotates: bool,
     output: Output,
 ) -> Result<Answer, Failure> {
-    let done = if rotates {
-        "put under the newest key"
-    } else {
-        "opened"
-    };
     let mut report = json!({"schema_version": SCHEMA_VERSION, "rotated": rotates});
     let (mut text, mut is_whole) = (String::new(), true);
     if let Some(dir) = &targets.data_dir {
         for location in visit_folder(dir, &mut provider, rotates)? {
-            let _ = writeln!(text, "{location}: keyring {done}");
+            let _ = writeln!(text, "{location}: keyring {}", done(rotates));
         }
-        report["data_dir"] = json!(dir.display().to_string());
+        let location = dir.display().to_string();
+        let clear = clear_parts(dir, &mut provider);
+        let clear = clear.map_err(|error| keys::failure(&error, &location))?;
+        for line in &clear {
+            let _ = writeln!(text, "  IN CLEAR {line}");
+        }
+        is_whole = rotates || clear.is_empty();
+        (report["data_dir"], report["clear"]) = (json!(location), json!(clear));
     }
     if let Some(address) = &targets.cold {
-        let mut session = Session::at(address, Some(Box::new(provider)))?;
-        let perform = &mut |task| session.perform(&task);
-        let objects = match rotates {
-            true => rewrap::rewrap(perform, SystemClock.wall() / 1_000_000_000),
-            false => rewrap::check(perform),
-        };
-        let objects = objects.map_err(|error| session.failure(&error.into()))?;
-        let (opened, clear, unreadable) = (objects.opened, objects.clear, objects.unreadable);
-        let _ = writeln!(
-            text,
-            "{}: {opened} object(s) {done}, {clear} not encrypted",
-            session.address
-        );
-        for line in &unreadable {
-            let _ = writeln!(text, "  UNREADABLE {line}");
-        }
-        if !unreadable.is_empty() {
-            let _ = writeln!(text, "{KEEP_OLD_KEYS}");
-        }
-        let empty = opened == 0 && unreadable.is_empty();
-        if empty {
-            let _ = writeln!(text, "{NOTHING}");
-        }
-        is_whole = unreadable.is_empty() && (rotates || !empty);
-        report["objects"] =
-            json!({"opened": opened, "clear": clear, "unreadable": unreadable, "empty": empty});
+        let session = Session::at(address, Some(Box::new(provider)))?;
+        is_whole &= visit_store(session, rotates, &mut text, &mut report["objects"])?;
     }
     if output == Output::Json {
         text = to_json(&report);
     }
     Ok(Answer::looked(text, is_whole))
+}
+
+const fn done(rotates: bool) -> &'static str {
+    match rotates {
+        true => "put under the newest key",
+        false => "opened",
+    }
+}
+
+/// Checks or rotates an object store, and describes the result in `text` and `report`. Returns whether
+/// it has passed.
+fn visit_store(
+    mut session: Session,
+    rotates: bool,
+    text: &mut String,
+    report: &mut Value,
+) -> Result<bool, Failure> {
+    let perform = &mut |task| session.perform(&task);
+    let objects = match rotates {
+        true => rewrap::rewrap(perform, SystemClock.wall() / 1_000_000_000),
+        false => rewrap::check(perform),
+    };
+    let remnants = match objects.is_ok() && !rotates {
+        true => rewrap::clear_remnants(perform),
+        false => Ok(Vec::new()),
+    };
+    let objects = objects.map_err(|error| session.failure(&error.into()))?;
+    let (opened, clear, unreadable) = (objects.opened, objects.clear, objects.unreadable);
+    let (address, done) = (&session.address, done(rotates));
+    let _ = writeln!(
+        text,
+        "{address}: {opened} object(s) {done}, {clear} not encrypted"
+    );
+    for line in &unreadable {
+        let _ = writeln!(text, "  UNREADABLE {line}");
+    }
+    if !unreadable.is_empty() {
+        let _ = writeln!(text, "{KEEP_OLD_KEYS}");
+    }
+    let (remnants, unchecked) = match remnants {
+        Ok(remnants) => (remnants, None),
+        Err(StoreError::Denied(cause)) => (Vec::new(), Some(cause)),
+        Err(error) => return Err(session.failure(&error.into())),
+    };
+    if let Some(cause) = &unchecked {
+        let _ = writeln!(text, "  UNCHECKED old versions may be in clear: {cause}");
+    }
+    for name in remnants.iter().take(NAMED_MAX) {
+        let _ = writeln!(
+            text,
+            "  IN CLEAR {name}: an old version or a temporary file"
+        );
+    }
+    let has_clear = clear > 0 || !remnants.is_empty();
+    let empty = opened == 0 && unreadable.is_empty();
+    if has_clear {
+        let count = clear + remnants.len() as u64;
+        let _ = writeln!(text, "  IN CLEAR: {count} in all\n{AWAIT_ENCRYPTION}");
+    } else if empty {
+        let _ = writeln!(text, "{NOTHING}");
+    }
+    *report = json!({"opened": opened, "clear": clear, "clear_remnants": remnants, "unchecked": unchecked, "unreadable": unreadable, "empty": empty});
+    Ok(unreadable.is_empty() && (rotates || !empty && !has_clear && unchecked.is_none()))
 }

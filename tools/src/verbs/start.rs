@@ -341,8 +341,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 /// not in it, because opening them changes the data folder.
 fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Failure> {
     let (mut options, security) = (options(arguments)?, security(arguments)?);
-    protections::check(arguments)?;
     let security = http::with_gateway(arguments, &mut options, security)?;
+    protections::check(arguments, &options, &security)?;
     let builder = match &arguments.accounts_dir {
         None => builder,
         Some(folder) => builder.accounts_in(folder).map_err(|error| {

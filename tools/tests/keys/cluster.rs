@@ -5,7 +5,8 @@ use std::process::Command;
 use super::bank;
 use super::leaks;
 use crate::cluster::Cluster;
-use crate::processes::{create_accounts, outcome, try_status, until};
+use crate::processes::{count_found, create_accounts, outcome, try_status, until};
+use crate::shell::trouble;
 
 #[test]
 fn encryption_is_turned_on_node_by_node_and_missing_or_different_keys_show() {
@@ -51,4 +52,34 @@ fn encryption_is_turned_on_node_by_node_and_missing_or_different_keys_show() {
     assert_eq!(leaks(&cluster.folder_of(2)), [""; 0]);
     cluster.start(2, "--keys none");
     until("it has joined", || has(2, "keys_missing") && has_entries(2));
+}
+
+#[test]
+fn the_store_is_encrypted_only_once_all_nodes_have_keys() {
+    let mut cluster = Cluster::of(3).formatted();
+    let (shell, store) = (cluster.local(), cluster.path("store"));
+    let cold = format!("--cold file://{} --cold-compression none", store.display());
+    cluster.start_all(&cold);
+    create_accounts(&mut cluster.client(1));
+    bank::pay(&mut cluster.client(2), 0, 10);
+    cluster.stop(&[0, 1, 2]);
+    assert_ne!(leaks(&store), [""; 0]);
+
+    shell.text("keys new k");
+    let with_keys = format!("{cold} --keys file:k");
+    cluster.start(0, &with_keys);
+    cluster.start(1, &with_keys);
+    cluster.start(2, &cold);
+    let waits = |status: &_| trouble(status, "clear_data", "node 3 has keys too").is_some();
+    cluster.remote().status_when(waits);
+    cluster.remote().await_health();
+    let check = format!("keys check --keys file:k --cold file://{}", store.display());
+    shell.ends(&check, 3, &["IN CLEAR"]);
+
+    cluster.start(2, &with_keys);
+    cluster.remote().await_health();
+    shell.text(&check);
+    assert_eq!(count_found(&mut cluster.client(3), 1..=10), 10);
+    cluster.kill_all();
+    assert_eq!(leaks(&shell.base), [""; 0]);
 }

@@ -1,6 +1,8 @@
 //! Tests that wrong keys and keyrings are refused, and that an interrupted rotation loses nothing.
 
+use engine::Server;
 use engine::keys::{FolderKeys, Provider};
+use engine::security::Security;
 
 use super::bank::{Bank, files, shows};
 
@@ -71,6 +73,20 @@ fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
     let key = (0..32).map(|at| u8::from_str_radix(&hex[2 * at..][..2], 16).expect("hex"));
     let key: Vec<u8> = key.collect();
     assert!(shows(&line, &key) && !shows(&printed, &key), "{printed}");
+}
+
+#[test]
+fn an_embedded_server_with_keys_pages_no_account_out_in_clear() {
+    let bank = Bank::new();
+    let provider = Provider::new(&format!("file:{}/k", bank.path().display())).expect("a key");
+    let dir = bank.path().join("n");
+    let keys = FolderKeys::open(&dir, None, provider).expect("it opens");
+    let builder = Server::builder(dir).security(Security::default().with_keys(keys));
+    let builder = builder
+        .accounts_in("/dev/shm".as_ref())
+        .expect("it has unnamed files");
+    let refusal = builder.start().expect_err("that is no encrypted volume");
+    assert!(refusal.to_string().contains("dm-crypt"), "{refusal}");
 }
 
 #[test]

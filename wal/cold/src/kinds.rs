@@ -228,6 +228,18 @@ pub fn copy_of(name: &str) -> Option<(&str, u64)> {
     Some((shared, copy.parse().ok()?))
 }
 
+/// Splits the name of a [remnant](Task::ListRemnants) with ledger data into its object's name and its
+/// id.
+#[must_use]
+pub fn remnant_of(name: &str) -> Option<(&str, &str)> {
+    name.split_once('#').filter(|(name, _)| holds_ledger(name))
+}
+
+/// Returns whether the object with this name has data of the ledger.
+pub(crate) fn holds_ledger(name: &str) -> bool {
+    Kind::of(name).is_some_and(|kind| kind.row().content == Content::Ledger)
+}
+
 /// A store that refuses every change which the object's [`Kind`] forbids. All writes of a node pass through it.
 pub struct Enforced<S> {
     objects: S,
@@ -253,6 +265,7 @@ impl<S> Enforced<S> {
     /// Returns the reason why the table forbids a task, if it does.
     fn refusal_reason(&self, task: &Task) -> Option<String> {
         let (Task::Create { name, .. }
+        | Task::Replace { name, .. }
         | Task::Begin { name }
         | Task::Part { name, .. }
         | Task::Delete { name }) = task
@@ -261,8 +274,12 @@ impl<S> Enforced<S> {
         };
         let cause = match (Kind::of(name).map(Kind::row), task) {
             (None, _) => "is of no known kind",
+            (_, Task::Delete { .. }) if remnant_of(name).is_some() => return None,
             (Some(row), Task::Delete { .. }) if row.deleter == Deleter::Nobody => {
                 "must never be deleted"
+            }
+            (_, Task::Replace { pieces, .. }) if !holds_ledger(name) || !has_key(pieces) => {
+                "may be replaced only by its encrypted form"
             }
             (
                 Some(row),

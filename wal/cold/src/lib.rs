@@ -40,6 +40,7 @@
 //! ```
 
 pub mod chores;
+pub mod encrypting;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod jobs;

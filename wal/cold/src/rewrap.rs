@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use ring::aead::{Aad, NONCE_LEN, Nonce};
 
 use crate::key::{DataKey, KeyError, KeyKeeper, WrappedKey, cipher, derived};
-use crate::kinds::{Content, Kind, copy_of};
+use crate::kinds::{Content, Kind, copy_of, holds_ledger};
 use crate::limits::WRAPPED_KEY_BYTES_MAX;
 use crate::mutants::skips_volumes;
 use crate::name::ContentHash;
@@ -102,6 +102,30 @@ pub fn check(perform: Perform<'_>) -> Result<Objects, StoreError> {
     each_key(perform, &mut |_, _, _, _| Ok(()))
 }
 
+/// Returns the names of the [remnants](Task::ListRemnants) that hold ledger data in clear.
+///
+/// # Errors
+/// Fails if the store cannot be reached, or does not show its remnants to these credentials.
+pub fn clear_remnants(perform: Perform<'_>) -> Result<Vec<String>, StoreError> {
+    let (mut clear, mut next) = (Vec::new(), Some(String::new()));
+    while let Some(after) = next {
+        let Outcome::Listed(listed, has_more) = perform(Task::ListRemnants { after })? else {
+            return Err(StoreError::Unsupported);
+        };
+        next = (listed.last().filter(|_| has_more)).map(|last| last.name.clone());
+        for remnant in listed.into_iter().filter(|one| holds_ledger(&one.name)) {
+            match perform(beginning(&remnant.name, HEAD_BYTES_MAX)) {
+                Ok(Outcome::Bytes(start)) if read_head(&start).is_ok_and(|it| it.key.is_none()) => {
+                    clear.push(remnant.name);
+                }
+                Ok(_) | Err(StoreError::NotFound) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(clear)
+}
+
 /// Stores the key of every object under the provider's newest key. A rewrapped key stays locked as
 /// long as its object or the store's `Kind::Owner` object, whichever is longer. Locks that end by
 /// the Unix time `second` are ignored.
@@ -161,7 +185,7 @@ pub(crate) fn beginning(name: &str, bytes: usize) -> Task {
 
 /// Returns the name after which a listing continues. It skips the rest of a directory whose objects
 /// have no keys, because there can be millions of them.
-fn continuation(last: &str) -> String {
+pub(crate) fn continuation(last: &str) -> String {
     let plain = Kind::split(last).filter(|(kind, _)| kind.row().content == Content::Plain);
     match plain.and_then(|(_, kind_prefix)| kind_prefix.strip_suffix('/')) {
         // `0` sorts directly after `/`, and so after every name in the directory.

@@ -30,6 +30,9 @@ use crate::kinds::Kind;
 const OWNER: &str = Kind::Owner.row().place;
 const IDENTITY: &str = Kind::Identity.row().place;
 
+/// The end of the message with which Google Cloud or Azure refuses to change a protected object.
+pub(crate) const RETAINED: &str = "a retention policy or a hold keeps the object";
+
 /// A single request to the store or to the key provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
@@ -38,6 +41,16 @@ pub enum Task {
         /// The object's name.
         name: String,
         /// The object's content as a list of consecutive pieces.
+        pieces: Vec<Bytes>,
+    },
+    /// Overwrites an object with the encrypted form of its content. Fails with `NotFound` unless the
+    /// object still exists and begins with `start`.
+    Replace {
+        /// The object's name.
+        name: String,
+        /// The first bytes of the present object.
+        start: Bytes,
+        /// The new object as a list of consecutive pieces.
         pieces: Vec<Bytes>,
     },
     /// Starts a multipart upload.
@@ -94,6 +107,13 @@ pub enum Task {
         /// first few objects.
         after: String,
     },
+    /// Lists the store's *remnants* like [`Task::List`]. A remnant is a copy of an object that no other
+    /// listing shows: an old version in an S3 bucket, or a folder's temporary file. Its name is that of
+    /// the object, `#` and an id, and works in `Get`, `Delete` and `LockOf`.
+    ListRemnants {
+        /// The name after which the listing starts, or an empty string to start at the beginning.
+        after: String,
+    },
     /// Deletes an object. Deleting an object that does not exist succeeds.
     Delete {
         /// The object's name.
@@ -133,7 +153,7 @@ pub struct Listed {
 /// The result of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A task without a return value succeeded: create, delete, complete, abort or lock.
+    /// A task without a return value succeeded: create, replace, delete, complete, abort or lock.
     Done,
     /// A multipart upload was started with this id.
     Begun(String),

@@ -3,6 +3,7 @@
 
 mod clouds;
 mod driving;
+mod encrypting;
 mod faults;
 mod folder;
 mod hidden;

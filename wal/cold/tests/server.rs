@@ -4,7 +4,8 @@
 //! - It does not verify signatures.
 //! - The modification time of a multipart object is the start of its upload.
 //! - It deletes only single objects and refuses bulk deletion.
-//! - With Object Lock, a deletion hides the object's version behind a marker.
+//! - With Object Lock, a deletion hides the object's version behind a marker, and a conditional
+//!   overwrite keeps the old version.
 //! - For a request with a bearer token it acts as the XML API of Google Cloud Storage, which has a
 //!   header of its own for conditional puts.
 
@@ -61,6 +62,8 @@ pub(crate) struct Bucket {
     objects: BTreeMap<String, Object>,
     /// The objects that markers hide, each with the time of its marker.
     hidden: BTreeMap<String, (Object, u64)>,
+    /// The versions that a conditional put has overwritten.
+    overwritten: BTreeMap<String, Object>,
     /// True if the bucket has Object Lock.
     pub(crate) has_locks: bool,
     /// True if the bucket ignores the condition of a put.
@@ -79,6 +82,14 @@ pub(crate) struct Bucket {
 impl Bucket {
     pub(crate) fn keys(&self) -> Vec<&str> {
         self.objects.keys().map(String::as_str).collect()
+    }
+
+    /// Returns the number of versions, current or not, that contain these bytes.
+    pub(crate) fn versions_with(&self, bytes: &[u8]) -> usize {
+        let hidden = self.hidden.values().map(|(object, _)| object);
+        let all = (self.objects.values().chain(self.overwritten.values())).chain(hidden);
+        all.filter(|object| object.bytes.windows(bytes.len()).any(|it| it == bytes))
+            .count()
     }
 }
 
@@ -118,6 +129,7 @@ impl Server {
         let bucket = Arc::new(Mutex::new(Bucket {
             objects: BTreeMap::new(),
             hidden: BTreeMap::new(),
+            overwritten: BTreeMap::new(),
             has_locks: false,
             replaces: false,
             uploads: BTreeMap::new(),
@@ -300,6 +312,11 @@ impl Bucket {
                 self.uploads.remove(&request.query["uploadId"]);
                 (204, Vec::new(), Vec::new())
             }
+            ("DELETE", key) if has("versionId") => {
+                self.overwritten.remove(key);
+                self.hidden.remove(key);
+                (204, Vec::new(), Vec::new())
+            }
             ("DELETE", key) => {
                 if let Some(object) = self.objects.remove(key).filter(|_| self.has_locks) {
                     self.hidden.insert(key.to_owned(), (object, self.now));
@@ -319,6 +336,13 @@ impl Bucket {
         };
         if only_new && !self.replaces && self.objects.contains_key(&key) {
             return refused(412, "PreconditionFailed");
+        }
+        if !header("if-match").is_empty() {
+            match self.objects.remove(&key) {
+                None => return refused(404, "NoSuchKey"),
+                Some(old) if self.has_locks => drop(self.overwritten.insert(key.clone(), old)),
+                Some(_) => {}
+            }
         }
         let object = Object {
             bytes: request.body.clone(),
@@ -371,11 +395,12 @@ impl Bucket {
         )
     }
 
-    /// Returns the current version of an object, or the hidden one if the request names a version.
+    /// Returns the current version of an object, or an old one if the request names a version.
     fn version(&mut self, key: &str, request: &Request) -> Option<&mut Object> {
-        match request.query.contains_key("versionId") {
-            true => self.hidden.get_mut(key).map(|(object, _)| object),
-            false => self.objects.get_mut(key),
+        match request.query.get("versionId").map(String::as_str) {
+            Some("old") => self.overwritten.get_mut(key),
+            Some(_) => self.hidden.get_mut(key).map(|(object, _)| object),
+            None => self.objects.get_mut(key),
         }
     }
 
@@ -405,6 +430,10 @@ impl Bucket {
         for (key, (it, hidden)) in &self.hidden {
             let version = entry("Version", key, false, it.written, it.bytes.len());
             all.insert(key, entry("DeleteMarker", key, true, *hidden, 0) + &version);
+        }
+        for (key, it) in &self.overwritten {
+            let version = entry("Version", key, false, it.written, it.bytes.len());
+            *all.entry(key).or_default() += &version.replace("Id>Version<", "Id>old<");
         }
         all.retain(|key, _| {
             key.starts_with(parameter("prefix")) && key.as_str() > parameter("key-marker")

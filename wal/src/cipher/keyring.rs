@@ -106,13 +106,6 @@ impl Keyring {
         DataKeys::new(&self.newest, &self.older)
     }
 
-    /// Decrypts another version of the keyring with this one's newest key. Returns `None` if that
-    /// version has a different newest key.
-    #[must_use]
-    pub fn reopen(&self, stored: &StoredKeyring<'_>, owner: (u64, u32)) -> Option<Self> {
-        stored.open(self.newest, owner)
-    }
-
     /// Encrypts and encodes the keyring for `owner`, a pair of cluster and node. `nonce` must be
     /// random.
     ///

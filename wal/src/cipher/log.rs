@@ -15,9 +15,6 @@
 //!   same offset use different nonces.
 //! - An append allocates nothing, because it is on the hot path.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hmac;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -47,9 +44,8 @@ struct Trailer {
 pub struct LogKeys {
     keys: DataKeys,
     own: Derivation,
-    /// The counter of plaintext records that predate encryption. It is `None` if such records are
-    /// not accepted.
-    clear: Option<Arc<AtomicU64>>,
+    /// True if plaintext records that predate encryption are accepted.
+    accepts_clear: bool,
 }
 
 impl LogKeys {
@@ -60,15 +56,14 @@ impl LogKeys {
         Self {
             own: keys.newest(salt),
             keys,
-            clear: None,
+            accepts_clear: false,
         }
     }
 
-    /// Accepts plaintext records that precede the first encrypted record, and adds their number to
-    /// `count`.
+    /// Accepts plaintext records that precede the first encrypted record.
     #[must_use]
-    pub fn accepting_clear(mut self, count: Arc<AtomicU64>) -> Self {
-        self.clear = Some(count);
+    pub const fn accepting_clear(mut self) -> Self {
+        self.accepts_clear = true;
         self
     }
 }
@@ -248,7 +243,8 @@ impl LogCipher {
             None => self.lacks_key |= is_encrypted,
             Some(_) if is_encrypted => return self.decrypt(found, segment),
             Some(_) if self.derivation_at((segment, found.offset)).is_some() => return None,
-            Some(keys) => drop(keys.clear.as_ref()?.fetch_add(1, Ordering::Relaxed)),
+            Some(keys) if !keys.accepts_clear => return None,
+            Some(_) => {}
         }
         Some(found.record)
     }

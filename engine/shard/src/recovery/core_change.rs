@@ -1,4 +1,5 @@
-//! Copies the logs of a stopped node into logs for another number of cores.
+//! Copies the logs of a stopped node into logs for another number of cores, or into encrypted logs for
+//! the same number.
 //!
 //! Each group's records are copied unchanged and in their order, together with its watermark (the
 //! record of how far its log was durable). A new log therefore replays as the old one would have. The

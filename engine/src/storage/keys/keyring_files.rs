@@ -107,12 +107,6 @@ impl<'a> KeyringFiles<'a> {
         Ok(keyring)
     }
 
-    /// Reads the keyring again without calling the provider. Returns `None` if it was rotated since
-    /// `known` was read.
-    pub(crate) fn reopen(&self, known: &Keyring) -> Option<Keyring> {
-        known.reopen(&StoredKeyring::parse(&self.newest().ok()?)?, self.owner)
-    }
-
     /// Replaces a copy that is missing, damaged or older.
     pub(crate) fn repair(&self) -> Result<(), KeysError> {
         Ok(self.replace(&self.newest()?)?)

@@ -36,6 +36,7 @@ const KINDS: &[(&str, &[&str])] = &[
             "open_port",
             "plain_taken",
             "keys",
+            "clear_data",
             "certificate_ends",
             "certificate_not_taken",
         ],

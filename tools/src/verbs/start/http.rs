@@ -8,7 +8,6 @@ use api::{Api, Tokens};
 use clap::Args;
 use engine::Options;
 use engine::gateway::GatewayOptions;
-use engine::local_users::LocalUsers;
 use engine::security::Security;
 
 use super::Arguments;
@@ -116,7 +115,7 @@ pub(super) fn with_gateway(
             address: free.map_err(|error| cannot_listen(&error, arguments))?,
             anywhere: false,
         });
-        return Ok(security.with_gateway_users(LocalUsers::new(&[])));
+        return Ok(security.with_private_gateway());
     };
     let ip = gateway.address.ip();
     if ip.is_loopback() || ip.is_unspecified() || gateway.anywhere {

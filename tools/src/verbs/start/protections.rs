@@ -1,80 +1,67 @@
-//! Remembers which flags have protected a node's ports, so that a start that forgets one is refused.
-//!
-//! Each protection has an empty marker file in the data folder. The engine remembers `--tls` and `--keys` itself.
+//! Adds the protections of the command's own ports to those that the engine remembers, and words the
+//! refusal of a start that forgets one.
 
-use std::fs::File;
-
+use engine::Options;
 use engine::folder::Folder;
+use engine::protections::{self, Protection};
+use engine::security::Security;
 
 use super::Arguments;
-use crate::catalogue::{disk, usage};
+use crate::catalogue::usage;
 use crate::failure::Failure;
+use crate::refusal;
 
-/// A flag that restricts who may use a port.
-struct Protection {
-    flag: &'static str,
-    marker: &'static str,
-    is_given: bool,
-    /// True if this start opens the port, and nothing else protects it.
-    is_needed: bool,
-}
-
-fn protections(arguments: &Arguments) -> [Protection; 3] {
-    let has_tls = arguments.tls.is_some();
+fn of_ports(arguments: &Arguments) -> [Protection; 2] {
     [
         Protection {
             flag: "--http-tokens",
             marker: "tokens-used",
+            consequence: "serve everybody",
             is_given: arguments.tokens.is_given(),
-            is_needed: arguments.http.is_some() && !has_tls,
+            is_needed: arguments.http.is_some() && arguments.tls.is_none(),
         },
         Protection {
             flag: "--admin-token-file",
             marker: "admin-token-used",
+            consequence: "serve everybody",
             is_given: arguments.operation.has_token(),
             is_needed: arguments.operation.has_port(),
-        },
-        Protection {
-            flag: "--tigerbeetle-users",
-            marker: "gateway-users-used",
-            is_given: !arguments.tigerbeetle_users.is_empty(),
-            is_needed: arguments.tigerbeetle.is_some()
-                && !has_tls
-                && !arguments.tigerbeetle_anywhere,
         },
     ]
 }
 
 /// Fails if the start lacks a protection that the node has had.
-pub(super) fn check(arguments: &Arguments) -> Result<(), Failure> {
-    let missing = protections(arguments).into_iter();
-    for Protection { flag, marker, .. } in missing.filter(|one| one.is_needed && !one.is_given) {
-        let marker = arguments.data_dir.join(marker);
-        if marker.exists() {
-            let cause =
-                format!("this node has run with {flag} before, and would now serve everybody");
-            let fix = vec![
-                format!("give {flag} as before"),
-                format!("or, if that is intended, delete {}", marker.display()),
-            ];
-            return Err(Failure::new(&usage::PROTECTION_FORGOTTEN, cause, flag).with_fix(fix));
-        }
-    }
-    Ok(())
+pub(super) fn check(
+    arguments: &Arguments,
+    options: &Options,
+    security: &Security,
+) -> Result<(), Failure> {
+    let of_node = protections::of_node(options, security, arguments.key_provider().is_some());
+    check_ports(arguments).and_then(|()| require(arguments, &of_node))
 }
 
-/// Records the protections of a starting node in its folder.
+/// Acts as [`check`] for the protections that a reload can take from a running node.
+pub(super) fn check_ports(arguments: &Arguments) -> Result<(), Failure> {
+    require(arguments, &of_ports(arguments))
+}
+
+fn require(arguments: &Arguments, protections: &[Protection]) -> Result<(), Failure> {
+    protections::check(&arguments.data_dir, protections).map_err(|forgotten| {
+        let (flag, marker) = (forgotten.flag, forgotten.marker.display());
+        let fix = vec![
+            format!("give {flag} as before"),
+            format!("or, if that is intended, delete {marker}"),
+        ];
+        Failure::new(&usage::PROTECTION_FORGOTTEN, forgotten.to_string(), flag).with_fix(fix)
+    })
+}
+
+/// Records the protections of a starting node's ports in its folder.
 pub(super) fn remember(arguments: &Arguments) -> Result<(), Failure> {
     let folder = &arguments.data_dir;
-    for protection in protections(arguments).iter().filter(|one| one.is_given) {
-        let marker = folder.join(protection.marker);
-        if !marker.exists() && Folder::peek(folder, arguments.cluster).is_ok() {
-            let written = File::create(&marker).and_then(|_| File::open(folder)?.sync_all());
-            written.map_err(|error| {
-                let location = marker.display().to_string();
-                Failure::new(&disk::FOLDER_UNUSABLE, error.to_string(), location)
-            })?;
-        }
+    if Folder::peek(folder, arguments.cluster).is_err() {
+        return Ok(());
     }
-    Ok(())
+    protections::remember(folder, &of_ports(arguments))
+        .map_err(|error| refusal::of_engine(&error, &folder.display().to_string()))
 }

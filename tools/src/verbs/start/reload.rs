@@ -116,7 +116,7 @@ impl Operated {
             .profile(self.address)
             .map_err(|failure| new.blame(failure))?;
         self.check_for_restart(&arguments)?;
-        protections::check(&arguments)?;
+        protections::check_ports(&arguments)?;
         protections::remember(&arguments)?;
         let mut in_force = self.in_force();
         let turns_snapshots =

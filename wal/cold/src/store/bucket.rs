@@ -13,6 +13,7 @@ mod google;
 mod hidden;
 mod lock;
 mod noted;
+mod remnants;
 mod s3;
 mod settings;
 mod signed;
@@ -30,7 +31,7 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
     Error, GetOptions, GetRange, ObjectMeta, ObjectStore as Objects, ObjectStoreExt, PutMode,
-    PutPayload,
+    PutPayload, UpdateVersion,
 };
 use tokio::time::Instant;
 
@@ -42,6 +43,7 @@ use super::deadline::{Deadline, locked};
 use super::remote::OpenError;
 use super::task_summary::TaskSummary;
 use super::{Listed, Outcome, StoreError, Task};
+use crate::kinds::remnant_of;
 use crate::limits::{LIST_MAX, list_max};
 use crate::location::{Bucket, Service};
 
@@ -169,6 +171,21 @@ impl BucketClient {
                 }
                 return Ok(Outcome::Listed(listed, false));
             }
+            if let Task::ListRemnants { after } = &task {
+                let listed = remnants::list(&s3.signed, summary, &self.prefix, after).await?;
+                return Ok(Outcome::Listed(listed, false));
+            }
+            if let Some((name, version)) = remnant_of(&summary.name) {
+                if let Task::Delete { .. } = task {
+                    let path = self.prefix.path(name);
+                    return remnants::delete(&s3.signed, summary, &path, version).await;
+                }
+                let of_object = TaskSummary {
+                    name: name.to_owned(),
+                    ..summary.clone()
+                };
+                return (self.on_version(task, &of_object, Some(version.to_owned()))).await;
+            }
             let again = hidden::may_concern(&task).then(|| task.clone());
             match (self.on_version(task, summary, None).await, again) {
                 (Err(StoreError::NotFound), Some(task)) => {
@@ -209,6 +226,12 @@ impl BucketClient {
                 true => Ok(Outcome::Done),
                 false => return Err(StoreError::Exists),
             },
+            (Task::Replace { start, pieces, .. }, _) => {
+                match self.replace(&path, &start, pieces).await {
+                    Ok(false) => return Err(StoreError::NotFound),
+                    replaced => replaced.map(|_| Outcome::Done),
+                }
+            }
             (Task::Get { range, .. }, _) => {
                 self.get(&path, range, version).await.map(Outcome::Bytes)
             }
@@ -219,6 +242,8 @@ impl BucketClient {
             (Task::List { prefix, after }, _) => {
                 (self.list(&prefix, &after).await).map(|found| Outcome::Listed(found, false))
             }
+            // The old versions of Google Cloud and Azure are out of this client's reach.
+            (Task::ListRemnants { .. }, _) => Ok(Outcome::Listed(Vec::new(), false)),
             (Task::Delete { .. }, _) => return self.delete(&path, summary).await,
             (Task::Lock { until, .. }, Client::S3(s3)) => {
                 return lock::lock(&s3.signed, summary, &path, version.as_deref(), until).await;
@@ -251,18 +276,33 @@ impl BucketClient {
         pieces: Vec<Bytes>,
         summary: &TaskSummary,
     ) -> Result<bool, StoreError> {
-        let payload = PutPayload::from_iter(pieces);
-        let created = match &self.client {
-            Client::S3(s3) => s3.create(path, payload).await,
-            _ => (self
-                .objects()
-                .put_opts(path, payload, PutMode::Create.into())
-                .await)
-                .map(drop),
-        };
+        let created = self.put(path, pieces, PutMode::Create).await;
         match created.map_err(self.failed(summary)) {
             Err(StoreError::Exists) => Ok(false),
             created => created.map(|()| true),
+        }
+    }
+
+    /// Overwrites an object with a conditional put. Returns false unless it begins with `start`.
+    async fn replace(&self, path: &Path, start: &[u8], pieces: Vec<Bytes>) -> Result<bool, Error> {
+        let options = GetOptions {
+            range: Some(GetRange::Bounded(0..start.len() as u64)),
+            ..GetOptions::default()
+        };
+        let present = self.objects().get_opts(path, options).await?;
+        let ObjectMeta { e_tag, version, .. } = present.meta.clone();
+        if present.bytes().await? != start {
+            return Ok(false);
+        }
+        let mode = PutMode::Update(UpdateVersion { e_tag, version });
+        self.put(path, pieces, mode).await.map(|()| true)
+    }
+
+    async fn put(&self, path: &Path, pieces: Vec<Bytes>, mode: PutMode) -> Result<(), Error> {
+        let payload = PutPayload::from_iter(pieces);
+        match &self.client {
+            Client::S3(s3) => s3.put(path, payload, mode).await,
+            _ => (self.objects().put_opts(path, payload, mode.into()).await).map(drop),
         }
     }
 

@@ -20,11 +20,13 @@ use std::time::Duration;
 
 use self::calls::Calls;
 use self::files::Files;
+use self::listing::Wanted;
 use self::root::Root;
 use super::deadline::Deadline;
 use super::remote::OpenError;
 use super::task_summary::TaskSummary;
 use super::{Outcome, StoreError, Task};
+use crate::kinds::remnant_of;
 
 /// The time for which opening a store waits for the file system.
 const OPENING: Duration = Duration::from_secs(1);
@@ -68,9 +70,11 @@ impl Folder {
         deadline: Arc<Deadline>,
     ) -> Result<Outcome, StoreError> {
         let (Task::Create { .. }
+        | Task::Replace { .. }
         | Task::Get { .. }
         | Task::Head { .. }
         | Task::List { .. }
+        | Task::ListRemnants { .. }
         | Task::Delete { .. }) = task
         else {
             return Err(StoreError::Unsupported);
@@ -110,18 +114,26 @@ impl FolderState {
     fn perform(&self, task: &Task, deadline: &Deadline) -> io::Result<Outcome> {
         let Some(root) = self.root.open_for(task)? else {
             return match task {
-                Task::List { .. } => Ok(Outcome::Listed(Vec::new(), false)),
+                Task::List { .. } | Task::ListRemnants { .. } => {
+                    Ok(Outcome::Listed(Vec::new(), false))
+                }
                 Task::Delete { .. } => Ok(Outcome::Done),
                 _ => Err(ErrorKind::NotFound.into()),
             };
         };
-        let root = root.as_fd();
+        let (root, progress) = (root.as_fd(), || deadline.extend(Duration::ZERO));
         match task {
             Task::Create { name, pieces } => {
                 let created = self.files.create(root, &encoded(name), pieces, deadline);
                 self.root.created(root, name)?;
                 created.map(|()| Outcome::Done)
             }
+            Task::Replace {
+                name,
+                start,
+                pieces,
+            } => files::replace(root, &encoded(name), start, pieces, deadline)
+                .map(|()| Outcome::Done),
             Task::Get { name, range } => {
                 files::read(root, &encoded(name), range.clone(), Some(deadline)).map(Outcome::Bytes)
             }
@@ -130,9 +142,13 @@ impl FolderState {
                 Ok(Outcome::Length(bytes, written))
             }
             Task::List { prefix, after } => {
-                let progress = || deadline.extend(Duration::ZERO);
-                let found = listing::list(root, &encoded(prefix), after, &progress)?;
-                Ok(Outcome::Listed(found, false))
+                let found =
+                    listing::list(root, &encoded(prefix), after, Wanted::Objects, &progress);
+                Ok(Outcome::Listed(found?, false))
+            }
+            Task::ListRemnants { after } => {
+                let found = listing::list(root, "", after, Wanted::Unfinished, &progress);
+                Ok(Outcome::Listed(found?, false))
             }
             Task::Delete { name } => {
                 files::delete(root, &encoded(name), deadline).map(|()| Outcome::Done)
@@ -144,7 +160,10 @@ impl FolderState {
 
 /// Returns a name as a relative path, in which special characters and `..` are percent-encoded.
 fn encoded(name: &str) -> String {
-    object_store::path::Path::from(name).into()
+    match remnant_of(name).filter(|_| listing::is_unfinished(name)) {
+        Some((object, id)) => format!("{}#{id}", encoded(object)),
+        None => object_store::path::Path::from(name).into(),
+    }
 }
 
 /// Returns whether a component of the path is a file instead of a directory. Returns false if the

@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{Busy, Ended, Listed, ObjectStore, Outcome, StoreError, Task};
+use super::{Busy, Ended, Listed, ObjectStore, Outcome, RETAINED, StoreError, Task};
 use crate::key::{KeyError, KeyKeeper};
 use crate::limits::{TASKS_MAX, list_max};
 
@@ -217,6 +217,11 @@ impl Memory {
                 self.put(name, pieces.concat().into(), self.now);
                 Ok(Outcome::Done)
             }
+            Task::Replace {
+                name,
+                start,
+                pieces,
+            } => self.replace(name, &start, &pieces),
             Task::Begin { .. } => {
                 self.uploads_begun += 1;
                 let upload = format!("upload-{}", self.uploads_begun);
@@ -248,6 +253,7 @@ impl Memory {
                 Ok(Outcome::Length(object.bytes.len() as u64, object.written))
             }
             Task::List { prefix, after } => Ok(self.list(&prefix, &after)),
+            Task::ListRemnants { .. } => Ok(Outcome::Listed(Vec::new(), false)),
             Task::Delete { name } => self.delete(&name),
             Task::Lock { .. } | Task::LockOf { .. } if !self.has_locks => {
                 Err(StoreError::Unsupported)
@@ -350,6 +356,21 @@ impl Memory {
         Outcome::Listed(found, more)
     }
 
+    fn replace(
+        &mut self,
+        name: String,
+        start: &[u8],
+        pieces: &[Bytes],
+    ) -> Result<Outcome, StoreError> {
+        let present = self.objects.get(&name);
+        let present = present.filter(|object| object.bytes.starts_with(start));
+        if present.ok_or(StoreError::NotFound)?.locked_until > self.now {
+            return Err(StoreError::Denied(RETAINED.into()));
+        }
+        self.put(name, pieces.concat().into(), self.now);
+        Ok(Outcome::Done)
+    }
+
     fn delete(&mut self, name: &str) -> Result<Outcome, StoreError> {
         match self.objects.get(name) {
             Some(object) if object.locked_until > self.now => {
@@ -373,14 +394,14 @@ fn listed(name: &str, object: &Object) -> Listed {
 
 const fn kind(task: &Task) -> &'static str {
     match task {
-        Task::Create { .. } => "create",
+        Task::Create { .. } | Task::Replace { .. } => "create",
         Task::Begin { .. } => "begin",
         Task::Part { .. } => "part",
         Task::Complete { .. } => "complete",
         Task::Abort { .. } => "abort",
         Task::Get { .. } => "get",
         Task::Head { .. } => "head",
-        Task::List { .. } => "list",
+        Task::List { .. } | Task::ListRemnants { .. } => "list",
         Task::Delete { .. } => "delete",
         Task::Lock { .. } | Task::LockOf { .. } => "lock",
         Task::NewKey | Task::OpenKey(_) => "key",

@@ -199,7 +199,7 @@ impl WorkerState {
         let (key, wrapped) = match task {
             Task::NewKey => self.keys.generate(&self.backend).await?,
             Task::OpenKey(wrapped) => (self.keys.open(&self.backend, &wrapped).await?, wrapped),
-            Task::Create { ref pieces, .. } => {
+            Task::Create { ref pieces, .. } | Task::Replace { ref pieces, .. } => {
                 let start = pieces.first().cloned().unwrap_or_default();
                 let created = self.backend.perform(task).await;
                 return created.inspect(|_| self.keys.stored(&start));

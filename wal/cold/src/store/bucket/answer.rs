@@ -15,8 +15,8 @@ use object_store::Error;
 
 use super::noted::{LastResponse, last};
 use crate::location::Service;
-use crate::store::StoreError;
 use crate::store::task_summary::{TaskSummary, Verb};
+use crate::store::{RETAINED, StoreError};
 
 /// Classifies a failed task by the client library's error and the last response.
 pub(super) fn failed(
@@ -59,6 +59,7 @@ pub(super) fn answered(
         StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED if is_creating => {
             StoreError::Exists
         }
+        StatusCode::PRECONDITION_FAILED if summary.verb == Verb::Replace => StoreError::NotFound,
         StatusCode::CONFLICT if body.code.contains("Exists") => StoreError::Exists,
         // Two requests conflicted, and this one lost: whether the object exists is unknown.
         StatusCode::CONFLICT if service != Service::Azure => StoreError::Unavailable(text),
@@ -87,7 +88,7 @@ fn refused(
         }
     }
     let advice = match (status, body.code) {
-        _ if body.is_protected() => "a retention policy or a hold keeps the object".to_owned(),
+        _ if body.is_protected() => RETAINED.to_owned(),
         (_, "RequestTimeTooSkewed") => "set this machine's clock".to_owned(),
         (_, "ExpiredToken" | "InvalidToken") => {
             "the credentials have expired: give the node new ones".to_owned()
@@ -126,7 +127,7 @@ const fn credentials(service: Service) -> &'static str {
 /// Returns the permissions that a request needs.
 const fn rights(service: Service, verb: Verb) -> &'static str {
     match (service, verb) {
-        (Service::S3, Verb::Create | Verb::Upload) => "the right s3:PutObject",
+        (Service::S3, Verb::Create | Verb::Replace | Verb::Upload) => "the right s3:PutObject",
         (Service::S3, Verb::Abort) => "the right s3:AbortMultipartUpload",
         (Service::S3, Verb::Read) => {
             "the rights s3:GetObject and s3:ListBucket (without the latter, a missing object \
@@ -134,12 +135,14 @@ const fn rights(service: Service, verb: Verb) -> &'static str {
         }
         (Service::S3, Verb::List) => "the right s3:ListBucket",
         (Service::S3, Verb::Delete) => "the right s3:DeleteObject",
+        (Service::S3, Verb::ListRemnants) => "the right s3:ListBucketVersions",
+        (Service::S3, Verb::DeleteRemnant) => "the right s3:DeleteObjectVersion",
         (Service::S3, Verb::Lock | Verb::ReadLock) => {
             "the rights s3:PutObjectRetention, s3:GetObjectRetention and s3:GetBucketObjectLockConfiguration"
         }
         (Service::Google, Verb::Read) => "the permission storage.objects.get",
         (Service::Google, Verb::List) => "the permission storage.objects.list",
-        (Service::Google, Verb::Delete) => "the permission storage.objects.delete",
+        (Service::Google, Verb::Delete | Verb::Replace) => "the permission storage.objects.delete",
         (Service::Google, _) => "the permission storage.objects.create",
         (Service::Azure, Verb::Read | Verb::List) => "the role Storage Blob Data Reader",
         (Service::Azure, _) => "the role Storage Blob Data Contributor",

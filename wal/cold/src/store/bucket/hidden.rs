@@ -167,10 +167,7 @@ impl Hidden {
             // A server without versioning may fail every query for locks with a temporary error. Such a
             // server cannot hide objects, so skip the search if a probe's response has no version
             // headers.
-            let probe = signed.head(summary, &self.prefix.path(PROBE), None).await?;
-            let signs = ["x-amz-version-id", "x-amz-delete-marker"].map(|it| probe.header(it));
-            let has_answered = probe.status.is_success() || probe.status == StatusCode::NOT_FOUND;
-            if has_answered && signs == [None, None] {
+            if lacks_versions(signed, summary, &self.prefix).await? {
                 return Ok(false);
             }
         }
@@ -265,6 +262,18 @@ impl Hidden {
     }
 }
 
+/// Returns whether the response for the probe object shows that the bucket keeps no versions.
+pub(super) async fn lacks_versions(
+    signed: &Signed,
+    summary: &TaskSummary,
+    prefix: &Prefix,
+) -> Result<bool, StoreError> {
+    let probe = signed.head(summary, &prefix.path(PROBE), None).await?;
+    let signs = ["x-amz-version-id", "x-amz-delete-marker"].map(|it| probe.header(it));
+    let has_answered = probe.status.is_success() || probe.status == StatusCode::NOT_FOUND;
+    Ok(has_answered && signs == [None, None])
+}
+
 async fn has_marker(
     signed: &Signed,
     summary: &TaskSummary,
@@ -314,7 +323,7 @@ async fn were_locked(
 
 /// The newest version of a key that has content.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Object {
+pub(super) struct Object {
     key: String,
     version: String,
     bytes: u64,
@@ -324,16 +333,18 @@ struct Object {
 }
 
 /// A listing of the versions of all keys with a prefix (`ListObjectVersions`).
-struct Walk<'a> {
+pub(super) struct Walk<'a> {
     prefix: &'a str,
     /// The key and the version after which the next page begins, or `None` at the end.
-    next: Option<(String, Option<String>)>,
+    pub(super) next: Option<(String, Option<String>)>,
     /// The key and the time of each current marker whose version may be on a later page.
     markers: BTreeMap<String, u64>,
     /// The last key whose newest version has been seen.
     seen: String,
     /// The number of versions that the first page has at most, if it is to be a short one.
     first_page: Option<usize>,
+    /// The versions on the last page that are not current.
+    pub(super) old: Vec<Version>,
 }
 
 #[derive(Deserialize)]
@@ -354,29 +365,30 @@ enum Entry {
     Other,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Version {
-    key: String,
-    version_id: String,
+pub(super) struct Version {
+    pub(super) key: String,
+    pub(super) version_id: String,
     is_latest: bool,
     last_modified: String,
     #[serde(default)]
-    size: u64,
+    pub(super) size: u64,
 }
 
 impl<'a> Walk<'a> {
-    const fn new(prefix: &'a str) -> Self {
+    pub(super) const fn new(prefix: &'a str) -> Self {
         Self {
             prefix,
             next: Some((String::new(), None)),
             markers: BTreeMap::new(),
             seen: String::new(),
             first_page: None,
+            old: Vec::new(),
         }
     }
 
-    async fn page(
+    pub(super) async fn page(
         &mut self,
         signed: &Signed,
         summary: &TaskSummary,
@@ -412,12 +424,15 @@ impl<'a> Walk<'a> {
             return None;
         }
         let mut objects = Vec::new();
+        self.old.clear();
         for entry in &page.entries {
-            if let Entry::DeleteMarker(marker) = entry
-                && marker.is_latest
-            {
-                let time = milliseconds(&marker.last_modified)?;
-                self.markers.insert(marker.key.clone(), time);
+            match entry {
+                Entry::DeleteMarker(marker) if marker.is_latest => {
+                    let time = milliseconds(&marker.last_modified)?;
+                    self.markers.insert(marker.key.clone(), time);
+                }
+                Entry::Version(version) if !version.is_latest => self.old.push(version.clone()),
+                _ => {}
             }
         }
         for entry in page.entries {

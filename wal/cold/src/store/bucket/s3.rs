@@ -99,9 +99,14 @@ impl S3 {
         second
     }
 
-    pub(super) async fn create(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
+    pub(super) async fn put(
+        &self,
+        path: &Path,
+        payload: PutPayload,
+        mode: PutMode,
+    ) -> Result<(), Error> {
         let put = self.in_either_form(&self.puts_are_plain, |client| {
-            client.put_opts(path, payload.clone(), PutMode::Create.into())
+            client.put_opts(path, payload.clone(), mode.clone().into())
         });
         put.await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! Creates, reads and deletes the files of a store, relative to the descriptor of its folder.
+//! Creates, replaces, reads and deletes the files of a store, relative to the descriptor of its folder.
 //!
 //! - An object is written under a temporary name, synced, and then given its name by a call that
 //!   fails if the name is taken. It therefore appears whole, and only once.
@@ -58,10 +58,7 @@ impl Files {
         go_on(deadline, SYNCING)?;
         let (directory, file) = self.enter(root, name)?;
         let directory = directory.as_fd();
-        // The temporary name ends with `#` and digits, so listings leave it out.
-        let random = ring::rand::generate(&SystemRandom::new());
-        let random = random.map_err(|_| io::Error::other("the system gives no random bytes"))?;
-        let temporary = format!("{file}#{}", u64::from_le_bytes(random.expose()));
+        let temporary = temporary_name(file)?;
         let written = write(directory, &temporary, pieces, deadline);
         let is_new = written.and_then(|()| publish(directory, &temporary, file));
         // This fails if the file was published by a rename instead of a link. Other errors are
@@ -105,6 +102,38 @@ impl Files {
         }
         Ok((parent, &name[from..]))
     }
+}
+
+/// Overwrites an object atomically, if it still begins with `start`.
+pub(super) fn replace(
+    root: BorrowedFd<'_>,
+    name: &str,
+    start: &[u8],
+    pieces: &[Bytes],
+    deadline: &Deadline,
+) -> io::Result<()> {
+    let (parent, file) = name.rsplit_once('/').unwrap_or((".", name));
+    let directory = existing(open_directory(root, parent))?.ok_or(ErrorKind::NotFound)?;
+    let (directory, temporary) = (directory.as_fd(), temporary_name(file)?);
+    // Compare only after the slow write, so that an object that was deleted meanwhile does not return.
+    let replaced = write(directory, &temporary, pieces, deadline).and_then(|()| {
+        match read(directory, file, 0..start.len() as u64, None)? == start {
+            true => Ok(fs::renameat(directory, &temporary, directory, file)?),
+            false => Err(ErrorKind::NotFound.into()),
+        }
+    });
+    // This fails after the rename, and a leftover file only takes space.
+    let _ = fs::unlinkat(directory, &temporary, AtFlags::empty());
+    replaced?;
+    deadline.extend(SYNCING);
+    Ok(sync_directory(directory)?)
+}
+
+/// Returns a name that ends with `#` and digits, which listings leave out.
+fn temporary_name(file: &str) -> io::Result<String> {
+    let random = ring::rand::generate(&SystemRandom::new());
+    let random = random.map_err(|_| io::Error::other("the system gives no random bytes"))?;
+    Ok(format!("{file}#{}", u64::from_le_bytes(random.expose())))
 }
 
 fn write(

@@ -12,16 +12,26 @@ use super::files::{existing, open_directory, size_and_time};
 use crate::limits::LIST_MAX;
 use crate::store::Listed;
 
-/// Returns the objects below a directory whose names sort after `after`, up to one more than a
+/// The files that a listing shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Objects,
+    /// The temporary files, which a writer leaves behind if it is killed.
+    Unfinished,
+}
+
+/// Returns the files below a directory whose names sort after `after`, up to one more than a
 /// listing holds. It calls `progress` for every entry.
 pub(super) fn list(
     root: BorrowedFd<'_>,
     directory: &str,
     after: &str,
+    wanted: Wanted,
     progress: &dyn Fn(),
 ) -> io::Result<Vec<Listed>> {
     let mut walk = Walk {
         after,
+        wanted,
         progress,
         found: Vec::new(),
     };
@@ -34,6 +44,7 @@ pub(super) fn list(
 
 struct Walk<'a> {
     after: &'a str,
+    wanted: Wanted,
     progress: &'a dyn Fn(),
     found: Vec<Listed>,
 }
@@ -84,7 +95,10 @@ impl Walk<'_> {
             let name = [prefix, file, if is_directory { "/" } else { "" }].concat();
             let is_wanted = match is_directory {
                 true => name.as_str() > self.after || self.after.starts_with(&name),
-                false => name.as_str() > self.after && !is_unfinished(file),
+                false => {
+                    name.as_str() > self.after
+                        && is_unfinished(file) == (self.wanted == Wanted::Unfinished)
+                }
             };
             names.extend(is_wanted.then_some(name));
         }
@@ -94,7 +108,7 @@ impl Walk<'_> {
 }
 
 /// Returns whether a file is one that is still being written, such as `name#1`.
-fn is_unfinished(file: &str) -> bool {
+pub(super) fn is_unfinished(file: &str) -> bool {
     let suffix = file.split_once('#').map_or("", |(_, suffix)| suffix);
     !suffix.is_empty() && suffix.bytes().all(|byte| byte.is_ascii_digit())
 }
@@ -106,7 +120,13 @@ mod tests {
     use super::*;
 
     fn names(root: &Path, after: &str) -> io::Result<Vec<String>> {
-        let found = list(std::fs::File::open(root)?.as_fd(), "m", after, &|| {})?;
+        let found = list(
+            std::fs::File::open(root)?.as_fd(),
+            "m",
+            after,
+            Wanted::Objects,
+            &|| {},
+        )?;
         Ok(found.into_iter().map(|listed| listed.name).collect())
     }
 

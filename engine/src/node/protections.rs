@@ -1,0 +1,119 @@
+//! Remembers the settings that have protected a node, so that a start that forgets one is refused.
+//!
+//! Each protection has an empty marker file in the data folder. TLS and the disk's keys are remembered by
+//! [`Security`] and by the keyring.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::config::Options;
+use crate::config::archive::Retention;
+use crate::config::error::EngineError;
+use crate::config::files::sync_dir;
+use crate::node::security::Security;
+
+/// A protective setting, and the part that it has in one start.
+#[derive(Clone, Copy, Debug)]
+pub struct Protection {
+    /// The setting's flag in `quorate start`.
+    pub flag: &'static str,
+    /// The name of the marker file.
+    pub marker: &'static str,
+    /// What the node would do without the setting, as in "serve everybody".
+    pub consequence: &'static str,
+    /// True if this start has the setting.
+    pub is_given: bool,
+    /// True if this start has something for the setting to protect, and nothing else protects it.
+    pub is_needed: bool,
+}
+
+/// The error for a start that lacks a protection which the node has had.
+#[derive(Debug, thiserror::Error)]
+#[error("this node has run with {flag} before, and would now {consequence}")]
+#[non_exhaustive]
+pub struct Forgotten {
+    /// The flag of the missing setting.
+    pub flag: &'static str,
+    consequence: &'static str,
+    /// The file that the operator deletes to give the protection up.
+    pub marker: PathBuf,
+}
+
+/// Returns the protections among a node's settings. `has_keys` is true if the node encrypts its disk,
+/// even if those keys are not in `security` yet.
+#[must_use]
+pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Protection; 4] {
+    let cold = options.history.as_ref().and_then(|it| it.cold.as_ref());
+    let is_gateway_open = security.tls().is_none() && !security.is_gateway_private;
+    [
+        Protection {
+            flag: "--tigerbeetle-users",
+            marker: "gateway-users-used",
+            consequence: "serve everybody",
+            is_given: security.gateway_users.is_some() && !security.is_gateway_private,
+            is_needed: is_gateway_open && options.tigerbeetle.is_some_and(|it| !it.anywhere),
+        },
+        Protection {
+            flag: "--map",
+            marker: "map-used",
+            consequence: "run outside its region",
+            is_given: security.region().is_some(),
+            is_needed: true,
+        },
+        Protection {
+            flag: "--cold-keys",
+            marker: "cold-keys-used",
+            consequence: "store objects in clear",
+            is_given: cold.is_some_and(|cold| cold.keys.is_some()),
+            is_needed: cold.is_some() && !has_keys,
+        },
+        Protection {
+            flag: "--cold-retention lock:TIME",
+            marker: "cold-lock-used",
+            consequence: "store objects without a lock",
+            is_given: cold.is_some_and(|cold| matches!(cold.stay, Retention::Lock(_))),
+            is_needed: cold.is_some(),
+        },
+    ]
+}
+
+/// Checks that a start has every protection that the node of the folder `dir` has had.
+///
+/// # Errors
+/// Returns the first protection that is missing.
+pub fn check(dir: &Path, protections: &[Protection]) -> Result<(), Forgotten> {
+    let mut missing = (protections.iter()).filter(|one| one.is_needed && !one.is_given);
+    match missing.find(|one| dir.join(one.marker).exists()) {
+        None => Ok(()),
+        Some(one) => Err(Forgotten {
+            flag: one.flag,
+            consequence: one.consequence,
+            marker: dir.join(one.marker),
+        }),
+    }
+}
+
+/// Records the given protections in a formatted data folder.
+///
+/// # Errors
+/// Fails if a marker file cannot be written.
+pub fn remember(dir: &Path, protections: &[Protection]) -> Result<(), EngineError> {
+    let given = protections.iter().filter(|one| one.is_given);
+    for marker in given.map(|one| dir.join(one.marker)) {
+        if !marker.exists() {
+            File::create(&marker).map_err(EngineError::file("create", &marker))?;
+            sync_dir(dir)?;
+        }
+    }
+    Ok(())
+}
+
+/// Acts as [`check`], with an error that also tells a program's user how to give the protection up.
+pub(super) fn require(dir: &Path, protections: &[Protection]) -> Result<(), EngineError> {
+    check(dir, protections).map_err(|forgotten| {
+        let marker = forgotten.marker.display();
+        let cause = format!("{forgotten}; if that is intended, delete {marker}");
+        EngineError::file("start the node of", dir)(io::Error::other(cause))
+    })
+}

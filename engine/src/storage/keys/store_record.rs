@@ -1,0 +1,71 @@
+//! The record in the data folder of whether the node's object store has objects in clear.
+//!
+//! Finding that out takes a request for each object, so the answer is kept over restarts.
+
+use std::path::{Path, PathBuf};
+
+use shard::metrics::kinds;
+use shard::metrics::trouble::Trouble;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::config::files::replace_file;
+use crate::config::text;
+use crate::telemetry::notices::TARGET;
+
+const NAME: &str = "cold-encryption";
+const BYTES_MAX: u64 = 64;
+const CLEAR: &str = "clear\n";
+
+/// The record of one data folder.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreRecord(PathBuf);
+
+impl StoreRecord {
+    pub(crate) fn of(dir: &Path) -> Self {
+        Self(dir.to_owned())
+    }
+
+    /// Returns whether the node has stored objects in clear or has found some, and has not yet seen them
+    /// encrypted.
+    pub(crate) fn is_clear(&self) -> bool {
+        self.read() == CLEAR
+    }
+
+    /// Returns whether the node has checked all objects at this address, and found none in clear.
+    pub(crate) fn is_encrypted(&self, address: &str) -> bool {
+        self.read() == encrypted(address)
+    }
+
+    pub(crate) fn set_clear(&self) {
+        self.write(CLEAR);
+    }
+
+    pub(crate) fn set_encrypted(&self, address: &str) {
+        self.write(&encrypted(address));
+    }
+
+    /// Returns the trouble with which a node starts if it has keys for its store.
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        let text =
+            "the object store has objects from before the encryption, which this node encrypts";
+        let wait = "wait; the time grows with the size of the store";
+        (self.is_clear()).then(|| Trouble::failure(kinds::CLEAR_DATA, text.to_owned(), wait))
+    }
+
+    fn read(&self) -> String {
+        text::read(&self.0.join(NAME), BYTES_MAX).unwrap_or_default()
+    }
+
+    /// Replaces the record. A failure must not stop the node, which may have to start on a full disk.
+    fn write(&self, record: &str) {
+        if self.read() != record
+            && let Err(error) = replace_file(&self.0, NAME, record)
+        {
+            log::warn!(target: TARGET, "{error}");
+        }
+    }
+}
+
+fn encrypted(address: &str) -> String {
+    format!("encrypted {:016x}\n", xxh3_64(address.as_bytes()))
+}

@@ -1,0 +1,264 @@
+//! Encrypts the objects that were stored before the cluster had keys.
+//!
+//! - An object is replaced under its own name by the encrypted form of the same file, so no manifest or
+//!   restore point changes. A reader that meets the replacement reads the object again.
+//! - The replacement is atomic, and conditional on the object being unchanged. A pass may therefore be
+//!   interrupted and repeated, and several nodes may run it at once.
+//! - Afterwards the [remnants](Task::ListRemnants) in clear are deleted, once their locks have ended. A
+//!   replacement is locked at least as long as the version that it replaces.
+
+use bytes::Bytes;
+use foundation::executor::try_join_all;
+
+use crate::jobs::JobError;
+use crate::jobs::download::Depth;
+use crate::kinds::{Deleter, Kind, holds_ledger, remnant_of};
+use crate::name::Segment;
+use crate::object::{Encoder, HEAD_BYTES, HEAD_BYTES_MAX, read_head};
+use crate::offload::Policy;
+use crate::rewrap::continuation;
+use crate::store::{Listed, Outcome, RETAINED, StoreError, Task};
+use crate::store_port::StorePort;
+
+/// The number of objects that are handled at once, and the size above which one is handled alone.
+const AT_ONCE: usize = 16;
+const SMALL_BYTES_MAX: u64 = 4 << 20;
+
+/// The number of reads after which a header counts as damaged. Reporting that is left to the scrub.
+const HEADER_READS_MAX: usize = 4;
+
+/// The objects and remnants that a pass has had to leave in clear.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeftInClear {
+    /// Those that a lock or a retention policy protects.
+    pub locked: Examples,
+    /// Those that are damaged, or whose replacement or deletion the store has refused for another reason.
+    pub failed: Examples,
+    /// The latest known end of a lock, in Unix seconds, or 0.
+    pub locked_until: u64,
+}
+
+/// A number of objects, and a description of the first one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Examples {
+    /// The number of objects.
+    pub count: u64,
+    /// The name of the first object, and the reason if it has failed.
+    pub first: String,
+}
+
+impl Examples {
+    fn add(&mut self, description: String) {
+        if self.count == 0 {
+            self.first = description;
+        }
+        self.count += 1;
+    }
+}
+
+/// The reason why one object or remnant stays in clear.
+enum Obstacle {
+    /// It is locked until this Unix time in seconds, which is 0 if the store does not tell.
+    Locked(u64),
+    Failed(String),
+}
+
+/// Returns the name of an object or remnant that has ledger data in clear, if there is one.
+///
+/// # Errors
+/// Fails if the store fails.
+pub async fn find_clear(store: &StorePort) -> Result<Option<String>, JobError> {
+    let mut pages = Pages::default();
+    while let Some(page) = pages.next(store).await? {
+        for batch in page.chunks(AT_ONCE) {
+            let headers = batch.iter().map(|one| clear_header(store, &one.name));
+            let headers = try_join_all(headers.collect()).await?;
+            if let Some(position) = headers.iter().position(Option::is_some) {
+                return Ok(Some(batch[position].name.clone()));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// One pass that encrypts a store.
+pub struct Pass<'a> {
+    /// The store, whose key provider makes the keys.
+    pub store: &'a StorePort,
+    /// The retention of the store's objects.
+    pub policy: Policy,
+    /// Returns the Unix time in seconds.
+    pub second: &'a dyn Fn() -> u64,
+}
+
+impl Pass<'_> {
+    /// Encrypts every object that is in clear, and deletes every such remnant.
+    ///
+    /// # Errors
+    /// Fails if the store or the key provider cannot be reached, or if a listing is refused.
+    pub async fn run(&self) -> Result<LeftInClear, JobError> {
+        let (mut pages, mut left) = (Pages::default(), LeftInClear::default());
+        let are_small = |one: &Listed, next: &Listed| one.bytes.max(next.bytes) <= SMALL_BYTES_MAX;
+        while let Some(page) = pages.next(self.store).await? {
+            for batch in page.chunk_by(are_small).flat_map(|run| run.chunks(AT_ONCE)) {
+                let visits = batch.iter().map(|one| self.visit(&one.name));
+                for (one, obstacle) in batch.iter().zip(try_join_all(visits.collect()).await?) {
+                    match obstacle {
+                        None => {}
+                        Some(Obstacle::Failed(why)) => left.failed.add(why),
+                        Some(Obstacle::Locked(until)) => {
+                            left.locked.add(one.name.clone());
+                            left.locked_until = left.locked_until.max(until);
+                        }
+                    }
+                }
+            }
+        }
+        Ok(left)
+    }
+
+    async fn visit(&self, name: &str) -> Result<Option<Obstacle>, JobError> {
+        let Some((segment, header)) = clear_header(self.store, name).await? else {
+            return Ok(None);
+        };
+        let result = match remnant_of(name) {
+            Some((object, _)) => self.delete_remnant(name, object).await,
+            None => self.encrypt(name, segment, header).await.map(|()| None),
+        };
+        match result {
+            Err(JobError::Store(StoreError::NotFound)) => Ok(None),
+            Err(JobError::Store(StoreError::Denied(why))) if why.ends_with(RETAINED) => {
+                Ok(Some(Obstacle::Locked(0)))
+            }
+            Err(error @ (JobError::Store(StoreError::Denied(_)) | JobError::Object { .. })) => {
+                Ok(Some(Obstacle::Failed(error.to_string())))
+            }
+            result => result,
+        }
+    }
+
+    async fn encrypt(&self, name: &str, segment: Segment, start: Bytes) -> Result<(), JobError> {
+        let store = self.store;
+        let file = store.download(name, Some(segment), Depth::Keep).await?;
+        let (file, (key, wrapped)) = (file.unwrap_or_default(), store.key(Task::NewKey).await?);
+        let mut encoder = Encoder::new(&segment, Some((&key, &wrapped)));
+        while !encoder.step(&file, file.len()) {}
+        drop(file);
+        let object = Bytes::from(encoder.finish().concat());
+        // The store may have the only copy of the file, so prove that its replacement can be read.
+        (store.decode(name, None, object.clone(), Depth::Verify)).await?;
+        let until = self.lock_of(name).await?;
+        let replace = Task::Replace {
+            name: name.to_owned(),
+            start,
+            pieces: vec![object],
+        };
+        match store.change(replace).await {
+            // The object may have changed through an earlier attempt whose answer was lost.
+            Ok(()) | Err(JobError::Store(StoreError::NotFound)) => self.lock(name, until).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn delete_remnant(&self, name: &str, object: &str) -> Result<Option<Obstacle>, JobError> {
+        let until = self.lock_of(name).await?;
+        if until > (self.second)() {
+            // A pass may have been interrupted between a replacement and its lock.
+            self.lock(object, until).await?;
+            return Ok(Some(Obstacle::Locked(until)));
+        }
+        // The remnant may be the last good copy of an object that is still needed.
+        let may_be_gone = Kind::of(object).is_some_and(|it| it.row().deleter != Deleter::Nobody);
+        match self.store.download(object, None, Depth::Verify).await {
+            Err(JobError::Store(StoreError::NotFound)) if !may_be_gone => {
+                let why = format!("{name} is the only copy of an object that the store lacks");
+                return Ok(Some(Obstacle::Failed(why)));
+            }
+            Ok(_) | Err(JobError::Store(StoreError::NotFound)) => {}
+            Err(error) => return Err(error),
+        }
+        let name = name.to_owned();
+        (self.store.change(Task::Delete { name }).await).map(|()| None)
+    }
+
+    /// Returns the end of a lock in Unix seconds, or 0.
+    async fn lock_of(&self, name: &str) -> Result<u64, JobError> {
+        let name = name.to_owned();
+        match self.store.perform(Task::LockOf { name }).await {
+            Ok(Outcome::LockedUntil(until)) => Ok(until),
+            Err(error) if error.is_passing() => Err(error.into()),
+            // Users of a bucket without locks need no permission to read locks.
+            _ => Ok(0),
+        }
+    }
+
+    /// Locks a replacement until the lock of the version before it ends, at the Unix time `until`.
+    async fn lock(&self, name: &str, until: u64) -> Result<(), JobError> {
+        let now = (self.second)();
+        if until <= now || self.lock_of(name).await? >= until {
+            return Ok(());
+        }
+        // Retention assumes that an object is locked for a whole period from its last write.
+        let until = match self.policy {
+            Policy::Lock(period) => until.max(now.saturating_add(period)),
+            _ => until,
+        };
+        let name = name.to_owned();
+        match self.store.change(Task::Lock { name, until }).await {
+            Err(JobError::Store(StoreError::NotFound)) => Ok(()),
+            result => result,
+        }
+    }
+}
+
+/// Returns the parsed and the stored header of an object or remnant, if it is in clear.
+async fn clear_header(store: &StorePort, name: &str) -> Result<Option<(Segment, Bytes)>, JobError> {
+    for _ in 0..HEADER_READS_MAX {
+        let start = match store.get(name, 0..HEAD_BYTES_MAX as u64).await {
+            Err(JobError::Store(StoreError::NotFound)) => break,
+            start => start?,
+        };
+        if let Ok(headed) = read_head(&start) {
+            return Ok((headed.key.is_none()).then(|| (headed.segment, start.slice(..HEAD_BYTES))));
+        }
+    }
+    Ok(None)
+}
+
+/// A listing of all objects with ledger data, followed by all such remnants.
+#[derive(Default)]
+struct Pages {
+    part: Part,
+    after: String,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Part {
+    #[default]
+    Objects,
+    Remnants,
+    End,
+}
+
+impl Pages {
+    async fn next(&mut self, store: &StorePort) -> Result<Option<Vec<Listed>>, JobError> {
+        let (prefix, after) = (String::new(), std::mem::take(&mut self.after));
+        let (task, next_part) = match self.part {
+            Part::Objects => (Task::List { prefix, after }, Part::Remnants),
+            Part::Remnants => (Task::ListRemnants { after }, Part::End),
+            Part::End => return Ok(None),
+        };
+        let Outcome::Listed(mut listed, has_more) = store.perform(task).await? else {
+            return Err(JobError::Confused);
+        };
+        match (listed.last().filter(|_| has_more), self.part) {
+            (Some(last), Part::Objects) => self.after = continuation(&last.name),
+            (Some(last), _) => self.after.clone_from(&last.name),
+            (None, _) => self.part = next_part,
+        }
+        listed.retain(|one| holds_ledger(&one.name));
+        Ok(Some(listed))
+    }
+}
