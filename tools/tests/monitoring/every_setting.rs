@@ -384,6 +384,8 @@ fn a_check_refuses_what_a_start_refuses_and_a_file_without_settings() {
             refusal(&["start"]),
             "{wrong}"
         );
+        // The peering port opens after the cores have run, so the node then remembers its map.
+        let _ = fs::remove_file(etc.join("node-1/map-used"));
     }
     // These cases run only `config check`, because `start` would wait five seconds for a port that is
     // in use before it fails.
