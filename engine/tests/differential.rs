@@ -167,7 +167,10 @@ impl Pair {
         }
         let mut rows = [self.one.changes(), self.several.changes()];
         for rows in &mut rows {
-            rows.sort_by_key(|one| ledger_of(one.transfer_id.get()));
+            rows.sort_by_key(|one| match one.attachment_change() {
+                Some(_) => one.ledger.get(),
+                None => ledger_of(one.transfer_id.get()),
+            });
         }
         self.same("change", &rows[0], &rows[1]);
     }

@@ -188,14 +188,12 @@ impl Feed {
             let mut value: serde_json::Value =
                 serde_json::from_slice(&out.split_off(start)).map_err(unavailable)?;
             if let Some(stored) = self.stream.details(group, event) {
-                crate::details::add_stored(
-                    &mut value[if event.account().is_some() {
-                        "account"
-                    } else {
-                        "transfer"
-                    }],
-                    stored,
-                );
+                let member = match event.change() {
+                    None => "account",
+                    Some(change) if change.attachment_change().is_some() => "attachment",
+                    Some(_) => "transfer",
+                };
+                crate::details::add_stored(&mut value[member], stored);
             }
             let presented = tokio::time::timeout(
                 TIMEOUT,

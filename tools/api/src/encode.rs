@@ -146,7 +146,7 @@ pub(crate) fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: O
     change_with(out, group, event, None, cursor);
 }
 
-/// Acts as `change`, and adds these details to the event's account or transfer.
+/// Acts as `change`, and adds these details to the event's account, transfer or attachment.
 pub fn change_with(
     out: &mut Vec<u8>,
     group: GroupId,
@@ -184,6 +184,16 @@ pub fn change_with(
                 ..CreditLimit::default()
             };
             member("credit_limit", &CREDIT_LIMIT, limit.as_bytes());
+        }
+        (_, Some(change)) if change.attachment_change().is_some() => {
+            let (id, ledger) = (change.debit_account.id, change.ledger);
+            _ = write!(
+                out,
+                ",\"attachment\":{{\"account_id\":\"{id}\",\"ledger\":{ledger}}}"
+            );
+            if let Some(details) = details {
+                add_details(out, details);
+            }
         }
         (_, Some(change)) => _ = write!(out, ",\"id\":\"{}\"", change.transfer_id),
         (None, None) => {}

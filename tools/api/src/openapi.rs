@@ -355,6 +355,7 @@ impl Schemas {
             "debit_account": account,
             "credit_account": account,
             "credit_limit": self.record(&CREDIT_LIMIT, ValueSite::Reply),
+            "attachment": self.changed_attachment(),
             "id": quantity("id", "The id that a refused transfer has used up."),
         });
         let change = self.named("Change", object(properties, &["type", "group"]));

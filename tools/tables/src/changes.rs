@@ -3,15 +3,18 @@
 pub mod line;
 
 use ledger::account::Account;
-use ledger::change::{ChangeEvent, ChangeKind, ChangedAccount};
+use ledger::change::{AttachmentChange, ChangeEvent, ChangeKind, ChangedAccount};
 use ledger::transfer::Transfer;
 
 /// The type of a change of a credit limit.
 pub const CREDIT_LIMIT: &str = "credit_limit";
 /// The type of a change in which a refused transfer has used up its id.
 pub(crate) const ID_FAILED: &str = "id_failed";
+/// The types of the changes of an account's attachment.
+pub(crate) const ATTACHMENT_REPLACED: &str = "attachment_replaced";
+pub(crate) const ATTACHMENT_ERASED: &str = "attachment_erased";
 /// The names of all types. Those that move money are indexed by the number of their [`ChangeKind`].
-pub const TYPES: [&str; 7] = [
+pub const TYPES: [&str; 9] = [
     "single_phase",
     "two_phase_pending",
     "two_phase_posted",
@@ -19,6 +22,8 @@ pub const TYPES: [&str; 7] = [
     "two_phase_expired",
     CREDIT_LIMIT,
     ID_FAILED,
+    ATTACHMENT_REPLACED,
+    ATTACHMENT_ERASED,
 ];
 
 /// Returns true if the change is a transfer or an expiry.
@@ -30,10 +35,12 @@ pub fn moves_money(change: &ChangeEvent) -> bool {
 /// Returns the name of a change's type.
 #[must_use]
 pub fn type_name(change: &ChangeEvent) -> &'static str {
-    match change.kind() {
-        _ if moves_money(change) => TYPES[usize::from(change.kind)],
-        Some(_) if change.debit_account.id != 0 => CREDIT_LIMIT,
-        _ => ID_FAILED,
+    match change.attachment_change() {
+        Some(AttachmentChange::Erased) => ATTACHMENT_ERASED,
+        Some(_) => ATTACHMENT_REPLACED,
+        None if moves_money(change) => TYPES[usize::from(change.kind)],
+        None if change.kind().is_some() && change.debit_account.id != 0 => CREDIT_LIMIT,
+        None => ID_FAILED,
     }
 }
 

@@ -283,14 +283,16 @@ fn details_are_compared_read_and_streamed() {
 
 #[test]
 fn the_attachment_of_an_account_is_replaced_and_erased() {
-    let (_cluster, mut http) = books();
-    for (method, body, expected) in [
+    let (cluster, mut http) = books();
+    let mut page = http.get("/v1/changes");
+    for (method, body, expected, kind) in [
         (
             "PUT",
             r#"{"description":"A shop"}"#,
             json!(["shop", "A shop"]),
+            "attachment_replaced",
         ),
-        ("DELETE", "", json!([null, null])),
+        ("DELETE", "", json!([null, null]), "attachment_erased"),
     ] {
         assert_eq!(
             http.request(
@@ -303,7 +305,15 @@ fn the_attachment_of_an_account_is_replaced_and_erased() {
         );
         let account = http.get("/v1/accounts/@shop?details=true");
         assert_eq!(json!([account["name"], account["description"]]), expected);
+        let cursor = page["cursor"].as_str().expect("it is text");
+        page = http.get(&format!("/v1/changes?details=true&after={cursor}"));
+        assert_eq!(column(&page["changes"], "type"), [kind]);
+        let changed = &page["changes"][0]["attachment"];
+        assert_eq!(changed["account_id"], account["id"]);
+        assert_eq!(json!([changed["name"], changed["description"]]), expected);
     }
+    let kinds = ["attachment_replaced", "attachment_erased"];
+    cluster.remote().ends("changes --all --details", 0, &kinds);
 }
 
 #[test]

@@ -22,10 +22,14 @@
 //! - A *piece* holds up to 100 bytes of details, such as an attachment. It is stored like a part of an audit record,
 //!   with the flag `PIECE`. The pieces of a transfer follow that transfer. The pieces of a *note* (a write-once value
 //!   under a key) follow a key row that also has the flag `PIECE`.
+//! - A change of an account's attachment is stored like a part of an audit record, with the flag `ATTACHMENT_CHANGE`.
+//!   The account is on the debit side, `code` is the [`AttachmentChange`], and `user_data_64` is the time.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::memory::account_state::AccountState;
+use crate::records::change::AttachmentChange;
 use crate::records::credit_limit::CreditLimit;
 use crate::records::pieces::Content;
 use crate::records::row::{Ending, Record, TransferRow};
@@ -43,6 +47,8 @@ const TRAIL_FIRST: TransferFlags = TransferFlags::LINKED;
 /// `PIECE` marks a row that holds a piece of details, and `LAST_PIECE` marks the final piece of those details.
 const PIECE: TransferFlags = TransferFlags::BALANCING_DEBIT;
 const LAST_PIECE: TransferFlags = TransferFlags::BALANCING_CREDIT;
+/// The flag that marks the replacement or the erasure of an account's attachment.
+const ATTACHMENT_CHANGE: TransferFlags = TransferFlags::CLOSING_DEBIT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowKind {
@@ -185,6 +191,24 @@ impl EventRow {
             Content::read_from_prefix(self.trail_bytes()).ok()?.0,
             self.has(LAST_PIECE),
         ))
+    }
+
+    /// Builds the row for a change of an account's attachment at the time `at`.
+    pub(crate) fn attachment_change(
+        account: &AccountState,
+        change: AttachmentChange,
+        at: u64,
+        timestamp: u64,
+    ) -> Self {
+        let mut row = Self::trail(&[], false, timestamp);
+        row.add_flags(ATTACHMENT_CHANGE);
+        (row.0.debit_account_id, row.0.ledger) = (account.id.into(), account.ledger.into());
+        (row.0.code, row.0.user_data_64) = ((change as u16).into(), at.into());
+        row
+    }
+
+    pub(crate) fn is_attachment_change(&self) -> bool {
+        self.is_hidden() && self.has(ATTACHMENT_CHANGE)
     }
 
     /// Marks a key row as the first row of a note. Access to the note is governed by the client's rights in `ledger`.

@@ -9,6 +9,8 @@ use zerocopy::IntoBytes;
 
 use crate::chapter::event_row::EventRow;
 use crate::execute::enforcement::{account_facts, own_facts};
+use crate::memory::account_state::AccountState;
+use crate::records::change::AttachmentChange;
 use crate::records::details::LedgerDefinition;
 use crate::records::pieces::{self, AttachmentEvent, Content, PIECE_BYTES, Subject};
 use crate::records::status::{CreateResult, CreateTransferStatus, PutStatus as S};
@@ -79,17 +81,14 @@ impl Books {
     fn replace(&mut self, digest: &mut Digest, owner: &Transfer, own: &[Transfer], at: u64) -> S {
         let (id, ledger) = (owner.id.get(), owner.ledger.get());
         let mut entry = self.account_details.of(id);
+        let account = self.present(id);
         let (version, demanded) = (entry.changed_at.get().max(1), owner.user_data_64.get());
         let is_lost =
             entry.position != 0 && self.transfers.is_lost(entry.position.get() as usize - 1);
         if !self.rules.allows(Right::Open, ledger) {
             let facts = account_facts(id, id, ledger, 0);
             self.forbid(digest, trail::Subject::Attachment, &facts, at)
-        } else if self
-            .accounts
-            .find(id)
-            .is_none_or(|row| self.accounts.row(row).ledger != ledger)
-        {
+        } else if account.is_none_or(|account| account.ledger != ledger) {
             S::AccountNotFound
         } else if !is_lost && self.account_details.has(id, &pieces::decode(own).1) {
             // The version advances even so, or a delayed change that demands it could still undo this one.
@@ -101,9 +100,28 @@ impl Books {
         } else if ![0, version].contains(&demanded) {
             S::ExistsWithDifferentAttachment
         } else {
-            self.attach_to_account(digest, id, own, at);
+            self.change_attachment(digest, id, own, at);
             S::Created
         }
+    }
+
+    fn present(&self, id: u128) -> Option<AccountState> {
+        self.accounts.find(id).map(|row| *self.accounts.row(row))
+    }
+
+    /// Replaces or erases the attachment of an existing account, and records that change.
+    fn change_attachment(&mut self, digest: &mut Digest, id: u128, own: &[Transfer], at: u64) {
+        self.attach_to_account(digest, id, own, at);
+        let Some(account) = self.present(id).filter(|_| self.features.erasures) else {
+            return;
+        };
+        let change = match self.account_details.of(id).position.get() {
+            0 => AttachmentChange::Erased,
+            _ => AttachmentChange::Replaced,
+        };
+        let row =
+            EventRow::attachment_change(&account, change, at, self.transfers.last_timestamp());
+        self.transfers.push_details(digest, row);
     }
 
     /// Gives an account the attachment in these pieces, and discards the encryption key of its previous attachment.

@@ -82,7 +82,7 @@ fn numbered(books: &Books, row: TransferRow, event: &EventRow) -> Change {
 }
 
 fn is_placeholder(event: &EventRow) -> bool {
-    event.ends_intent() || event.is_hidden()
+    event.ends_intent() || event.is_hidden() && !event.is_attachment_change()
 }
 
 /// Returns the bookmark of a row that has a time of its own. The other rows repeat the time of the row before them.
@@ -92,6 +92,7 @@ fn bookmark(books: &Books, row: usize) -> Option<Change> {
     let event = books.transfers.event(TransferRow::new(row));
     let time = match event.kind() {
         RowKind::Transfer | RowKind::Expiry => event.fields().timestamp.get(),
+        RowKind::Spent if event.is_attachment_change() => event.fields().user_data_64.get(),
         RowKind::Spent if event.begins_trail_record() => {
             books.transfers.trail_head(row as u64 + 1)?.time.get()
         }
@@ -362,7 +363,8 @@ fn changed(account: &AccountState, balances: [u128; 4], closed: bool) -> Changed
 }
 
 /// Builds the change event for a spent id, which moves no money. For a change of a credit limit,
-/// the event also has the account, the ledger, the new limit and the time.
+/// the event also has the account, the ledger, the new limit and the time. For a change of an attachment, it has
+/// the account, the ledger, the kind of that change and the time.
 fn spent(event: &EventRow) -> ChangeEvent {
     let mut change = ChangeEvent {
         transfer_id: event.fields().id,
@@ -374,6 +376,10 @@ fn spent(event: &EventRow) -> ChangeEvent {
         change.ledger = limit.ledger;
         change.timestamp = limit.timestamp;
         change.debit_account.id = limit.account_id;
+    } else if event.is_attachment_change() {
+        let row = event.fields();
+        (change.debit_account.id, change.ledger) = (row.debit_account_id, row.ledger);
+        (change.transfer_code, change.timestamp) = (row.code, row.user_data_64);
     }
     change
 }

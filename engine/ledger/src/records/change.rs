@@ -41,8 +41,9 @@ pub enum ChangeKind {
     /// A pending transfer expired because its timeout had passed.
     Expired = 4,
     /// An id was used up without moving money, for example by a refused transfer. If the change
-    /// names a debit account, it set that account's credit limit to `transfer_amount`. This kind is
-    /// Quorate's own, and only `get_changes` returns it.
+    /// names a debit account, it set that account's credit limit to `transfer_amount`, unless it is
+    /// a [change of an attachment](ChangeEvent::attachment_change). This kind is Quorate's own, and only
+    /// `get_changes` returns it.
     Spent = 5,
 }
 
@@ -60,6 +61,16 @@ impl ChangeKind {
             _ => return None,
         })
     }
+}
+
+/// What has happened to the attachment of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AttachmentChange {
+    /// The account has got another attachment.
+    Replaced = 1,
+    /// The account's attachment was erased.
+    Erased = 2,
 }
 
 /// An account within a change: its balances and flags are those right after the change.
@@ -156,6 +167,21 @@ impl ChangeEvent {
     /// spent id 0, in place of an internal row such as the record of a cross-group transaction.
     #[must_use]
     pub const fn is_placeholder(&self) -> bool {
+        self.has_no_id() && self.attachment_change().is_none()
+    }
+
+    /// Returns what has happened to the attachment of `debit_account`, or `None` for any other change. Such a change has
+    /// only the account's id, the ledger and the timestamp.
+    #[must_use]
+    pub const fn attachment_change(&self) -> Option<AttachmentChange> {
+        match self.transfer_code.get() {
+            1 if self.has_no_id() => Some(AttachmentChange::Replaced),
+            2 if self.has_no_id() => Some(AttachmentChange::Erased),
+            _ => None,
+        }
+    }
+
+    const fn has_no_id(&self) -> bool {
         self.kind == ChangeKind::Spent as u8 && self.transfer_id.get() == 0
     }
 
@@ -267,7 +293,7 @@ pub struct Change {
     pub reserved: U64,
     /// The change itself. For [`ChangeKind::Spent`] only `transfer_id` and `kind` are set, except
     /// that a change of a credit limit also sets the amount, ledger, timestamp and debit account
-    /// id.
+    /// id. See also [`ChangeEvent::attachment_change`].
     pub event: ChangeEvent,
 }
 

@@ -16,11 +16,16 @@ impl TransferTable {
     ) {
         let (count, timestamp) = (contents.len(), self.last_timestamp());
         for (nth, content) in (1..).zip(contents) {
-            let row = EventRow::piece(&content, nth == count, timestamp);
-            digest.attached(row.fields());
-            self.rows_mut().push(row);
-            self.rows_mut().settle_nothing();
+            self.push_details(digest, EventRow::piece(&content, nth == count, timestamp));
         }
+    }
+
+    /// Appends a piece, or the change of an attachment.
+    #[inline]
+    pub(crate) fn push_details(&mut self, digest: &mut Digest, row: EventRow) {
+        digest.attached(row.fields());
+        self.rows_mut().push(row);
+        self.rows_mut().settle_nothing();
     }
 
     /// Returns the row of the newest transfer, after which there must be nothing but its pieces.

@@ -113,6 +113,8 @@ pub struct Features {
     /// A split that waits for open transactions stops only new transactions, and only until an open
     /// one stalls.
     pub draining_splits: bool,
+    /// A group records the replacements and erasures of attachments, for the stream of changes and for the backup.
+    pub erasures: bool,
 }
 
 impl Features {
@@ -147,6 +149,7 @@ impl Features {
             receipts_name_store: level >= DIGESTS_LEVEL,
             loss_records: level >= DIGESTS_LEVEL,
             draining_splits: level >= DIGESTS_LEVEL,
+            erasures: level >= DIGESTS_LEVEL,
         }
     }
 }

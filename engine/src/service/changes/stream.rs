@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use ledger::account::{Account, AccountFlags};
-use ledger::change::{Change, ChangeEvent, ChangeKind};
+use ledger::change::{AttachmentChange, Change, ChangeEvent, ChangeKind};
 use ledger::detail_lookup::DetailKey;
 use ledger::details::StoredDetails;
 use ledger::directory::Directory;
@@ -52,8 +52,8 @@ impl Event {
         }
     }
 
-    /// Returns the transfer, the expiry, the change of a credit limit, or the id that a failed transfer
-    /// has spent (made unusable).
+    /// Returns the transfer, the expiry, the change of a credit limit or of an attachment, or the id that a failed
+    /// transfer has spent (made unusable).
     #[must_use]
     pub const fn change(&self) -> Option<&ChangeEvent> {
         match &self.0 {
@@ -109,6 +109,11 @@ impl Page {
                     if event.kind() == Some(ChangeKind::Expired) =>
                 {
                     (Subject::Transfer, event.transfer_id, event.ledger)
+                }
+                Happened::Change(Change { event, .. }, _)
+                    if event.attachment_change() == Some(AttachmentChange::Replaced) =>
+                {
+                    (Subject::Account, event.debit_account.id, event.ledger)
                 }
                 Happened::Change(..) => continue,
             };
@@ -193,8 +198,8 @@ impl Stream {
         self
     }
 
-    /// Returns the attachment and the value date of the event that [`Self::read`] has just returned. An account
-    /// comes with its present attachment, because a replaced one is gone.
+    /// Returns the attachment and the value date of the event that [`Self::read`] has just returned. A new account
+    /// and a replacement come with the account's present attachment, because a replaced one is gone.
     #[must_use]
     pub fn details(&self, group: GroupId, event: &Event) -> Option<&StoredDetails> {
         let page = self.pages.get(group.0 as usize)?;

@@ -141,6 +141,18 @@ impl Schemas {
         )
     }
 
+    /// Returns the schema of the `attachment` in a change that replaces or erases one.
+    pub(super) fn changed_attachment(&mut self) -> Value {
+        let mut properties = Value::from(self.members(ATTACHMENT));
+        properties["account_id"] =
+            quantity("account_id", "The account whose attachment has changed.");
+        properties["ledger"] = json!({ "type": "integer", "description": "The account's ledger." });
+        self.named(
+            "ChangedAttachment",
+            object(properties, &["account_id", "ledger"]),
+        )
+    }
+
     /// Adds a required member to a named schema.
     fn require(&mut self, schema: &str, name: &str, member: Value) {
         self.0[schema]["properties"][name] = member;

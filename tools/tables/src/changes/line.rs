@@ -6,7 +6,7 @@ use ledger::change::{Change, ChangeEvent, ChangedAccount};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use crate::changes::{CREDIT_LIMIT, ID_FAILED, type_name};
+use crate::changes::{ATTACHMENT_ERASED, ATTACHMENT_REPLACED, CREDIT_LIMIT, ID_FAILED, type_name};
 use crate::numbers::EXACT_MAX;
 
 /// Appends the line of a change, with its line end.
@@ -24,6 +24,17 @@ pub fn write(out: &mut Vec<u8>, change: &Change, cursor: &str) {
                 "number": number,
                 "timestamp": exact(event.timestamp.get()),
                 "type": CREDIT_LIMIT,
+            });
+            serde_json::to_writer(&mut *out, &line)
+        }
+        kind @ (ATTACHMENT_REPLACED | ATTACHMENT_ERASED) => {
+            let line = json!({
+                "account": { "id": exact(event.debit_account.id.get()) },
+                "cursor": cursor,
+                "ledger": event.ledger.get(),
+                "number": number,
+                "timestamp": exact(event.timestamp.get()),
+                "type": kind,
             });
             serde_json::to_writer(&mut *out, &line)
         }
