@@ -60,6 +60,7 @@ pub mod whole_file;
 
 mod filling;
 mod flight;
+mod purge;
 mod reading;
 mod repair;
 mod scrub;

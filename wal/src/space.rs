@@ -14,6 +14,7 @@ use crate::device::{Device, DeviceError};
 use crate::index::Position;
 use crate::limits::FULL_CREATE_RETRY_NS;
 use crate::mutants::{Mutant, is_planted};
+use crate::purge::Purge;
 use crate::shortage::Shortage;
 
 /// The number of reserved files: one for relocating records out of the oldest segment, and one for
@@ -89,6 +90,7 @@ pub(crate) struct Space {
     pub(crate) created: u64,
     /// Segments retired since opening.
     pub(crate) retirements: u64,
+    pub(crate) purge: Purge,
 }
 
 impl Space {
@@ -115,6 +117,7 @@ impl Space {
             shortage: None,
             created: 0,
             retirements: 0,
+            purge: Purge::default(),
         }
     }
 
@@ -204,11 +207,47 @@ impl Space {
     /// open the log.
     pub(crate) fn take_free(&mut self, may_use_reserve: bool) -> Option<u32> {
         let kept = if may_use_reserve { 0 } else { RESERVED };
-        if self.free.len() > kept {
-            self.free.pop_front()
-        } else {
-            None
+        if self.free.len() <= kept {
+            return None;
         }
+        let first_without = |has: fn(&Purge, u32) -> bool| {
+            self.free.iter().position(|slot| !has(&self.purge, *slot))
+        };
+        let at = first_without(Purge::is_stale).or_else(|| first_without(Purge::is_overwriting))?;
+        let slot = self.free.remove(at)?;
+        self.purge.taken(slot);
+        Some(slot)
+    }
+
+    /// Marks all files as stale.
+    pub(crate) fn begin_purge(&mut self) {
+        let used = self.used.iter().map(|segment| segment.slot);
+        let others = self.retired.iter().map(|(_, slot)| slot).chain(&self.free);
+        for slot in used.chain(others.copied()).filter(|slot| *slot != NO_SLOT) {
+            self.purge.mark_stale(slot);
+        }
+    }
+
+    /// Tells the purge which files are free, and returns whether it needs the log to begin another segment.
+    pub(crate) fn purge_needs_segment(&mut self) -> bool {
+        let Some(newest) = self.used.back() else {
+            return false;
+        };
+        for slot in &self.free {
+            self.purge.seen_free(*slot, newest.sequence);
+        }
+        let has_clean_file = self.free.iter().any(|slot| !self.purge.is_stale(*slot));
+        self.purge.awaits_segment(newest.sequence)
+            || self.purge.is_stale(newest.slot) && has_clean_file
+    }
+
+    /// Returns whether the purge waits for the release of the oldest segment. While the newest segment is stale too, it
+    /// does so only if it lacks a file, because the caller would have to release entries twice.
+    pub(crate) fn purge_needs_release(&self) -> bool {
+        let is_stale = |segment: &Segment| self.purge.is_stale(segment.slot);
+        let lacks_file = self.free.len() <= RESERVED && !self.has_some_soon();
+        let is_ready = || !self.used.back().is_some_and(is_stale) && self.used.iter().any(is_stale);
+        self.purge.is_on() && self.used.len() > 1 && (lacks_file || is_ready())
     }
 
     /// Returns whether a file will become available even if the caller releases no further entries.

@@ -28,6 +28,7 @@ use crate::limits::{
 };
 use crate::marks::{GroupMark, PeerMark, Trust, Watermarks};
 use crate::mutants::{Mutant, is_planted};
+use crate::purge::PURGE_TOKEN;
 use crate::reading::ReadQueue;
 use crate::record::{self, FLAG_RESTART, FLAG_SUPERSEDES, Kind, OwnedRecord, Record};
 use crate::recovery::{self, Opening, Recovered, Recovery, ShownOnly, Visit};
@@ -687,6 +688,9 @@ impl<D: Device> Wal<D> {
         self.now_ns = now_ns;
         self.relocate();
         self.space.grow(&mut self.device, now_ns);
+        if self.is_purging() {
+            self.continue_purge(now_ns);
+        }
         let mut begun = self.flight.retry(&mut self.device, now_ns);
         self.stats.refused_writes += begun as u64;
         while !self.flight.is_refused() && self.flight.writing() < self.options.writes_in_flight_max
@@ -712,9 +716,55 @@ impl<D: Device> Wal<D> {
         begun
     }
 
-    /// Returns whether the scrubber is enabled. It does a little work in every call of `submit`.
-    pub const fn scrubs(&self) -> bool {
-        self.options.scrub_bytes_per_second > 0
+    /// Returns whether the scrubber or a purge does a little work in every call of `submit`.
+    pub fn scrubs(&self) -> bool {
+        self.options.scrub_bytes_per_second > 0 || self.is_purging()
+    }
+
+    /// Begins to remove all present entries from the disk, also those that were released long ago. The caller must
+    /// release the entries of the oldest segment whenever [`Wal::purge_needs_release`] says so.
+    pub fn begin_purge(&mut self) {
+        self.space.begin_purge();
+    }
+
+    /// Returns whether the disk may still hold an entry from before the last call of [`Wal::begin_purge`].
+    pub fn is_purging(&self) -> bool {
+        self.space.purge.is_on()
+    }
+
+    /// Returns whether the purge waits for the release of the entries that [`Wal::oldest`] lists.
+    pub fn purge_needs_release(&self) -> bool {
+        self.space.purge_needs_release()
+    }
+
+    #[cold]
+    fn continue_purge(&mut self, now_ns: u64) {
+        let needs_segment = self.space.purge_needs_segment();
+        if needs_segment
+            && !self.flight.is_refused()
+            && !self.free.is_empty()
+            && let Some(slot) = self.space.take_free(false)
+        {
+            self.close_filling();
+            let buffer = self.free.pop().expect("one is free");
+            self.filling = Some(self.begin_segment(buffer, slot, self.next_location.offset));
+        }
+        let (durable, buffers) = (self.durable_end.0, &mut self.reading.buffers);
+        (self.space.purge).begin_write(durable, buffers, &mut self.device, now_ns);
+    }
+
+    fn purge_written(
+        &mut self,
+        operation: Operation,
+        result: Result<(), DeviceError>,
+        now_ns: u64,
+    ) {
+        let segment_bytes = self.device.segment_bytes();
+        // The error may concern an ordinary block too, as that of a repair may.
+        if let Err(error) = (self.space.purge).written(&operation, result, segment_bytes, now_ns) {
+            self.failed.get_or_insert(Failure::Write(error));
+        }
+        self.reading.buffers.push(operation.buffer);
     }
 
     /// Starts the write of the oldest closed block. Returns false if there is none or the device's
@@ -756,12 +806,13 @@ impl<D: Device> Wal<D> {
         true
     }
 
-    /// Queues an end marker (an empty block) if appends wait for a retired segment's file and no
+    /// Queues an end marker (an empty block) if appends or a purge wait for a retired segment's file and no
     /// write is in flight. The file can be reused only after a durable block has declared it
     /// unneeded.
     fn close_end_marker(&mut self) -> bool {
-        let waits =
-            self.starved && self.flight.is_empty() && self.confirmed_live < self.space.oldest();
+        let waits = (self.starved || self.is_purging())
+            && self.flight.is_empty()
+            && self.confirmed_live < self.space.oldest();
         waits && self.end_marker_room(true)
     }
 
@@ -871,6 +922,9 @@ impl<D: Device> Wal<D> {
             match completion {
                 Completion::Written(operation, result) if operation.token == REPAIR_TOKEN => {
                     self.repair_written(operation, result);
+                }
+                Completion::Written(operation, result) if operation.token == PURGE_TOKEN => {
+                    self.purge_written(operation, result, now_ns);
                 }
                 Completion::Written(operation, result) => self.written(operation, result, now_ns),
                 Completion::Read(operation, result) if operation.token == SCRUB_TOKEN => {

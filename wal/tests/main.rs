@@ -11,6 +11,7 @@ mod inspecting;
 mod kill;
 mod moving;
 mod pressure;
+mod purging;
 mod repairing;
 mod scrubbing;
 #[path = "../../tools/tests/skipping.rs"]

@@ -17,6 +17,7 @@ pub mod catalog;
 mod clock;
 pub mod cut;
 
+pub mod erasures;
 pub mod error;
 
 pub mod founding;

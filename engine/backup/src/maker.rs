@@ -33,6 +33,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use cold::offload::Policy;
 use futures_lite::future::or;
+use ledger::erasure::Erasure;
 use raft::ownership::Split;
 use transaction::Ask;
 
@@ -119,6 +120,8 @@ struct MakerState<'a> {
     /// For each group, the index of the newest barrier that requested a snapshot.
     snapshots_at: Vec<Cell<u64>>,
     damage: Damage,
+    /// The erasures that the groups have reported and that the store may lack.
+    erasures: RefCell<Vec<Erasure>>,
     /// The highest format level that a group has reported.
     level: Cell<u64>,
     report: &'a RefCell<Report>,
@@ -169,6 +172,7 @@ async fn make_until_split(
         summaries: vec![Cell::new(None); count],
         snapshots_at: vec![Cell::new(0); count],
         damage: Damage::default(),
+        erasures: RefCell::default(),
         level: Cell::new(0),
         report,
         on_report,

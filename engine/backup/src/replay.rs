@@ -4,7 +4,8 @@
 //! files.
 //!
 //! ```text
-//! base fetched -> log applied up to the cut -> verified -> time closed, sessions forgotten -> files written
+//! base fetched -> log applied up to the cut -> verified -> time closed, later erasures repeated, sessions forgotten
+//!     -> files written
 //! ```
 //!
 //! - The result depends only on the backup and the time. It does not depend on the base snapshot, on
@@ -28,6 +29,7 @@ mod splits;
 mod trimming;
 
 use cold::name::Segment;
+use ledger::erasure::{Erasure, REPEAT_ERASURES};
 use ledger::instruction::operation::CLOSE_TIME;
 use ledger::ledger::Ledger;
 use raft::ids::{EntryId, Index, Term};
@@ -43,12 +45,14 @@ use shard::group::manifest::{FileId, Manifest};
 use shard::sessions::Sessions;
 use shard::turn::apply::raise;
 use wal::archive::{Archive, ArchiveError};
+use zerocopy::IntoBytes;
 
 pub use self::files::Finding;
 pub use self::files::{Files, remove_all_but};
 pub use self::rebuilding::{Rebuilder, store_chapter};
 use crate::catalog::{GroupRoute, Route};
 use crate::cut;
+use crate::erasures;
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
 use crate::runner::{InOrder, Store};
@@ -178,11 +182,17 @@ pub async fn replay<M: Machine>(
     let (mut files, mut restored) = (Files::new(store, archive, &|_| {}), Vec::new());
     let groups = route.moment.groups_at(0);
     store.learn_splits(&route.moment.splits());
+    let mut later = erasures::after(store, route.moment.source().cluster, route.time).await?;
+    later.lost.pop().map_or(Ok(()), Err)?;
     for (group, part) in (0..).zip(&route.groups).filter(|(group, _)| is_own(*group)) {
         let mut replay = Replay::new(group, groups);
         (replay.advance(&mut files, &machine, part, route.time)).await?;
         replay.verify(&mut files, &machine, part).await?;
-        restored.push(replay.finish(&mut files, &machine, members).await?);
+        restored.push(
+            replay
+                .finish(&mut files, &machine, members, &later.erasures)
+                .await?,
+        );
     }
     let manifests = Vec::from_iter(restored.iter().map(|one| one.manifest.clone()));
     remove_all_but(files.archive, &manifests)?;
@@ -554,6 +564,7 @@ impl<M: Machine> Replay<M> {
     }
 
     /// Turns the state into the first one of a new cluster with these members, and writes its files.
+    /// `erasures` are those that the old cluster has made after the restored time.
     ///
     /// # Errors
     /// Fails if the archive cannot be used.
@@ -562,6 +573,7 @@ impl<M: Machine> Replay<M> {
         files: &mut Files<'_>,
         machine: &impl Fn(u64) -> M,
         members: &Membership,
+        erasures: &[Erasure],
     ) -> Result<RestoredGroup, ReplayError> {
         self.load_saved(files, machine)?;
         let (time, machine) = (self.time, self.loaded());
@@ -577,6 +589,14 @@ impl<M: Machine> Replay<M> {
             payload: &time.to_le_bytes(),
         };
         machine.apply(close, &mut Vec::new());
+        if !erasures.is_empty() {
+            let erase = Command {
+                operation: REPEAT_ERASURES,
+                payload: erasures.as_bytes(),
+                ..close
+            };
+            machine.apply(erase, &mut Vec::new());
+        }
         machine.forget_sessions();
         let manifest = Manifest {
             last: FIRST_ENTRY,

@@ -9,6 +9,7 @@ mod catalog;
 #[path = "../../ledger/tests/commands.rs"]
 mod commands;
 mod cut;
+mod erasures;
 mod fake_backup;
 mod maker;
 mod objects;

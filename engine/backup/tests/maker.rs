@@ -463,3 +463,33 @@ fn an_idle_group_whose_mark_is_lost_before_its_moment_is_marked_again() {
     let route = cluster.run(async |store| backup::catalog::route(store, newest).await);
     assert!(contains(&route.unwrap().moment, 1, change));
 }
+
+#[test]
+fn the_store_has_an_erasure_before_its_restore_point_and_whichever_maker_runs() {
+    let mut cluster = running(2);
+    let mut erased = Vec::new();
+    for changes_maker in [false, false, true] {
+        let (account, time) = cluster.write(1, 0);
+        for attachment in [&b"Erika"[..], b""] {
+            let body = crate::erasures::replacement(account.into(), attachment);
+            cluster.groups[1]
+                .borrow_mut()
+                .apply(time, op::PUT_ATTACHMENTS, &body);
+        }
+        erased.push(u128::from(account));
+        if changes_maker {
+            cluster.makers.clear();
+            cluster.start_maker();
+        }
+        while cluster.report().newest <= Some(time + 10) {
+            cluster.step(|_, _| {});
+        }
+        let later = cluster.run(async |store| backup::erasures::after(store, 7, EPOCH).await);
+        let accounts = later
+            .unwrap()
+            .erasures
+            .into_iter()
+            .map(|one| one.account.get());
+        assert_eq!(Vec::from_iter(accounts), erased);
+    }
+}

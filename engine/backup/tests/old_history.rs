@@ -194,7 +194,7 @@ impl Aged {
             let mut files = (files.copying_old_history(copies)).accepting_loss(accepts_loss);
             let (mut replay, part) = (Replay::new(0, 1), &route.groups[0]);
             replay.advance(&mut files, &empty, part, route.time).await?;
-            let restored = replay.finish(&mut files, &empty, &members()).await?;
+            let restored = replay.finish(&mut files, &empty, &members(), &[]).await?;
             Ok((restored, files.take_findings()))
         })
     }
@@ -321,7 +321,10 @@ fn follow(aged: &mut Aged, disk: &MemoryStore, times: &[u64], copies: bool) {
                 .unwrap();
             replay.checkpoint(&mut files, &empty).await.unwrap();
         }
-        replay.finish(&mut files, &empty, &members()).await.unwrap();
+        replay
+            .finish(&mut files, &empty, &members(), &[])
+            .await
+            .unwrap();
     });
 }
 

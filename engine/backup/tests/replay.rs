@@ -54,7 +54,7 @@ pub(crate) struct Cluster {
     /// True to cut each chapter file of a stored snapshot into two blocks. Its objects then differ from
     /// those of the same chapter uploaded as old history.
     pub(crate) splits_chapters: bool,
-    level: u8,
+    pub(crate) level: u8,
     /// For each batch of transfers, its first timestamp and the ledger's digest before it.
     pub(crate) batches: Vec<(u64, u128)>,
 }
@@ -152,7 +152,7 @@ impl Cluster {
         }
         self.chapters.extend(attach_due(&mut self.machine, 1 << 16));
         let packed = pack(plain, 0);
-        assert_eq!(packed.is_some(), operation == op::CREATE_TRANSFERS);
+        assert!(packed.is_some() || operation != op::CREATE_TRANSFERS);
         let head = if packed.is_some() {
             head.packed()
         } else {
@@ -198,7 +198,11 @@ impl Cluster {
         (self.fixture.run(async |store| state.put(store).await)).unwrap();
     }
 
-    fn restore(&mut self, route: &Route, disk: &MemoryStore) -> Result<RestoredGroup, ReplayError> {
+    pub(crate) fn restore(
+        &mut self,
+        route: &Route,
+        disk: &MemoryStore,
+    ) -> Result<RestoredGroup, ReplayError> {
         let mut archive = disk.archive();
         let restored = (self.fixture).run(async |store| {
             replay(store, route, &mut archive, |_| true, empty, &members()).await
@@ -398,7 +402,7 @@ fn a_standby_that_restarts_or_goes_back_ends_like_a_fresh_restore() {
                 .await)
                 .unwrap();
             standby
-                .finish(&mut files, &empty, &members())
+                .finish(&mut files, &empty, &members(), &[])
                 .await
                 .unwrap()
         });

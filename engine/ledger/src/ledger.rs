@@ -62,6 +62,7 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::credit_limit::CreditLimit;
+use crate::records::erasure::{Erasure, REPEAT_ERASURES};
 use crate::records::limits::{AHEAD_MAX, COMMAND_TIME_MAX, Limits, LimitsError};
 use crate::records::mark::Marks;
 use crate::records::mutants::{Mutant, is_planted};
@@ -412,8 +413,19 @@ impl Ledger {
                 self.books.rules.acting = None;
             }
             Ok(Request::Read(request)) => self.read(&request, caller, command.payload, reply),
+            Err(_) if command.operation == REPEAT_ERASURES => self.repeat_erasures(command),
             Err(_) => self.apply_own(command),
         }
+    }
+
+    fn repeat_erasures(&mut self, command: Command<'_>) {
+        let erasures = <[Erasure]>::ref_from_bytes(command.payload).unwrap_or_default();
+        let times = self.times(command.time);
+        let count = self
+            .books
+            .repeat_erasures(&mut self.digest, erasures, times);
+        self.took(times, count);
+        self.books.index();
     }
 
     fn create_accounts(&mut self, events: &[Account], time: u64, reply: &mut Vec<u8>) {
@@ -839,6 +851,9 @@ impl StateMachine for Ledger {
 
     fn raise(&mut self, level: u8) {
         let features = Features::of(level);
+        if features.erasures && !self.books.features.erasures {
+            self.books.account_details.record_earlier_erasures();
+        }
         self.books.features = Features::of(level.max(self.level()));
         let transfers = &mut self.books.transfers;
         if features.packed_rows && transfers.rows().packed_from().is_none() {
@@ -905,6 +920,10 @@ impl StateMachine for Ledger {
         if cluster.is_some_and(|cluster| self.books.restored_from(cluster).is_some()) {
             return Some((self.time(), SET_ORIGIN));
         }
+        // The next write removes the accounts that a split has moved away. Their keys must go in an idle group too.
+        if self.books.ownership.has_foreign_accounts && self.discards().is_some() {
+            return Some((self.time(), operation::PULSE));
+        }
         self.books.next_due().map(|at| (at, operation::PULSE))
     }
 
@@ -922,6 +941,11 @@ impl StateMachine for Ledger {
 
     fn backup_mark(&self) -> Option<BackupMark> {
         self.newest_barrier()
+    }
+
+    fn discards(&self) -> Option<u64> {
+        let details = &self.books.account_details;
+        (details.changed_at > 0 || details.discards > 0).then_some(details.discards)
     }
 
     fn is_unfinished(&self) -> bool {

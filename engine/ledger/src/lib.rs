@@ -40,7 +40,6 @@ pub use crate::execute::{capacity, imported};
 pub use crate::memory::id_index;
 pub use crate::persist::snapshot;
 pub use crate::query::audit;
-pub use crate::records::mark;
 #[cfg(feature = "testing")]
 pub use crate::records::mutants;
 pub use crate::records::{
@@ -48,6 +47,7 @@ pub use crate::records::{
     selection, status, transaction, transfer,
 };
 pub use crate::records::{detail_lookup, directory, lost_rows, pieces, value_dates};
+pub use crate::records::{erasure, mark};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;
 pub use crate::volumes::inventory;

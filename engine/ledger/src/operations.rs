@@ -120,6 +120,7 @@ pub mod records {
     pub use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
     pub(crate) use crate::records::detail_lookup::DETAIL_KEYS_MAX;
     pub use crate::records::detail_lookup::{DetailKey, DetailPart};
+    pub(crate) use crate::records::erasure::ERASURE_BOUNDS;
     pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
     pub(crate) use crate::records::limits::RAISES_MAX;
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX};

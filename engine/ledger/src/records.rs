@@ -10,6 +10,7 @@ pub mod customers;
 pub mod detail_lookup;
 pub mod details;
 pub mod directory;
+pub mod erasure;
 pub mod filter;
 pub mod limits;
 pub mod lost_rows;

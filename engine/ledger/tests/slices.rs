@@ -327,6 +327,7 @@ fn every_read_answers_as_of_one_moment_while_the_books_change() {
         assert!(bank.ledger.chapters() > 33, "indexes were merged");
     }
     let at_once = [
+        op::GET_ERASURES,
         op::GET_LIMITS,
         op::GET_LOST_ROWS,
         op::GET_RESERVED,

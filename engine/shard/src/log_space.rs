@@ -2,11 +2,13 @@
 
 pub(crate) mod corruption_snapshot;
 pub(crate) mod gap_repair;
+pub(crate) mod purges;
 pub(crate) mod relocation;
 pub(crate) mod repairing;
 mod truncation;
 
 use crate::log_space::gap_repair::GapRepairs;
+use crate::log_space::purges::Purges;
 use crate::log_space::repairing::Repairs;
 
 /// The state of the repairs and the truncation of one shard's log.
@@ -20,4 +22,6 @@ pub(crate) struct LogSpace {
     pub(crate) repairs: Repairs,
     /// The replicas that are fetching the entries that they lost.
     pub(crate) gap_repairs: GapRepairs,
+    /// The schedule by which discarded secrets leave the disk.
+    pub(crate) purges: Purges,
 }

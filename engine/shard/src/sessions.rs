@@ -623,6 +623,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.backup_mark()
     }
 
+    fn discards(&self) -> Option<u64> {
+        self.inner.discards()
+    }
+
     fn is_unfinished(&self) -> bool {
         self.inner.is_unfinished()
     }

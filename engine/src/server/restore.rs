@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use backup::catalog::Route;
 pub use backup::catalog::RouteError;
+use backup::erasures;
 pub use backup::error::ObjectError;
 pub use backup::replay::ReplayError;
 
@@ -159,8 +160,23 @@ fn restore_saved(
         return Ok(None);
     }
     run.complete_alone(accepts_loss)?;
-    run.finish().map(Some)
+    // The nodes that restore this time from the store repeat the later erasures, and this one must get the same result.
+    let later = Source::open(options)
+        .ok()
+        .zip(run.time())
+        .and_then(|(mut source, time)| {
+            let cluster = record.backup.cluster;
+            source.run_within(STORE_PATIENCE_NS, async |store| {
+                erasures::after(&store.with_attempts(2), cluster, time)
+                    .await
+                    .ok()
+            })?
+        });
+    run.finish(&later.unwrap_or_default().erasures).map(Some)
 }
+
+/// The time for which the restore of a standby's checkpoint waits for a store that may be gone.
+const STORE_PATIENCE_NS: u64 = 5_000_000_000;
 
 /// Restores a point in time from the store. `earlier` is the record that an unfinished restore has left
 /// in the folder.
@@ -191,8 +207,16 @@ fn restore_stored(
         run.check_not_behind(&route)?;
         route.check_listed()?;
     }
+    let (cluster, time) = (route.moment.source().cluster, route.time);
     run.advance(&mut source, route)?;
-    run.finish()
+    let later = source.run(async |store| erasures::after(store, cluster, time).await)?;
+    for defect in later.lost {
+        if !options.accepts_loss {
+            return Err(defect.into());
+        }
+        report(Progress::PassedOver(&defect));
+    }
+    run.finish(&later.erasures)
 }
 
 fn newest_route(source: &mut Source, applied: &[u64]) -> Result<Route, RouteError> {

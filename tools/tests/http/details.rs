@@ -6,6 +6,7 @@ use super::client::{Http, JSON, column};
 use super::{alone, flagged};
 use crate::cluster::Cluster;
 use crate::processes::until;
+use crate::rules::border::has_bytes;
 
 /// Starts a node with euros in the ledger 1 and yen in the ledger 2. The shop has 100 euros, and may not overdraw.
 fn books() -> (Cluster, Http) {
@@ -314,6 +315,24 @@ fn the_attachment_of_an_account_is_replaced_and_erased() {
     }
     let kinds = ["attachment_replaced", "attachment_erased"];
     cluster.remote().ends("changes --all --details", 0, &kinds);
+}
+
+#[test]
+fn an_erased_attachment_leaves_the_disks_of_an_idle_cluster() {
+    let cluster = Cluster::of(3).groups(2).with_http().started();
+    cluster.remote().await_health();
+    let (mut http, text) = (Http::of(&cluster, 0), "Erika Mustermann");
+    let account = json!([{ "id": 1, "ledger": 1, "code": 1, "description": text }]);
+    assert_eq!(http.write("/v1/accounts", &account), ["created"]);
+    let value = text.as_bytes().try_into().expect("it has 16 bytes");
+    let has_text = |node: usize| has_bytes(&cluster.path(&format!("node-{node}")), &[value]);
+    until("all logs have the text", || (1..=3).all(has_text));
+    assert_eq!(
+        http.request("DELETE /v1/accounts/1/attachment", JSON, "").0,
+        200
+    );
+    until("no disk has the text", || !(1..=3).any(has_text));
+    cluster.remote().await_health();
 }
 
 #[test]

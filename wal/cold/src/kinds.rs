@@ -55,6 +55,8 @@ pub enum Kind {
     Split,
     /// An empty object whose name says that another object was found damaged.
     Loss,
+    /// A list of accounts whose attachments were erased, which a restore to an earlier time erases again.
+    Erasures,
 }
 
 /// The content of an object, as far as keys and residency are concerned.
@@ -183,6 +185,7 @@ table! {
     Volume           "v2/{group}/volumes/"   "{folder}/{file}-{part}-{copy}"   Ledger WhileKept Nobody    Scrub  Copied;
     Split            "v2/splits/"            "{child}-{parent}-{chapter}-{volumes}" Plain None   Nobody    None   Anew;
     Loss             "v2/losses/"            "{name}"                          Plain  None      Nobody    None   Anew;
+    Erasures         "v2/erasures/"          "{time}-{cluster}-{hash}-{copy}"  Ledger Longest   Nobody    Reader Anew;
 }
 
 impl Kind {

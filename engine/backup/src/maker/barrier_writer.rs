@@ -14,8 +14,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_lite::future::or;
 use ledger::directory::Listing;
-use ledger::instruction::operation::{CLOSE_TIME, GET_DIRECTORY, GET_MARKS, MARK_MOMENT};
+use ledger::erasure::{Erasure, ErasurePage};
+use ledger::instruction::operation::{
+    CLOSE_TIME, GET_DIRECTORY, GET_ERASURES, GET_MARKS, MARK_MOMENT,
+};
 use ledger::mark::{Marked, Marks};
+use raft::levels::Features;
 use raft::ownership::Split;
 use transaction::Ask;
 use zerocopy::FromBytes;
@@ -50,6 +54,9 @@ struct Group {
     barrier_status: Marks,
     /// The monotonic time at which the newest request for a snapshot was first seen.
     snapshot_requested_at: u64,
+    /// The time of the newest erasure that was read, and the index of the barrier after which it was read.
+    erased_at: u64,
+    erasures_upto: u64,
 }
 
 impl Group {
@@ -218,6 +225,7 @@ impl<'a> BarrierWriter<'a> {
             return Err(Obstacle::Time(group as u64));
         }
         self.check_groups().await?;
+        self.read_erasures().await?;
         self.draft(time, began);
         Ok(())
     }
@@ -241,6 +249,52 @@ impl<'a> BarrierWriter<'a> {
             .splits()
             .nth(known)
             .map_or(Ok(()), |split| Err(Obstacle::Silent(split.child)))
+    }
+
+    /// Passes the new erasures of the groups that have new barriers to the publisher.
+    async fn read_erasures(&mut self) -> Result<(), Obstacle> {
+        let is_due = |group: &usize| {
+            let known = &self.groups[*group];
+            Features::of(known.barrier_status.level.get()).erasures
+                && known.erasures_upto != known.barrier.index
+        };
+        let due = Vec::from_iter((0..self.groups.len()).filter(is_due));
+        let mut answers = Vec::new();
+        {
+            let mut reads = InOrder::new(due.iter().map(|group| self.erasures_of(*group)), AT_ONCE);
+            while let Some(answer) = reads.next_result().await {
+                answers.push(answer?);
+            }
+        }
+        for (group, (newest, erasures)) in due.into_iter().zip(answers) {
+            let known = &mut self.groups[group];
+            (known.erased_at, known.erasures_upto) = (newest, known.barrier.index);
+            self.shared.erasures.borrow_mut().extend(erasures);
+        }
+        Ok(())
+    }
+
+    /// Returns a time up to which all of a group's erasures have been read, and those that are new.
+    async fn erasures_of(&self, group: usize) -> Result<(u64, Vec<Erasure>), Obstacle> {
+        let (after, silent) = (self.groups[group].erased_at, || {
+            Obstacle::Silent(group as u64)
+        });
+        let (mut newest, mut position, mut erasures) = (None, 0, Vec::new());
+        loop {
+            let body = [after, position].map(u64::to_le_bytes).concat();
+            let reply = self
+                .request(group as u64, GET_ERASURES, body)
+                .await
+                .ok_or_else(silent)?;
+            let (page, rest) = ErasurePage::read_from_prefix(&reply).map_err(|_| silent())?;
+            erasures.extend_from_slice(<[Erasure]>::ref_from_bytes(rest).map_err(|_| silent())?);
+            // An erasure between two pages may lie in a page that was read before it.
+            let newest = *newest.get_or_insert(page.newest.get());
+            position = page.next.get();
+            if position == 0 {
+                return Ok((newest, erasures));
+            }
+        }
     }
 
     /// Returns whether a cluster without changes can do without a new draft.

@@ -13,6 +13,7 @@ use foundation::executor::until;
 
 use super::holdings::Holdings;
 use super::{Draft, MakerState, Obstacle, SECOND};
+use crate::erasures;
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
 use crate::name;
@@ -129,6 +130,7 @@ async fn publish(
             "it has another timeline of group {group}, whose entry {index} is not this cluster's; {NEW_PREFIX}"
         )));
     }
+    put_erasures(shared).await?;
     leaps.pass(store, time, draft.marked_at).await?;
     draft.restore_point.put_with(store, &shared.splits).await?;
     if let Policy::Lock(seconds) = shared.settings.policy {
@@ -143,6 +145,20 @@ async fn publish(
         report.restorable_at.take_if(|_| is_whole);
         report.complete(draft.complete_at);
     });
+    Ok(())
+}
+
+/// Stores the erasures that the barrier writer has read so far.
+async fn put_erasures(shared: &MakerState<'_>) -> Result<(), ObjectError> {
+    let (store, all) = (&shared.store, shared.erasures.borrow().clone());
+    for list in all.chunks(erasures::ERASURES_MAX) {
+        let name = erasures::put(store, shared.settings.source.cluster, list).await?;
+        if let Policy::Lock(seconds) = shared.settings.policy {
+            // This is as long as the lock that retention gives the older lists.
+            store.lock_for(&name, seconds.saturating_mul(5) / 2).await?;
+        }
+        shared.erasures.borrow_mut().drain(..list.len());
+    }
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use crate::execute::enforcement::{account_facts, own_facts};
 use crate::memory::account_state::AccountState;
 use crate::records::change::AttachmentChange;
 use crate::records::details::LedgerDefinition;
+use crate::records::erasure::Erasure;
 use crate::records::pieces::{self, AttachmentEvent, Content, PIECE_BYTES, Subject};
 use crate::records::status::{CreateResult, CreateTransferStatus, PutStatus as S};
 use crate::records::transfer::Transfer;
@@ -105,12 +106,33 @@ impl Books {
         }
     }
 
+    /// Erases each attachment that is older than an erasure of its account. Returns the number of timestamps used.
+    pub(crate) fn repeat_erasures(
+        &mut self,
+        digest: &mut Digest,
+        erasures: &[Erasure],
+        times: Timestamps,
+    ) -> usize {
+        let mut count = 0;
+        for erasure in erasures {
+            let entry = self.account_details.of(erasure.account.get());
+            if entry.position != 0 && entry.changed_at < erasure.time {
+                // Nodes that have erased different accounts must not form a cluster.
+                digest.answered(erasure.account.as_bytes());
+                self.change_attachment(digest, erasure.account.get(), &[], times.at(count));
+                count += 1;
+            }
+        }
+        count
+    }
+
     fn present(&self, id: u128) -> Option<AccountState> {
         self.accounts.find(id).map(|row| *self.accounts.row(row))
     }
 
     /// Replaces or erases the attachment of an existing account, and records that change.
     fn change_attachment(&mut self, digest: &mut Digest, id: u128, own: &[Transfer], at: u64) {
+        self.account_details.discards += u64::from(self.account_details.of(id).position != 0);
         self.attach_to_account(digest, id, own, at);
         let Some(account) = self.present(id).filter(|_| self.features.erasures) else {
             return;
@@ -119,6 +141,9 @@ impl Books {
             0 => AttachmentChange::Erased,
             _ => AttachmentChange::Replaced,
         };
+        if change == AttachmentChange::Erased {
+            self.account_details.record_erasure(Erasure::new(id, at));
+        }
         let row =
             EventRow::attachment_change(&account, change, at, self.transfers.last_timestamp());
         self.transfers.push_details(digest, row);

@@ -14,13 +14,14 @@ use crate::records::directory::Step;
 use crate::tables::active_rules::Permit;
 
 /// The operations that neither show nor change any ledger's rows on behalf of a client.
-const IMPERSONAL: [u8; 12] = [
+const IMPERSONAL: [u8; 13] = [
     operation::PULSE,
     operation::CLOSE_TIME,
     operation::MARK_MOMENT,
     operation::RAISE_LIMITS,
     operation::MARK_PARTNER_PAYMENTS,
     operation::GET_MARKS,
+    operation::GET_ERASURES,
     operation::GET_LIMITS,
     operation::GET_RULES,
     operation::GET_RESIDENCY,
@@ -53,6 +54,7 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
         | Read::GetMarked(_)
         | Read::GetTotals(_)
         | Read::GetMarks(())
+        | Read::GetErasures(_)
         | Read::GetLimits(())
         | Read::GetResidency(())
         | Read::GetDirectory(())

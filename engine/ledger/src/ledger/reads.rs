@@ -76,6 +76,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::FindUsedIds(ids) | Read::CheckAccountIds(ids), _) => ids.len(),
         (
             Read::GetPartnerPayments(())
+            | Read::GetErasures(_)
             | Read::GetLostRows(())
             | Read::GetResidency(())
             | Read::GetDirectory(()),
@@ -169,6 +170,7 @@ impl Ledger {
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),
             Read::GetMarks(()) => known(self.barrier_status().as_bytes().to_vec()),
+            Read::GetErasures(request) => known(details::erasures(books, request)),
             Read::GetDirectory(()) => known(self.listing()),
             Read::GetLostRows(()) => known(self.lost_rows()),
             Read::GetLimits(()) => known(books.capacity().as_bytes().to_vec()),

@@ -114,6 +114,8 @@ macro_rules! operation_table {
                     {find_transfers, quorate_find_transfers} by [Client Auditor];
                 /// Returns the group's newest backup barrier, and its changes since then.
                 225 GET_MARKS GetMarks () => (Marks) {} by [];
+                /// Returns a page of the accounts whose attachments were erased; see [`crate::erasure`].
+                198 GET_ERASURES GetErasures [U64; ERASURE_BOUNDS] => (u8) {} by [];
                 /// Returns the usage and the limits of the group's tables.
                 212 GET_LIMITS GetLimits () => (Capacity) {} by [Client Auditor Operator];
                 /// Returns, for each given cluster, the number of open reservations of the

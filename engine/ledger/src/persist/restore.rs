@@ -234,6 +234,7 @@ impl Restore {
                 .extend(each.flat_map(FormerAccount::read_from_bytes)),
             Section::AccountDetails => books.account_details.restore(elements),
             Section::DistantDates => books.account_details.restore_distant_dates(elements),
+            Section::Erasures => books.account_details.restore_erasures(elements),
             Section::Definitions => self.definitions.extend_from_slice(elements),
             Section::Rows => return self.take_rows(books, each),
         }

@@ -24,6 +24,7 @@
 //! account details 64 bytes for each account that has had details; from version 7 on
 //! definitions     the names, currencies and scales of ledgers; from version 7 on
 //! distant dates   256 bytes for each account that has had a distant value date; from version 7 on
+//! erasures        32 bytes for each account whose attachment was erased; from version 8 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -50,6 +51,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
+use crate::records::erasure::Erasure;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
 use crate::tables::account_details::{AccountEntry, DistantDates};
@@ -136,11 +138,12 @@ pub(crate) enum Section {
     AccountDetails = 26,
     Definitions = 27,
     DistantDates = 28,
+    Erasures = 29,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 28] = [
+    pub(crate) const ALL: [Self; 29] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -167,6 +170,7 @@ impl Section {
         Self::AccountDetails,
         Self::Definitions,
         Self::DistantDates,
+        Self::Erasures,
         Self::Rows,
         Self::End,
     ];
@@ -189,6 +193,7 @@ impl Section {
             Self::PackedAccounts | Self::Rules | Self::Ownership | Self::Definitions => 1,
             Self::AccountDetails => size_of::<AccountEntry>(),
             Self::DistantDates => size_of::<DistantDates>(),
+            Self::Erasures => size_of::<Erasure>(),
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
             Self::FormerAccounts => size_of::<FormerAccount>(),
@@ -477,6 +482,7 @@ impl Snapshot {
             Section::Definitions => take(&mut self.definitions, count, out),
             Section::AccountDetails => books.account_details.entries.take_frozen(count, out),
             Section::DistantDates => books.account_details.distant_dates.take_frozen(count, out),
+            Section::Erasures => books.account_details.erasures.take_frozen(count, out),
             Section::Sums => books.rules.totals.take_frozen_sums(count, out),
             Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),
             Section::OwnerMarks => books.rules.owner_marks.take_frozen(count, out),

@@ -1,7 +1,7 @@
 //! The lookup of details, definitions of ledgers and notes.
 
 use rules::rights::Right;
-use zerocopy::little_endian::U128;
+use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::holds::EndSearch;
@@ -11,6 +11,7 @@ use crate::chapter::event_row::RowKind;
 use crate::execute::attachments::note_id;
 use crate::records::detail_lookup::{DetailKey, DetailPart};
 use crate::records::details::{HoldState, LedgerDefinition};
+use crate::records::erasure::ErasurePage;
 use crate::records::pieces::{CLUSTER_NOTE_KEY_MIN, PIECE_BYTES, Subject};
 use crate::records::row::TransferRow;
 use crate::records::transfer::TransferFlags;
@@ -64,6 +65,35 @@ pub(crate) fn lookup(permit: Permit, is_first_group: bool) -> Box<dyn Cursor> {
         }
         done >= keys.len()
     })
+}
+
+/// The rows of the table of erasures that one page covers.
+const ERASURE_PAGE_ROWS: usize = 16_384;
+
+/// Answers `get_erasures`. A row never changes its position, so the pages miss no erasure that precedes the first page.
+pub(crate) fn erasures(books: &Books, request: &[U64]) -> Vec<u8> {
+    let [after, first] = [0, 1].map(|at| request.get(at).map_or(0, |number| number.get()));
+    let (table, newest) = (
+        &books.account_details.erasures.rows,
+        books.account_details.erased_at,
+    );
+    let first = if newest > after {
+        table.len().min(first as usize)
+    } else {
+        table.len()
+    };
+    let end = table.len().min(first + ERASURE_PAGE_ROWS);
+    let next = if end < table.len() { end as u64 } else { 0 };
+    let page = ErasurePage {
+        newest: newest.into(),
+        next: next.into(),
+    };
+    let mut reply = page.as_bytes().to_vec();
+    let later = (first..end)
+        .map(|row| table.get(row))
+        .filter(|one| one.time > after);
+    later.for_each(|erasure| reply.extend_from_slice(erasure.as_bytes()));
+    reply
 }
 
 /// The result for one key. For a hold that has ended, `end` is the search for the row that ended it, which must finish

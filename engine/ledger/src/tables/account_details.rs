@@ -1,19 +1,23 @@
 //! The table with the details of accounts, in which an account without any has no entry.
 //!
 //! An account's attachment lies in rows of the history, which never change. So that it can still be erased,
-//! those rows are encrypted with a key that only this table has (crypto-shredding).
+//! those rows are encrypted with a key that only this table has (crypto-shredding). The log and earlier
+//! snapshots have the key too, so the table also records each erasure: a node then purges its files, and a restore
+//! repeats the erasure.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::memory::freezing::Freeze;
 use crate::memory::id_index::IdHasher;
+use crate::records::erasure::Erasure;
 use crate::records::value_dates::{Spread, Stretches};
 use crate::tables::by_account::{ByAccount, OfAccount};
 
-/// The expected numbers of accounts with details, and with distant value dates.
+/// The expected numbers of accounts with details, with distant value dates, and with an erasure.
 const ENTRIES_EXPECTED: usize = 1 << 20;
 const DISTANT_DATES_EXPECTED: usize = 1 << 18;
+const ERASURES_EXPECTED: usize = 1 << 16;
 
 /// The details of one account, in memory and in a snapshot.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -93,11 +97,25 @@ impl OfAccount for DistantDates {
     }
 }
 
+impl Freeze for Erasure {}
+
+impl OfAccount for Erasure {
+    fn account(&self) -> u128 {
+        self.account.get()
+    }
+}
+
 pub(crate) struct AccountDetails {
     pub(crate) entries: ByAccount<AccountEntry>,
     pub(crate) distant_dates: ByAccount<DistantDates>,
     /// The latest `changed_at` of all entries.
     pub(crate) changed_at: u64,
+    /// The latest erasure of each account that has had one. It stays here if the account moves to another group.
+    pub(crate) erasures: ByAccount<Erasure>,
+    /// The latest time in `erasures`.
+    pub(crate) erased_at: u64,
+    /// A number that rises whenever the table may have discarded a key. It is not replicated.
+    pub(crate) discards: u64,
 }
 
 impl AccountDetails {
@@ -106,6 +124,9 @@ impl AccountDetails {
             entries: ByAccount::new(hasher, ENTRIES_EXPECTED),
             distant_dates: ByAccount::new(hasher, DISTANT_DATES_EXPECTED),
             changed_at: 0,
+            erasures: ByAccount::new(hasher, ERASURES_EXPECTED),
+            erased_at: 0,
+            discards: 0,
         }
     }
 
@@ -130,6 +151,21 @@ impl AccountDetails {
         self.changed_at = self.changed_at.max(entry.changed_at.get());
     }
 
+    pub(crate) fn record_erasure(&mut self, erasure: Erasure) {
+        self.erasures.put(erasure);
+        self.erased_at = self.erased_at.max(erasure.time.get());
+    }
+
+    /// Records the erasures from below the level that records them, as far as the accounts have no new attachments.
+    pub(crate) fn record_earlier_erasures(&mut self) {
+        for row in 0..self.entries.rows.len() {
+            let entry = *self.entries.rows.get(row);
+            if entry.position == 0 && entry.changed_at != 0 {
+                self.record_erasure(Erasure::new(entry.account.get(), entry.changed_at.get()));
+            }
+        }
+    }
+
     /// Widens the bounds on an account's value dates, so that they cover this transfer.
     pub(crate) fn cover(&mut self, account: u128, booked: u64, value_date: u64) {
         let spread = Spread::of(booked, value_date);
@@ -151,6 +187,7 @@ impl AccountDetails {
 
     /// Removes the entries of the accounts for which `keep` is false, and thus their keys.
     pub(crate) fn retain(&mut self, keep: impl Fn(u128) -> bool) {
+        self.discards += u64::from(self.changed_at > 0);
         self.distant_dates.retain(&keep);
         self.entries.retain(&keep);
         let times = self.entries.iter().map(|entry| entry.changed_at.get());
@@ -160,17 +197,27 @@ impl AccountDetails {
     pub(crate) fn freeze(&mut self) {
         self.entries.rows.freeze();
         self.distant_dates.rows.freeze();
+        self.erasures.rows.freeze();
     }
 
     pub(crate) fn thaw(&mut self) {
         self.entries.rows.thaw();
         self.distant_dates.rows.thaw();
+        self.erasures.rows.thaw();
     }
 
     /// Restores the entries in one frame of a snapshot.
     pub(crate) fn restore(&mut self, frame: &[u8]) {
         let entries = <[AccountEntry]>::ref_from_bytes(frame).unwrap_or_default();
         entries.iter().for_each(|entry| self.put(*entry));
+        // The snapshot does not say which keys were discarded, and the node's older files may have any of them.
+        self.discards = self.changed_at;
+    }
+
+    /// Restores the erasures in one frame of a snapshot.
+    pub(crate) fn restore_erasures(&mut self, frame: &[u8]) {
+        let all = <[Erasure]>::ref_from_bytes(frame).unwrap_or_default();
+        all.iter().for_each(|erasure| self.record_erasure(*erasure));
     }
 
     /// Restores the distant dates in one frame of a snapshot.
@@ -180,6 +227,6 @@ impl AccountDetails {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.entries.bytes() + self.distant_dates.bytes()
+        self.entries.bytes() + self.distant_dates.bytes() + self.erasures.bytes()
     }
 }

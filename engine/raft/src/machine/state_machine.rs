@@ -336,6 +336,12 @@ pub trait StateMachine {
         false
     }
 
+    /// Returns a number that changes whenever the state has discarded a secret, or `None` if it has had no secrets.
+    /// The node then removes every earlier snapshot and log entry from its disk. Replicas may have different numbers.
+    fn discards(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the backup barrier, up to which a leader must upload the group's log to the object store
     /// without waiting for the log's truncation. The barrier need not survive a restart, because
     /// whoever waits for the upload sets another. The method is called often and must be as cheap as

@@ -1,10 +1,11 @@
-//! Truncation, which releases the oldest segments of a log that exceeds its retention size.
+//! Truncation, which releases the oldest segments of a log that exceeds its retention size, or that is being
+//! [purged](super::purges).
 //!
 //! - The oldest segment is released first.
 //! - An entry is released only if a durable snapshot covers it. If the log is archived, the entry must
 //!   also be in a sealed segment or in the object store.
 //! - Entries that live followers or fetching peers still need are kept until the log is short of
-//!   space.
+//!   space, or a purge is overdue.
 
 use std::ops::RangeInclusive;
 
@@ -32,28 +33,23 @@ impl LogSpace {
         loop {
             let segments = context.io.wal.segments().0;
             self.seen_segments = segments;
-            if segments <= keep || context.setup.retention.snapshot_bytes == 0 {
+            let is_purged = context.io.wal.purge_needs_release();
+            if segments <= keep && !is_purged || context.setup.retention.snapshot_bytes == 0 {
                 return;
             }
-            let is_short_of_space = context.io.is_short_of_space(context.setup);
+            let is_urgent =
+                context.io.is_short_of_space(context.setup) || is_purged && self.purges.is_overdue;
             holders.clear();
             let wal = &context.io.wal;
             wal.oldest(&mut |group, first, last| holders.push((group, first, last)));
             let mut stay = Vec::new();
             for &(group, first, last) in &holders {
                 let (id, entries) = (GroupId(group), first..=last);
-                if !Self::release(
-                    context,
-                    snapshots,
-                    archived_log,
-                    id,
-                    entries,
-                    is_short_of_space,
-                ) {
+                if !Self::release(context, snapshots, archived_log, id, entries, is_urgent) {
                     stay.push(group);
                 }
             }
-            if is_short_of_space && !stay.is_empty() {
+            if is_urgent && !stay.is_empty() {
                 self.relocate(context, &stay);
             }
             if !stay.is_empty() || context.io.wal.segments().0 == segments {
@@ -70,7 +66,7 @@ impl LogSpace {
         archived_log: &mut ArchivedLogs,
         group: GroupId,
         entries: RangeInclusive<u64>,
-        is_short_of_space: bool,
+        is_urgent: bool,
     ) -> bool {
         let (first, last) = entries.into_inner();
         let Some(slot) = context.groups.slots.get(&group).copied() else {
@@ -79,20 +75,20 @@ impl LogSpace {
         let replica = &mut context.groups[slot];
         let manifest = replica.files.manifest.as_ref();
         let covered = manifest.map_or(0, |manifest| manifest.last.index.0);
-        if covered < last && (is_short_of_space || !replica.files.is_snapshot_premature()) {
+        let cannot_wait = is_urgent || context.io.wal.purge_needs_release();
+        if covered < last && (cannot_wait || !replica.files.is_snapshot_premature()) {
             snapshots.maintenance.want_snapshot(slot, replica);
         }
-        let wanted = if is_short_of_space {
+        let wanted = if is_urgent {
             u64::MAX
         } else {
             snapshots.serves.wanted_from(slot).min(needed_from(replica))
         };
-        let archived_log =
-            if !is_short_of_space && archived_log.offloading.expects_receipts(replica) {
-                replica.files.sealed.reach(first)
-            } else {
-                archived_log.reaches(slot, replica, first, last)
-            };
+        let archived_log = if !is_urgent && archived_log.offloading.expects_receipts(replica) {
+            replica.files.sealed.reach(first)
+        } else {
+            archived_log.reaches(slot, replica, first, last)
+        };
         let upto = last.min(covered).min(wanted).min(archived_log);
         if upto < first {
             return false;

@@ -249,6 +249,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     corrupt: Vec::new(),
                     repairs: Repairs::default(),
                     gap_repairs,
+                    purges: Default::default(),
                 },
             },
             shared: SharedState {

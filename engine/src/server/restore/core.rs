@@ -8,6 +8,7 @@ use backup::catalog::Route;
 use backup::error::ObjectError;
 use backup::replay::{Files, Finding, Replay, ReplayError};
 use backup::runner::Store;
+use ledger::erasure::Erasure;
 use ledger::ledger::Ledger;
 use raft::membership::Membership;
 use shard::group::manifest::Manifest;
@@ -175,12 +176,15 @@ impl Core {
         &mut self,
         machine: NewMachine<'_>,
         members: &Membership,
+        erasures: &[Erasure],
     ) -> Result<(), ReplayError> {
         self.written.clear();
         run_locally(async |store| {
             let mut files = Files::new(store, &mut self.archive, &|_| {});
             for replay in self.replays.drain(..) {
-                let restored = replay.finish(&mut files, &machine, members).await?;
+                let restored = replay
+                    .finish(&mut files, &machine, members, erasures)
+                    .await?;
                 self.written.push(restored.manifest);
             }
             Ok(())

@@ -8,6 +8,7 @@ use backup::catalog::Route;
 use backup::error::ObjectError;
 use backup::replay::{Finding, Replay, ReplayError};
 use backup::standby;
+use ledger::erasure::Erasure;
 use ledger::ledger::Ledger;
 use raft::ids::{GroupId, NodeId};
 use raft::membership::Membership;
@@ -337,15 +338,15 @@ impl<'a> RestoreRun<'a> {
         Ok(())
     }
 
-    /// Turns the folder into that of a node which can be started.
-    pub(super) fn finish(mut self) -> Result<Origin, RestoreFailure> {
+    /// Turns the folder into that of a node which can be started. `erasures` are those after the restored time.
+    pub(super) fn finish(mut self, erasures: &[Erasure]) -> Result<Origin, RestoreFailure> {
         let (dir, time) = (
             &*self.options.dir,
             self.time.expect("the groups have one time"),
         );
         let nodes = Vec::from_iter(self.options.nodes.iter().map(|(id, _)| NodeId(*id)));
         let members = Membership::of_voters(&nodes).expect("the layout was checked");
-        self.on_all_cores(|core, machine| core.finish(machine, &members))??;
+        self.on_all_cores(|core, machine| core.finish(machine, &members, erasures))??;
         let digests = self.written().into_iter().map(|one| one.digest);
         let origin = Origin {
             cluster: self.record.backup.cluster,

@@ -142,6 +142,16 @@ impl Source {
         output.expect("nothing cancels it")
     }
 
+    /// Runs a procedure, and drops it if it has not ended after this many nanoseconds.
+    pub(super) fn run_within<T>(
+        &mut self,
+        nanoseconds: u64,
+        procedure: impl AsyncFnOnce(&Store) -> T,
+    ) -> Option<T> {
+        let end = SystemClock.now().plus(nanoseconds);
+        self.run_unless(&|| SystemClock.now() >= end, procedure)
+    }
+
     /// Runs a procedure, and drops it as soon as `is_cancelled` returns true.
     fn run_unless<T>(
         &mut self,

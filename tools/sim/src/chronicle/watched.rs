@@ -196,6 +196,10 @@ impl StateMachine for Watched {
         self.machine.kept()?.backup_mark()
     }
 
+    fn discards(&self) -> Option<u64> {
+        self.machine.kept().and_then(StateMachine::discards)
+    }
+
     fn is_unfinished(&self) -> bool {
         self.machine.kept().is_some_and(StateMachine::is_unfinished)
     }

@@ -1,0 +1,92 @@
+//! Decides when a core purges its log, so that a secret which a state machine has discarded leaves the disk.
+//!
+//! The log overwrites its files by itself. Truncation releases their entries for it, and so replaces every snapshot
+//! that is older than the purge.
+
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+
+use crate::context::{Context, Interfaces};
+
+const MINUTE_NS: u64 = 60_000_000_000;
+
+/// The least time between the beginnings of two purges, each of which costs a snapshot of every changed group.
+const INTERVAL_NS: u64 = 30 * MINUTE_NS;
+
+/// The time from a start to the purge that replaces any which the last run has left undone.
+const AFTER_START_NS: u64 = 5 * MINUTE_NS;
+
+/// The time for which a purge waits for lagging followers, and for the leader's uploads of the log.
+const PATIENCE_NS: u64 = MINUTE_NS / 2;
+
+/// A summary of what the state machines of a core report in [`StateMachine::discards`].
+#[derive(Clone, Copy, Default)]
+struct Secrets {
+    /// The number of groups with secrets, which falls if such a group leaves the node.
+    groups: usize,
+    discards: u64,
+}
+
+/// The schedule of one shard's purges.
+#[derive(Default)]
+pub(crate) struct Purges {
+    /// The summary at the last heartbeat.
+    seen: Option<Secrets>,
+    due_at: Option<Time>,
+    began_at: Option<Time>,
+    /// True once the purge in progress has waited long enough for other nodes.
+    pub(super) is_overdue: bool,
+}
+
+impl Purges {
+    /// Begins a purge if one is due. It is called at every heartbeat.
+    pub(crate) fn tend<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+        let mut secrets = Secrets::default();
+        for discards in context
+            .groups
+            .replicas
+            .iter()
+            .filter_map(|one| one.machine.discards())
+        {
+            secrets.groups += 1;
+            secrets.discards = secrets.discards.wrapping_add(discards);
+        }
+        // Without snapshots the log is never truncated.
+        if self.is_due(secrets, now) && context.setup.retention.snapshot_bytes > 0 {
+            context.io.wal.begin_purge();
+        }
+        let is_late = self
+            .began_at
+            .is_some_and(|began| now.since(began) >= PATIENCE_NS);
+        self.is_overdue = is_late && context.io.wal.is_purging();
+    }
+
+    fn is_due(&mut self, secrets: Secrets, now: Time) -> bool {
+        match self.seen.replace(secrets) {
+            None if secrets.discards > 0 => self.due_at = Some(now.plus(AFTER_START_NS)),
+            Some(seen) if seen.discards != secrets.discards || seen.groups > secrets.groups => {
+                self.due_at = Some(self.began_at.map_or(now, |began| began.plus(INTERVAL_NS)));
+            }
+            _ => {}
+        }
+        let is_due = self.due_at.take_if(|at| *at <= now).is_some();
+        if is_due {
+            self.began_at = Some(now);
+        }
+        is_due
+    }
+}
+
+#[test]
+fn a_purge_follows_each_discard_and_start_but_at_most_twice_an_hour() {
+    // The node starts with a snapshot that has secrets, and its group leaves in the minute 150.
+    let (mut purges, discarded_at) = (Purges::default(), [0, 10, 11, 12, 100]);
+    let minutes = (0..300).filter(|minute| {
+        let secrets = Secrets {
+            groups: usize::from(*minute < 150),
+            discards: discarded_at.iter().filter(|at| *at <= minute).count() as u64,
+        };
+        purges.is_due(secrets, Time(minute * MINUTE_NS))
+    });
+    assert_eq!(Vec::from_iter(minutes), [5, 35, 100, 150]);
+}
