@@ -143,10 +143,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 let exchange = &mut self.digest_exchange;
                 return exchange.receive(shared, io.transport, connection, &head, bulk, now);
             }
-            CLOCK => {
-                let context = &mut self.shared.context(&mut self.io);
-                (self.splits).reply_with_clock(context, connection, head, clock.own_wall());
-            }
+            CLOCK => (self.splits).reply_with_clock(shared, io.transport, connection, head, clock),
             DISTANCES => cluster.reply_with_distances(setup, io.transport, connection, &head, now),
             ENCRYPTION => {
                 let (groups, metrics) = (&shared.groups, &mut shared.metrics);

@@ -32,11 +32,14 @@ use rustc_hash::FxHashMap;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::clock::Clock;
 use crate::context::{Context, Interfaces};
 use crate::group::Groups;
 use crate::group::manifest::{Manifest, manifest_name};
 use crate::group::replica::Replica;
 use crate::group::splitting::{Child, FIRST_ENTRY};
+use crate::peers::cluster::Cluster;
+use crate::peers::cluster_time::AgreedClock;
 use crate::peers::request_kinds::GROUPS;
 use crate::setup::Setup;
 
@@ -141,39 +144,47 @@ impl<M: StateMachine> Splits<M> {
         shared.turn.awaits_other_cores = true;
     }
 
-    /// Ends the wait for the node's other cores if all have loaded their replicas, and returns whether it has.
-    pub(super) fn hear_other_cores<I: Interfaces<Machine = M>>(
+    /// Ends the wait for the node's other cores if all have loaded their replicas.
+    pub(super) fn hear_other_cores(
         &mut self,
-        context: &mut Context<'_, I>,
+        shared: &mut SharedState<M>,
+        transport: &mut dyn Transport,
         wall: u64,
-    ) -> bool {
-        if self.node.cores_loaded.load(Ordering::Acquire) < context.setup.cores {
-            return false;
+    ) {
+        if self.node.cores_loaded.load(Ordering::Acquire) >= shared.setup.cores {
+            (
+                shared.turn.awaits_other_cores,
+                shared.turn.activity.has_news,
+            ) = (false, true);
+            self.answer_clock_requests(shared, transport, wall);
+            self.tell_parents(&mut shared.groups);
         }
-        context.turn.awaits_other_cores = false;
-        self.answer_clock_requests(context, wall);
-        self.tell_parents(context.groups);
-        true
     }
 
     /// Handles a peer's request for the clock. The reply follows this core's complete report.
-    pub(super) fn reply_with_clock<I: Interfaces>(
+    pub(super) fn reply_with_clock(
         &mut self,
-        context: &mut Context<'_, I>,
+        shared: &SharedState<M>,
+        transport: &mut dyn Transport,
         connection: ConnectionId,
         head: FetchHead,
-        wall: u64,
+        clock: &AgreedClock<'_, impl Clock>,
     ) {
         self.clock_requests.insert(connection, head);
-        if !context.turn.awaits_other_cores {
-            self.answer_clock_requests(context, wall);
+        if !shared.turn.awaits_other_cores {
+            self.answer_clock_requests(shared, transport, clock.own_wall());
         }
     }
 
-    fn answer_clock_requests<I: Interfaces>(&mut self, context: &mut Context<'_, I>, wall: u64) {
-        self.report(context);
+    fn answer_clock_requests(
+        &mut self,
+        shared: &SharedState<M>,
+        transport: &mut dyn Transport,
+        wall: u64,
+    ) {
+        self.report(&shared.setup, &shared.groups, &shared.cluster, transport);
         for (connection, head) in std::mem::take(&mut self.clock_requests) {
-            (context.cluster).reply_with_clock(&mut context.io.transport, connection, &head, wall);
+            (shared.cluster).reply_with_clock(transport, connection, &head, wall);
         }
     }
 
@@ -229,7 +240,12 @@ impl<M: StateMachine> Splits<M> {
             is_empty
         });
         self.note_own_children(context.groups, context.cluster.founding_groups);
-        self.report(context);
+        self.report(
+            context.setup,
+            context.groups,
+            context.cluster,
+            &mut context.io.transport,
+        );
         self.tell_parents(context.groups);
         context.groups.replicas.len() > before
     }
@@ -281,10 +297,16 @@ impl<M: StateMachine> Splits<M> {
             .collect()
     }
 
-    fn report<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
+    fn report(
+        &mut self,
+        setup: &Setup,
+        own: &Groups<M>,
+        cluster: &Cluster,
+        transport: &mut dyn Transport,
+    ) {
         let mut held = Vec::new();
         for (parent, child) in &*lock(&self.node.held) {
-            if context.setup.node_core().runs(*parent) {
+            if setup.node_core().runs(*parent) {
                 keep_newest(&mut self.held, *parent, *child);
                 held.push(Held {
                     child: child.group.into(),
@@ -294,8 +316,8 @@ impl<M: StateMachine> Splits<M> {
                 });
             }
         }
-        let founding = context.cluster.founding_groups;
-        let replicas = context.groups.replicas.iter().rev();
+        let founding = cluster.founding_groups;
+        let replicas = own.replicas.iter().rev();
         let later = replicas.take_while(|one| one.group.0 >= founding);
         let groups = (later.clone().next()).map_or(founding, |last| last.group.0 + 1);
         if groups == founding && held.is_empty() {
@@ -314,18 +336,9 @@ impl<M: StateMachine> Splits<M> {
             held,
         };
         self.note_led(&report.led, groups);
-        for connection in context
-            .cluster
-            .peers
-            .iter()
-            .filter_map(|peer| peer.connection)
-        {
+        for connection in cluster.peers.iter().filter_map(|peer| peer.connection) {
             if self.sent.get(&connection) != Some(&report)
-                && context
-                    .io
-                    .transport
-                    .send(connection, report.frame())
-                    .is_ok()
+                && transport.send(connection, report.frame()).is_ok()
             {
                 self.sent.insert(connection, report.clone());
             }
