@@ -304,6 +304,19 @@ impl Authority {
         }
     }
 
+    /// Fails if the certificate in this folder is revoked.
+    pub(crate) fn refuse_revoked(&self, dir: &Path) -> Result<(), AuthorityError> {
+        let shown = line(&certificate_in(dir)?);
+        let is_it = |known: &str| known.split(' ').take(2).eq(shown.split(' ').take(2));
+        match self.lines(REVOKED)?.lines().any(is_it) {
+            true => Err(content(
+                dir,
+                "its certificate is revoked; leave this folder out, or renew it alone to admit its holder again",
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Revokes every certificate that was issued to the holder of this folder, and returns their
     /// lines in the list. The updated list is copied into each of this authority's holder folders
     /// that lies next to the authority's folder.

@@ -19,6 +19,8 @@ fn a_start_without_a_protection_that_the_node_has_had_is_refused() {
     let (token, users) = ("--admin-token-file token", "--tigerbeetle-users 0");
     cluster.start(0, &format!("{ports} {token} {users}"));
     cluster.remote().await_health();
+    let about = cluster.path("token").metadata().expect("it is there");
+    assert_eq!(about.mode() & 0o007, 0, "other users cannot read the token");
     cluster.kill(0);
     let folder = cluster.folder_of(0);
     for (given, missing) in [

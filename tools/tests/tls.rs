@@ -108,7 +108,7 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
 
     cluster.kill_all();
     let (shell, start) = (cluster.local(), "start --data-dir node-1 --output json");
-    shell.ends(start, 2, &["E4009"]);
+    shell.ends(&format!("{start} --trust-network"), 2, &["E4009"]);
     let (_, text) = shell.run(&format!("{start} --tls tls/node-2"));
     assert_contains!(text, "E4010", "node/2");
 }
@@ -216,6 +216,24 @@ fn a_stolen_certificate_is_revoked_while_the_nodes_run() {
     assert!(connect(&stolen).is_err(), "nobody answers it");
     let client = connect(&base.join("tls/client-payments")).expect("the new one is believed");
     reads(&client).expect("the new one is believed");
+}
+
+#[test]
+#[ignore = "known fault: a node does not remember its revocations"]
+fn a_revocation_outlasts_the_loss_of_its_list() {
+    let (mut cluster, ref base) = start(Cluster::of(1));
+    let stolen = base.join("stolen");
+    copy(base.join("tls/client-payments"), &stolen);
+    cluster.local().json("cert revoke tls/client-payments");
+    let is_refused = |cluster: &Cluster| {
+        let tls = Tls::open(&stolen).expect("they fit together");
+        LedgerClient::connect_with_tls(CLUSTER, &cluster.addresses(), tls).is_err()
+    };
+    until("the node has read the list", || is_refused(&cluster));
+    cluster.kill(0);
+    std::fs::remove_file(base.join("tls/node-1/revoked.txt")).expect("it was written");
+    cluster.start(0, "").says("is running");
+    assert!(is_refused(&cluster));
 }
 
 #[test]

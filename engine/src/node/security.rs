@@ -71,8 +71,7 @@ impl Security {
         self
     }
 
-    /// States that the network is trusted: without TLS, the node may listen beyond the loopback, and
-    /// may start although it had TLS before.
+    /// States that the network is trusted: without TLS, the node may listen beyond the loopback.
     #[must_use]
     pub fn trusting_network(mut self, trusts_network: bool) -> Self {
         self.trusts_network = trusts_network;
@@ -224,7 +223,7 @@ impl Security {
     ) -> Result<(), EngineError> {
         let path = dir.join(MARKER_FILE);
         let Some(tls) = &self.tls else {
-            return match path.exists() && !self.trusts_network {
+            return match path.exists() {
                 true => Err(EngineError::TlsForgotten {
                     dir: dir.to_owned(),
                 }),

@@ -47,9 +47,9 @@ entries! {
             Entries that have expired or were never archived do not cause this error, and are reported as gaps." }
     TLS_FORGOTTEN { code: "E4009", title: "the node had TLS before and is started without it", exit: Usage,
         fix: ["give --tls DIR (or QUORATE_TLS) as before",
-              "or, if the network is trusted:  --trust-network"],
+              "or, if that is intended, delete the file tls in the data folder"],
         explanation: "A node that was once started with --tls records this in its data folder and refuses to start without \
-            the flag, because a forgotten flag would open its ports to everybody. With --trust-network it starts without \
+            the flag, because a forgotten flag would open its ports to everybody. Once that record is deleted it starts without \
             TLS, and can then connect only to nodes that accept plain connections." }
     CERTIFICATE { code: "E4010", title: "the certificate cannot be used", exit: Failed,
         fix: ["quorate cert list DIR  shows the certificates' holders and dates",

@@ -41,7 +41,7 @@ entries! {
             --tigerbeetle-users, --map, --cold-keys or --cold-retention lock:TIME. It refuses to start without that flag \
             later, because an old settings file or a forgotten flag would leave its ports or its data unprotected." }
     ADMIN_TOKEN { code: "E1060", title: "the admin port needs a token", exit: Usage,
-        fix: ["make one:  head -c 24 /dev/urandom | base64 > admin.token,  and give --admin-token-file admin.token",
+        fix: ["make one:  (umask 077; head -c 24 /dev/urandom | base64 > admin.token),  and give --admin-token-file admin.token",
               "or listen on the loopback:  --admin 127.0.0.1:9640"],
         explanation: "The admin port is read-only and shows no accounts, but it does show addresses, settings, load and log \
             lines. It therefore requires a token on any address other than the loopback. The port has no TLS, so use a \

@@ -88,7 +88,7 @@ pub(crate) enum Action {
     },
     /// Replace certificates by new ones with the same names and new keys
     Renew {
-        /// Folders of the certificates to renew
+        /// Folders of the certificates to renew. A revoked one must be the only one
         #[arg(required = true, value_name = "DIR")]
         holders: Vec<PathBuf>,
         /// Folder of the authority [default: `authority` beside each certificate's folder]
@@ -212,6 +212,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             authority,
             days,
         } => {
+            if holders.len() > 1 {
+                (holders.iter()).try_for_each(|dir| refuse_revoked(dir, authority.as_deref()))?;
+            }
             let rows = holders.iter();
             let rows = rows.map(|dir| renew(dir, authority.as_deref(), *days));
             rows.collect::<Result<Vec<_>, _>>()?
@@ -290,6 +293,13 @@ fn add(authority: &Authority, holder: Holder, out_flags: &OutputFlags) -> Result
     let signed = authority.sign(holder, out_flags.days, &dir);
     let signed = signed.map_err(|error| authority_failure(&error, &dir))?;
     Ok(row(&dir, &signed))
+}
+
+/// Fails for a revoked certificate, so that a routine renewal of all folders lets nobody back in.
+fn refuse_revoked(dir: &Path, authority: Option<&Path>) -> Result<(), Failure> {
+    let opened = Authority::open(authority.unwrap_or(&dir.join("..").join(AUTHORITY)));
+    let checked = opened.and_then(|authority| authority.refuse_revoked(dir));
+    checked.map_err(|error| authority_failure(&error, dir))
 }
 
 fn renew(dir: &Path, authority: Option<&Path>, days: u32) -> Result<Row, Failure> {

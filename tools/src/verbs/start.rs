@@ -289,7 +289,7 @@ pub(crate) struct Arguments {
     )]
     pub(crate) peering: Option<Place>,
 
-    /// Allow a start without --tls beyond the loopback, or after the node has used TLS
+    /// Allow a start without --tls beyond the loopback
     #[arg(long)]
     pub(crate) trust_network: bool,
 

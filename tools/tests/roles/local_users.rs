@@ -6,6 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use engine::local_users::LocalUsers;
+use net::frame::Codec;
+use net::pool::Pool;
+use net::session::Session;
 use socket2::{Domain, Socket, Type};
 
 use super::*;
@@ -31,6 +34,27 @@ fn a_gateway_with_tls_refuses_other_users_by_default() {
     caller.envelope.cluster = CLUSTER.into();
     caller.ping();
     is_refused_as_another_user(&mut caller, bank.gateway());
+}
+
+#[test]
+#[ignore = "known fault: the main port of a node without TLS admits every local user"]
+fn a_main_port_without_tls_admits_no_other_user() {
+    let cluster = crate::cluster::Cluster::of(1).started();
+    let Some(mut stream) = connect_as(OTHER, cluster.addresses()[0]) else {
+        return skip("root", "only root can give a socket to another user");
+    };
+    let (number, pool) = (cluster.layout().cluster, Pool::new(Session::POOL_BYTES));
+    let mut session = Session::new(number, Codec::None, pool, Default::default());
+    stream
+        .write_all(session.outbound.next_chunk())
+        .expect("room");
+    while session.next_frame().is_ok() {
+        assert!(session.welcome().is_none(), "the other user is admitted");
+        match stream.read(session.inbound.space().expect("room")) {
+            Ok(0) | Err(_) => break,
+            Ok(count) => session.inbound.filled(count, 0),
+        }
+    }
 }
 
 fn is_refused_as_another_user(caller: &mut Caller, gateway: SocketAddr) {

@@ -80,6 +80,7 @@ fn a_list_or_a_revocation_does_not_pass_without_its_effect() {
     fs::write(&list, "client/old 01").expect("it is ours");
     Shell::new(base).json("cert revoke tls/node-2");
     assert_fails(base, "cert list tls/node-2", "node/2 is revoked");
+    assert_fails(base, "cert renew tls/node-1 tls/node-2", "renew it alone");
     Shell::new(base).json("cert renew tls/node-2");
     Shell::new(base).json("cert list");
     fs::remove_file(base.join("tls/node-3/cert.pem")).expect("it is ours");

@@ -2,7 +2,9 @@
 //! admin port.
 
 use std::ffi::OsString;
+use std::fs::Permissions;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use admin::access::Access;
@@ -290,6 +292,15 @@ pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
         .map_err(|error| refused(error.to_string()))?
         .trim()
         .to_owned();
+    // A file that this user cannot change, such as a mounted secret, keeps the permissions of its owner.
+    if let Ok(mode) = path
+        .metadata()
+        .map(|about| about.permissions().mode() & 0o7777)
+        && mode & 0o007 != 0
+        && path.is_file()
+    {
+        let _ = std::fs::set_permissions(path, Permissions::from_mode(mode & !0o007));
+    }
     let is_good =
         token.len() >= TOKEN_LETTERS_MIN && token.bytes().all(|byte| byte.is_ascii_graphic());
     is_good.then_some(token).ok_or_else(|| {
