@@ -21,6 +21,10 @@ pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
                 format!("chmod 600 {}", path.display()),
                 "or, for a Kubernetes secret volume:  defaultMode: 0440".to_owned(),
             ]),
+            _ if dir.read_dir().is_ok_and(|mut files| files.next().is_none()) => failure.with_fix(vec![
+                "make certificates once:  quorate cert new --domain DOMAIN --cluster ID --node-count N --out tls".to_owned(),
+                format!("copy the files of this holder's folder, such as tls/node-1, into {}", dir.display()),
+            ]),
             _ => failure,
         }
     };

@@ -2,6 +2,7 @@
 //! move pods to new addresses.
 
 mod kubernetes;
+mod package;
 
 use std::path::Path;
 use std::process::Command;
