@@ -168,6 +168,23 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
 }
 
 #[test]
+fn a_node_that_also_accepts_plain_connections_stays_on_the_loopback() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let shell = Shell::new(base.path());
+    certificates(base.path());
+    // The start is refused before the node opens any port.
+    for (folder, address, flags) in [
+        ("far", "0.0.0.0:4000", ""),
+        ("near", "127.0.0.1:4000", "--listen [::]:4000"),
+    ] {
+        crate::operator::format(&base.path().join(folder), "1", "1=127.0.0.1:4000");
+        let start = format!("start --data-dir {folder} --nodes 1={address} {flags}");
+        let parts = ["E1007", "with --plain-too", "--trust-network"];
+        shell.ends(&format!("{start} --tls tls/node-1 --plain-too"), 2, &parts);
+    }
+}
+
+#[test]
 fn the_api_of_the_first_node_with_tls_reaches_a_leader_without_it() {
     let mut cluster = Cluster::of(3).with_http().started();
     create_accounts(&mut cluster.client(1));
