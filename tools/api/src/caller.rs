@@ -11,6 +11,15 @@ use crate::budget::{Budget, Share};
 use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED, UNAVAILABLE};
 use crate::tokens::{Tokens, UNKNOWN_KEY};
 
+/// The headers by which proxies mark the requests that they forward.
+const PROXY_HEADERS: [&str; 5] = [
+    "forwarded",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-proto",
+    "x-real-ip",
+];
+
 /// The state that the requests of one connection share.
 pub(crate) struct Connection {
     pub(crate) certificate: Option<Mutex<Peer>>,
@@ -27,6 +36,8 @@ pub(crate) struct Connection {
 pub(crate) struct Caller {
     connection: Arc<Connection>,
     authorization: Option<HeaderValue>,
+    /// True if a proxy has forwarded the request. The connection's certificate is then the proxy's, and not the sender's.
+    is_forwarded: bool,
     /// The holder with whose rights the request has begun.
     first_holder: OnceLock<Option<Holder>>,
 }
@@ -43,6 +54,8 @@ impl Caller {
         Self {
             connection: Arc::clone(connection),
             authorization,
+            is_forwarded: connection.tokens.is_some()
+                && PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)),
             first_holder: OnceLock::new(),
         }
     }
@@ -62,7 +75,7 @@ impl Caller {
             FORBIDDEN.because(format!("{error}; connect with a new certificate"))
         })?;
         if let Some(tokens) = &connection.tokens
-            && (holder.is_none() || self.authorization.is_some())
+            && (holder.is_none() || self.is_forwarded || self.authorization.is_some())
         {
             let lacks =
                 || UNAUTHORIZED.because("send exactly one header  Authorization: Bearer TOKEN");

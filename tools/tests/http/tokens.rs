@@ -67,6 +67,12 @@ fn a_token_has_its_roles_rights_beside_certificates_until_it_is_revoked() {
             "{headers}"
         );
     }
+    // A proxy's certificate lends its rights to nobody.
+    for (headers, expected) in [(&*shop, 200), (JSON, 401)] {
+        let headers = format!("{headers}X-Forwarded-For: 192.0.2.1\r\n");
+        let mut proxy = connect(api, &tls, Some("client-old"));
+        assert_eq!(proxy.request("GET /v1/accounts", &headers, "").0, expected);
+    }
     assert_eq!(
         certified
             .request("POST /v1/transfers", &auditor, &payment)
