@@ -25,10 +25,14 @@ use ledger::value_dates::ValueDates;
 use tables::attachment::Attachment;
 use zerocopy::FromZeros;
 
+use crate::limits::ROW_BYTES;
+
 type Result<T> = std::result::Result<T, LedgerClientError>;
 
 /// The number of transfers that are read at once.
 const PAGE: usize = 2_000;
+/// The number of value dates that are read at once. Each comes with its transfer's attachment.
+const DATES_PAGE: usize = 500;
 
 /// Runs one of this module's functions on the calling thread. It fails if no answer arrives for this long.
 pub fn wait_for<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -91,18 +95,34 @@ pub(crate) async fn last_loss(client: &LedgerClient, ledger: u32) -> Result<Opti
 
 /// Returns all definitions of ledgers that the client may see, in the order of their numbers.
 pub async fn definitions(client: &LedgerClient) -> Result<Vec<LedgerDefinition>> {
-    let mut all = Vec::new();
-    while all.last().is_none_or(Option::is_some) {
-        let positions = all.len()..2 * all.len() + 64;
-        let keys = positions.map(|at| DetailKey::new(Subject::NthLedger, at as u128, 0));
+    definitions_within(client, |_| Ok(())).await
+}
+
+/// Acts as [`definitions`], and tells `reserve` before each read how much memory it will then need.
+pub(crate) async fn definitions_within<E: From<LedgerClientError>>(
+    client: &LedgerClient,
+    reserve: impl Fn(usize) -> std::result::Result<(), E>,
+) -> std::result::Result<Vec<LedgerDefinition>, E> {
+    let (mut all, mut positions, mut bytes) = (Vec::new(), 0..64, 0);
+    loop {
+        reserve(bytes + positions.len() * ROW_BYTES)?;
+        let keys = (positions.clone()).map(|at| DetailKey::new(Subject::NthLedger, at as u128, 0));
         let read = client.details(keys, |found| {
             Some(LedgerDefinition::take(&mut &found.attachment[..]))
         });
-        all.extend(read.await?);
+        let page = read.await?;
+        let is_last = page.contains(&None);
+        all.reserve_exact(page.len());
+        for one in page.into_iter().flatten().flatten() {
+            bytes += size_of_val(&one) + one.name.len() + one.currency.len();
+            all.push(one);
+        }
+        if is_last {
+            all.sort_unstable_by_key(|one| one.ledger);
+            return Ok(all);
+        }
+        positions = positions.end..positions.end + positions.end.min(PAGE);
     }
-    let mut all = Vec::from_iter(all.into_iter().flatten().flatten());
-    all.sort_by_key(|one| one.ledger);
-    Ok(all)
 }
 
 /// Returns the word for a transfer in a statement, and whether the transfer changes posted balances.
@@ -357,18 +377,16 @@ impl History {
         } else {
             &page
         };
-        let keys = Vec::from_iter(
-            dated
-                .iter()
-                .map(|one| DetailKey::new(Subject::Transfer, one.id.get(), one.ledger.get())),
-        );
-        let mut dates = self
-            .client
-            .details(keys, |found| {
+        let mut dates = Vec::new();
+        for part in dated.chunks(DATES_PAGE) {
+            let key =
+                |one: &Transfer| DetailKey::new(Subject::Transfer, one.id.get(), one.ledger.get());
+            let read = self.client.details(part.iter().map(key), |found| {
                 Some(found.value_date).filter(|date| *date != 0)
-            })
-            .await?
-            .into_iter();
+            });
+            dates.extend(read.await?);
+        }
+        let mut dates = dates.into_iter();
         Ok(page
             .into_iter()
             .map(|one| (dates.next().flatten().unwrap_or(one.timestamp.get()), one))

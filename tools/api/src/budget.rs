@@ -82,28 +82,13 @@ impl Budget {
             Holder::Client(name) => Party::Client(name),
             _ => Party::Others,
         });
-        let destinations = destinations.map(|all| (party, all));
-        let mut taken = self.taken();
-        let own = party.map(|party| taken.by_party.get(&party).copied().unwrap_or(0) + amount);
-        let alike = destinations
-            .as_ref()
-            .map(|all| taken.by_destinations.get(all).unwrap_or(&0) + amount);
-        if taken.by_all + amount + alike.unwrap_or(0) > self.total
-            || own.is_some_and(|own| own + alike.unwrap_or(0) > self.total / 2)
-        {
-            return Err(BUSY.because(format!("{}; repeat the request later", self.refusal)));
-        }
-        taken.by_all += amount;
-        taken.by_party.extend(party.zip(own));
-        taken
-            .by_destinations
-            .extend(destinations.clone().zip(alike));
-        Ok(Share {
+        let mut share = Share {
             budget: Arc::clone(self),
             party,
-            destinations,
-            amount,
-        })
+            destinations: destinations.map(|all| (party, all)),
+            amount: 0,
+        };
+        share.add(amount).map(|()| share)
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
@@ -112,24 +97,77 @@ impl Budget {
     }
 }
 
-impl Drop for Share {
-    fn drop(&mut self) {
+impl Share {
+    pub(crate) const fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Raises the share to this amount, unless it is that large already.
+    pub(crate) fn grow_to(&mut self, amount: usize) -> Result<(), Problem> {
+        match amount.saturating_sub(self.amount) {
+            0 => Ok(()),
+            more => self.add(more),
+        }
+    }
+
+    /// Returns what the share has beyond this amount.
+    pub(crate) fn shrink_to(&mut self, amount: usize) {
+        let less = self.amount.saturating_sub(amount);
         let mut taken = self.budget.taken();
-        taken.by_all -= self.amount;
-        give_back(&mut taken.by_party, self.party, self.amount);
-        give_back(
-            &mut taken.by_destinations,
-            self.destinations.take(),
-            self.amount,
-        );
+        taken.by_all -= less;
+        give_back(&mut taken.by_party, self.party.as_ref(), less);
+        give_back(&mut taken.by_destinations, self.destinations.as_ref(), less);
+        self.amount -= less;
+        #[cfg(test)]
+        TAKEN_FROM_ALL.fetch_sub(less, std::sync::atomic::Ordering::SeqCst);
+    }
+
+    fn add(&mut self, more: usize) -> Result<(), Problem> {
+        let (budget, mut taken) = (&self.budget, self.budget.taken());
+        let own = (self.party).map(|party| taken.by_party.get(&party).unwrap_or(&0) + more);
+        let alike = (self.destinations.as_ref())
+            .map(|all| taken.by_destinations.get(all).unwrap_or(&0) + more);
+        if taken.by_all + more + alike.unwrap_or(0) > budget.total
+            || own.is_some_and(|own| own + alike.unwrap_or(0) > budget.total / 2)
+        {
+            return Err(BUSY.because(format!("{}; repeat the request later", budget.refusal)));
+        }
+        taken.by_all += more;
+        taken.by_party.extend(self.party.zip(own));
+        (taken.by_destinations).extend(self.destinations.clone().zip(alike));
+        self.amount += more;
+        #[cfg(test)]
+        TAKEN_FROM_ALL.fetch_add(more, std::sync::atomic::Ordering::SeqCst);
+        Ok(())
     }
 }
 
-fn give_back<K: Ord>(sums: &mut BTreeMap<K, usize>, key: Option<K>, amount: usize) {
-    if let Some(key) = key {
-        let rest = sums.remove(&key).unwrap_or(0) - amount;
-        sums.extend((rest > 0).then_some((key, rest)));
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.shrink_to(0);
     }
+}
+
+fn give_back<K: Ord>(sums: &mut BTreeMap<K, usize>, key: Option<&K>, amount: usize) {
+    if let Some((key, sum)) = key.and_then(|key| sums.remove_entry(key)) {
+        sums.extend((sum > amount).then_some((key, sum - amount)));
+    }
+}
+
+/// The sum of all shares in the process, which the tests compare with the allocated memory.
+#[cfg(test)]
+pub(crate) static TAKEN_FROM_ALL: std::sync::atomic::AtomicUsize =
+    std::sync::atomic::AtomicUsize::new(0);
+
+#[test]
+fn a_share_grows_within_its_holders_half_and_shrinks() {
+    let budget = Budget::new(10, "it is full");
+    let client = Label::new("app").map(Holder::Client);
+    let mut share = budget.take(client, 2).expect("it is empty");
+    assert!(share.grow_to(6).is_err() && share.amount() == 2);
+    assert!(share.grow_to(5).is_ok() && budget.take(client, 1).is_err());
+    share.shrink_to(1);
+    assert!(budget.take(client, 4).is_ok() && budget.take(client, 5).is_err());
 }
 
 #[test]

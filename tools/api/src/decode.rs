@@ -16,8 +16,9 @@ use tables::numbers::EXACT_MAX;
 use zerocopy::FromBytes;
 
 use crate::extras;
+use crate::limits::STRING_BYTES_MAX;
 use crate::plausible;
-use crate::problem::{MALFORMED, Problem, TOO_LARGE, quoted};
+use crate::problem::{IMPLAUSIBLE, MALFORMED, Problem, TOO_LARGE, quoted};
 use crate::records::{Field, FieldKind, Options, Record};
 use crate::routes::{Form, Route};
 
@@ -115,7 +116,7 @@ fn number_of_parameter(field: &Field, text: &str) -> Result<u128, Problem> {
     let value = of_text(field, text).ok_or_else(|| MALFORMED.because(refuse()))?;
     plausible::check_parameter(name, value)?;
     if (name, value) == ("account_id", 0) {
-        return Err(crate::problem::IMPLAUSIBLE
+        return Err(IMPLAUSIBLE
             .because("account_id: no account can have this id; use one from 1 to 2^128 - 2"));
     }
     Ok(value)
@@ -178,6 +179,7 @@ pub(crate) struct Parsed {
 /// Parses a JSON list of at most `most` records.
 pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Parsed, Problem> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+    check_strings(json)?;
     let (mut records, position) = (Parsed::default(), Cell::new((None, None)));
     let mut parser = serde_json::Deserializer::from_slice(json);
     let visitor = List {
@@ -207,7 +209,7 @@ pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Parsed, 
 /// Parses a body that is one JSON object.
 pub(crate) fn object(record: &Record, json: &[u8]) -> Result<Parsed, Problem> {
     let json = document::<&RawValue>(json)?.get();
-    list(record, 1, format!("[{json}]").as_bytes()).map_err(|problem| {
+    list(record, 1, ["[", json, "]"].concat().as_bytes()).map_err(|problem| {
         problem
             .kind
             .because(problem.detail.replacen("/0", "the body", 1))
@@ -220,8 +222,35 @@ pub(crate) fn document<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Prob
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err(MALFORMED.because("the body must be one object in { }"));
     }
+    check_strings(json)?;
     serde_json::from_slice(json)
         .map_err(|error| MALFORMED.because(format!("the body: {:.500}", error.to_string())))
+}
+
+/// Refuses a string that is too long for any field. The parser would copy it several times, and quote it in its
+/// error with up to six bytes for each.
+fn check_strings(json: &[u8]) -> Result<(), Problem> {
+    // Such a string covers a whole chunk, so an ordinary body needs only a glance at the start of each.
+    let has_quote = |chunk: &[u8]| (chunk.array_windows()).any(|[a, b]| *a != b'\\' && *b == b'"');
+    if json.chunks_exact(STRING_BYTES_MAX / 2).all(has_quote) {
+        return Ok(());
+    }
+    let (mut start, mut bytes) = (None, json.iter().enumerate());
+    while let Some((at, byte)) = bytes.next() {
+        match (start, byte) {
+            (None, b'"') => start = Some(at),
+            (Some(_), b'"') => start = None,
+            (Some(start), _) if at - start > STRING_BYTES_MAX => {
+                let most = STRING_BYTES_MAX >> 10;
+                return Err(IMPLAUSIBLE.because(format!(
+                    "the string at byte {start} has more than {most} KiB; shorten it"
+                )));
+            }
+            (Some(_), b'\\') => _ = bytes.next(),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// The index of the element and the name of the field that are being parsed.

@@ -61,6 +61,13 @@ pub(crate) fn add_attachment(object: &mut Value, attachment: &Attachment) {
 
 /// Serializes a reply that may have metadata.
 pub(crate) fn to_text(reply: &Value) -> Vec<u8> {
+    let mut text = Vec::new();
+    write(&mut text, reply).expect("memory takes any write");
+    text
+}
+
+/// Acts as [`to_text`], and fails only if `out` does.
+pub(crate) fn write(out: impl std::io::Write, reply: &Value) -> serde_json::Result<()> {
     struct Spliced<'a>(&'a str, &'a Value);
     impl Serialize for Spliced<'_> {
         fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
@@ -80,7 +87,7 @@ pub(crate) fn to_text(reply: &Value) -> Vec<u8> {
             }
         }
     }
-    serde_json::to_vec(&Spliced("", reply)).expect("its keys are strings")
+    serde_json::to_writer(out, &Spliced("", reply))
 }
 
 /// Adds the attachment, the value date and the state of a hold to an object.

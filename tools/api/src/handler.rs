@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::Details;
 use engine::monitor::front_ends::FrontEnds;
 use engine::{Durability, GroupId, LedgerClient, LedgerClientError};
 use futures_lite::FutureExt;
@@ -23,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use transaction::mutants::{Mutant, is_planted};
 
-use self::adorning::send;
+use self::adorning::{List, send};
 use crate::budget::{Budget, Destination, Share};
 use crate::caller::Caller;
 use crate::changes;
@@ -36,7 +35,7 @@ use crate::problem::*;
 use crate::records::{FROM_LEADERS, Options, Record};
 use crate::resources::Resource;
 use crate::resources::turns::Turns;
-use crate::response::{self, Body, JSON, Response};
+use crate::response::{self, Body, JSON, Reply, Response};
 use crate::routes::{Form, ROUTES, Route, Statuses};
 use crate::stopping::{REQUEST_GRACE, Stop};
 use crate::timing::Timing;
@@ -60,6 +59,7 @@ pub(crate) struct Handler {
     group_reads: Arc<Budget>,
     /// Readers of changes wait for a long time, so they must not use up the budget of other requests.
     change_readers: Arc<Budget>,
+    pub(crate) changes: Arc<Budget>,
 }
 
 /// A request whose route and parameters are valid, and which its sender may make.
@@ -102,6 +102,7 @@ impl Handler {
                 "too many audits, amendments and reads of the rules are running",
             ),
             change_readers: Budget::new(GROUP_READS_MAX, "too many readers of changes are waiting"),
+            changes: Budget::new(CHANGES_MEMORY_BYTES_MAX, "too many changes are being read"),
         }
     }
 
@@ -165,29 +166,29 @@ impl Handler {
             holder,
             deadline: Instant::now() + request_timeout,
         };
-        let (list, details) = match &route.form {
+        let list = match &route.form {
             Form::Write(element, _) | Form::Lookup(element, _) => {
                 let budget = if route.writes() {
                     &self.writes
                 } else {
                     &self.reads
                 };
-                let (text, shares) = admitted.receive(caller, budget, request, body).await?;
-                self.parse(&admitted, element, text, shares, timing).await?
+                let (text, share) = admitted.receive(caller, budget, request, body).await?;
+                self.parse(&admitted, element, text, share, timing).await?
             }
             Form::Resource(resource)
                 if resource.has_body() || route.writes() && !body.is_end_stream() =>
             {
-                let (text, _shares) = admitted
+                let (text, _share) = admitted
                     .receive(caller, &self.writes, request, body)
                     .await?;
                 timing.has_body();
                 return self.serve_resource(admitted, *resource, text).await;
             }
-            _ => (Vec::new(), Vec::new()),
+            _ => List::default(),
         };
         timing.has_body();
-        self.execute(caller, request, admitted, list, details).await
+        self.execute(caller, request, admitted, list).await
     }
 
     /// Answers an admitted request, whose body had this list of events or keys.
@@ -196,46 +197,53 @@ impl Handler {
         caller: &Caller,
         request: &Parts,
         mut admitted: Admitted,
-        list: Vec<u8>,
-        details: Vec<Details>,
+        list: List,
     ) -> Result<Response, Problem> {
         let (route, holder) = (admitted.route, admitted.holder);
         let request_timeout = timeout_of(&admitted.parameters.options);
         match &route.form {
             Form::Write(event, statuses) if route.operation == AMEND_ACCOUNTS => {
-                blocking(move || self.amend(&admitted, event, statuses, &list)).await
+                blocking(move || self.amend(&admitted, event, statuses, list)).await
             }
-            Form::Write(event, statuses) => {
-                self.write(&admitted, event, statuses, list, details).await
-            }
+            Form::Write(event, statuses) => self.write(&admitted, event, statuses, list).await,
             Form::Lookup(key, row) => {
-                let rows = list.len() / key.bytes;
-                admitted.parameters.record = list;
-                self.read(&admitted, row, rows, None).await
+                let share = self
+                    .reads
+                    .take(holder, memory_for(list.records.len() / key.bytes))?;
+                drop(list.share);
+                admitted.parameters.record = list.records;
+                self.read(&admitted, row, share, None).await
             }
-            Form::Get(_, row) => self.read(&admitted, row, 1, None).await,
+            Form::Get(_, row) => {
+                let share = self.reads.take(holder, memory_for(1))?;
+                self.read(&admitted, row, share, None).await
+            }
             Form::Query(filter, row) => {
                 let Parameters { record, after, .. } = &mut admitted.parameters;
                 let page =
                     Page::begin(filter, record, after.as_deref(), self.clients.layout.groups)?;
-                self.read(&admitted, row, page.requested, Some(page)).await
+                let share = self.reads.take(holder, memory_for(page.requested))?;
+                self.read(&admitted, row, share, Some(page)).await
             }
             Form::Group(record) => {
                 let share = self.group_reads.take(holder, 1)?;
                 blocking(move || self.read_group(&admitted, record, share)).await
             }
             Form::Refusals(_) | Form::Marked | Form::Totals { .. } => {
-                let share = self.group_reads.take(holder, 1)?;
+                let thread = self.group_reads.take(holder, 1)?;
+                let mut reply = Reply::new(self.reads.take(holder, rules::memory(route))?);
                 let now = self.clients.clock.wall();
                 let read = move |client: &mut _| {
                     rules::read(client, route, &admitted.parameters.record, now)
                 };
-                let text =
-                    blocking(move || self.clients.with_groups(holder, request_timeout, read))
-                        .await?;
-                Ok(response::json([&text[..], b"\n"].concat(), share))
+                blocking(move || {
+                    reply.push(&self.clients.with_groups(holder, request_timeout, read)?)?;
+                    drop(thread);
+                    reply.finish()
+                })
+                .await
             }
-            Form::Resource(resource) => self.serve_resource(admitted, *resource, list).await,
+            Form::Resource(resource) => self.serve_resource(admitted, *resource, Vec::new()).await,
             Form::Changes => {
                 let share = self.change_readers.take(holder, 1)?;
                 changes::serve(self, caller.clone(), request, admitted.parameters, share).await
@@ -265,21 +273,25 @@ impl Handler {
         admitted: &Admitted,
         event: &'static Record,
         statuses: &Statuses,
-        events: Vec<u8>,
-        details: Vec<Details>,
+        list: List,
     ) -> Result<Response, Problem> {
+        let (events, details) = (list.records, list.details);
         let has_chain = || event.column("flags", &events).any(|flags| flags & 1 == 1);
         let ledgers = event.column("ledger", &events).map(|ledger| ledger as u32);
         let (mut destinations, is_remote) = self.clients.destinations(ledgers, has_chain);
         let durability = durability(&admitted.parameters.options, is_remote)?;
         let budget = self.budget_of_writes(is_remote || durability.is_some());
-        let (options, rows) = (
-            &admitted.parameters.options,
-            extras::event_count(&details).max(events.len() / event.bytes),
-        );
+        let (options, count) = (&admitted.parameters.options, events.len() / event.bytes);
         let copies = Destination::Copies(options.copies.get(), options.copy_on.get());
         destinations.extend(durability.map(|_| copies));
-        let share = budget.take_for(admitted.holder, memory_for(rows), Some(destinations))?;
+        let memory = memory_for(extras::event_count(&details).max(count));
+        let (trees, text_bytes) = match options.is_plain() {
+            true => (0, 0),
+            false => (options.memory_of_trees(count), 2 * memory_for(count)),
+        };
+        let share = budget.take_for(admitted.holder, memory + trees, Some(destinations))?;
+        let json = Reply::new(share).expecting(text_bytes)?;
+        drop(list.share);
         let client = async {
             match durability {
                 Some(durability) => self.clients.durable(durability).await,
@@ -295,7 +307,7 @@ impl Handler {
         let ((sender, answer), deadline) = (oneshot::channel(), admitted.deadline);
         tokio::spawn(async move {
             if let Ok(result) = timeout_at(deadline, &mut reply).await {
-                return drop(sender.send((result, share)));
+                return drop(sender.send((result, json)));
             }
             drop(sender);
             // A write cannot be cancelled, so its memory stays reserved even if the client stops
@@ -304,16 +316,15 @@ impl Handler {
                 drop(reply.await);
             }
         });
-        let (result, mut share) =
+        let (result, json) =
             (answer.await).map_err(|_| outcome_unknown("the cluster has not answered in time"))?;
         let results = result.map_err(failed_write)?;
         let mut text = Vec::with_capacity(6 * results.len() + 3);
         encode::results(&mut text, event, statuses, &events, &results);
-        if !options.is_plain() {
-            (text, share) = self.adorn_results(admitted, events, text, share).await?;
+        match options.is_plain() {
+            true => Ok(json.finish_with(text)),
+            false => self.adorn_results(admitted, events, text, json).await,
         }
-        text.push(b'\n');
-        Ok(response::json(text, share))
     }
 
     /// Returns the memory budget for a write. Slow writes, which wait for other regions or for more replicas, have a
@@ -332,10 +343,13 @@ impl Handler {
         admitted: &Admitted,
         event: &Record,
         statuses: &Statuses,
-        events: &[u8],
+        list: List,
     ) -> Result<Response, Problem> {
+        let events = &list.records[..];
         let _thread = self.group_reads.take(admitted.holder, 1)?;
-        let share = admitted.reserve(&self.writes, events.len() / event.bytes)?;
+        let share = self
+            .writes
+            .take(admitted.holder, memory_for(events.len() / event.bytes))?;
         let request_timeout = timeout_of(&admitted.parameters.options);
         let results = self
             .clients
@@ -383,20 +397,23 @@ impl Handler {
         })
     }
 
-    /// Executes a lookup or a query that returns at most `rows` rows.
+    /// Executes a lookup or a query whose plain rows `share` covers.
     async fn read(
         &self,
         admitted: &Admitted,
         row: &'static Record,
-        rows: usize,
+        mut share: Share,
         page: Option<Page>,
     ) -> Result<Response, Problem> {
-        let (route, mut share) = (admitted.route, admitted.reserve(&self.reads, rows)?);
-        let client = self.reader(admitted)?;
+        let (route, client) = (admitted.route, self.reader(admitted)?);
         let reply = call(&client, route.operation, &admitted.parameters.record).map_err(unsent)?;
         let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
         let mut found = found.map_err(unavailable)?;
+        // Several groups may have a row for the same key.
+        let count = found.len() / row.bytes;
+        share.grow_to(memory_for(count))?;
         if admitted.parameters.options.by_value_date != 0 {
+            share.grow_to(VALUE_DATES_BYTES)?;
             admitted
                 .in_time(adorning::by_value_date(
                     &client,
@@ -416,28 +433,25 @@ impl Handler {
             return Err(NOT_FOUND.because(cause));
         }
         let page = page.map(|page| page.with_splits(client.splits_max()));
-        let is_long = found.len() > INLINE_ROWS_MAX * row.bytes;
         let is_hold = matches!(route.form, Form::Get(..)) && adorning::is_hold(row, &found);
         let encode = move || {
             let (rows, cursor) = page.map_or((&found[..], None), |page| page.cut(row, &found));
-            let mut text = Vec::new();
+            let mut text = Vec::with_capacity(count * ROW_TEXT_BYTES);
             match route.form {
                 Form::Get(..) => encode::with_duplicates(&mut text, row, rows),
                 Form::Lookup(..) => encode::found(&mut text, row, rows),
                 _ => encode::list(&mut text, row, rows),
             }
-            Ok((text, cursor))
+            Ok((text, cursor, share))
         };
-        let (mut text, cursor) = if is_long {
-            blocking(encode).await?
-        } else {
-            encode()?
+        let (text, cursor, share) = match count > INLINE_ROWS_MAX {
+            true => blocking(encode).await?,
+            false => encode()?,
         };
-        if is_hold || !admitted.parameters.options.is_plain() {
-            (text, share) = self.adorn_rows(admitted, client, row, text, share).await?;
-        }
-        text.push(b'\n');
-        let mut response = response::json(text, share);
+        let mut response = match is_hold || !admitted.parameters.options.is_plain() {
+            true => self.adorn_rows(admitted, client, row, text, share).await?,
+            false => Reply::new(share).finish_with(text),
+        };
         if let Some(Ok(cursor)) = cursor.map(HeaderValue::try_from) {
             response.headers_mut().insert(NEXT_CURSOR, cursor);
         }
@@ -484,20 +498,7 @@ impl Handler {
     }
 }
 
-pub(crate) const fn memory_for(rows: usize) -> usize {
-    REQUEST_BYTES + rows * ROW_BYTES
-}
-
 impl Admitted {
-    fn reserve(&self, budget: &Arc<Budget>, rows: usize) -> Result<Share, Problem> {
-        let weight = if self.parameters.options.details == 0 {
-            1
-        } else {
-            DETAILED_ROW_WEIGHT
-        };
-        budget.take(self.holder, memory_for(weight * rows))
-    }
-
     /// Fails if some reads do not end before the request's deadline.
     async fn in_time<T>(
         &self,
@@ -506,14 +507,14 @@ impl Admitted {
         timeout_at(self.deadline, reads).await.map_err(late)?
     }
 
-    /// Reads the body, and returns it with its reservations in the memory budget.
+    /// Reads the body, and returns it with its share of the memory budget.
     async fn receive(
         &self,
         caller: &Caller,
         budget: &Arc<Budget>,
         request: &Parts,
         body: &mut Incoming,
-    ) -> Result<(Vec<u8>, Vec<Share>), Problem> {
+    ) -> Result<(Vec<u8>, Share), Problem> {
         check_declaration(request)?;
         let too_large = || {
             let most = BODY_BYTES_MAX >> 20;
@@ -525,19 +526,22 @@ impl Admitted {
         let announced = announced
             .filter(|bytes| *bytes <= BODY_BYTES_MAX)
             .ok_or_else(too_large)?;
-        let mut shares = vec![budget.take(self.holder, announced)?];
+        let mut share = budget.take(self.holder, announced)?;
         let mut text = Vec::with_capacity(announced);
         let read = async {
             while let Some(frame) = body.frame().await {
                 let frame = frame.map_err(|error| MALFORMED.because(error.to_string()))?;
-                text.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
-                if text.len() > BODY_BYTES_MAX {
+                let data = frame.data_ref().map_or(&[][..], |data| data);
+                let length = text.len() + data.len();
+                if length > BODY_BYTES_MAX {
                     return Err(too_large());
                 }
                 // A chunked body announces no length, so more memory is reserved as it grows.
-                while announced + (shares.len() - 1) * REQUEST_BYTES < text.len() {
-                    shares.push(budget.take(self.holder, REQUEST_BYTES)?);
+                if length > text.capacity() {
+                    share.grow_to(BODY_BYTES_MAX.min(2 * length))?;
+                    text.reserve_exact(share.amount() - text.len());
                 }
+                text.extend_from_slice(data);
             }
             Ok(())
         };
@@ -549,7 +553,7 @@ impl Admitted {
         if text.starts_with(&[0x1f, 0x8b]) {
             return Err(compressed("gzip"));
         }
-        Ok((text, shares))
+        Ok((text, share))
     }
 }
 

@@ -29,7 +29,8 @@
 //!
 //! - The API is a client of its cluster, so any node serves any request.
 //! - Every error but `outcome-unknown` means that the request has changed nothing.
-//! - Memory is reserved before a body is read and before a reply is built.
+//! - Memory is reserved before a body is read and before a reply is built. `tests` compares the reservations of
+//!   every route with what it allocates.
 
 pub mod books;
 mod budget;
@@ -58,6 +59,8 @@ mod routes;
 mod rules;
 mod stopping;
 mod testing;
+#[cfg(test)]
+mod tests;
 mod timing;
 mod tokens;
 mod transactions;

@@ -28,6 +28,8 @@ pub(crate) const BLOCKING_THREADS_MAX: usize = 4 * WRITE_MEMORY_BYTES_MAX / REQU
 
 /// The memory limit for all reads, and also for all writes to one set of groups or regions.
 pub(crate) const MEMORY_BYTES_MAX: usize = 128 << 20;
+/// The memory limit for all readers of changes.
+pub(crate) const CHANGES_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 /// The memory limit for all local writes. The writes that wait for other regions or for extra
 /// copies have a separate budget of the same size.
 pub(crate) const WRITE_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
@@ -35,8 +37,20 @@ pub(crate) const WRITE_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 pub(crate) const REQUEST_BYTES: usize = 32 << 10;
 /// The memory charged for an event or a result, which covers both its record and its JSON.
 pub(crate) const ROW_BYTES: usize = 1 << 10;
-/// In the memory budget, a row with details counts as this many plain rows.
-pub(crate) const DETAILED_ROW_WEIGHT: usize = 7;
+/// The room that is allocated for the JSON of a plain row.
+pub(crate) const ROW_TEXT_BYTES: usize = 700;
+/// The memory charged for a row while it is a tree of JSON values.
+pub(crate) const TREE_ROW_BYTES: usize = 4 << 10;
+/// Likewise for a row with details, which may have an attachment and the names of two accounts.
+pub(crate) const DETAILED_ROW_BYTES: usize = 32 << 10;
+/// The most rows of a list that are trees of JSON values at once.
+pub(crate) const TREE_ROWS_MAX: usize = 64;
+/// The memory charged for reading an account's history by value date, besides the rows of the reply.
+pub(crate) const VALUE_DATES_BYTES: usize = 4 << 20;
+/// The size limit of a reply, which fits `ROWS_MAX` rows with the longest descriptions.
+pub(crate) const REPLY_BYTES_MAX: usize = 48 << 20;
+/// The size limit of a string in a body. The longest attachment fits even if each of its characters is escaped.
+pub(crate) const STRING_BYTES_MAX: usize = 32 << 10;
 /// The most requests for changes that run at once, and also the most for audits, limits, amendments and the rules. Each
 /// has a thread.
 pub(crate) const GROUP_READS_MAX: usize = 64;
@@ -46,4 +60,19 @@ pub(crate) const ARRIVAL_TIME: Duration = Duration::from_secs(10);
 /// The time after which a connection is closed if it is idle or does not read its reply.
 pub(crate) const IDLE_TIME: Duration = Duration::from_secs(75);
 
-const _: () = assert!(BODY_BYTES_MAX + ROWS_MAX * ROW_BYTES < MEMORY_BYTES_MAX / 4);
+/// Returns the memory charged for a request with this many plain rows.
+pub(crate) const fn memory_for(rows: usize) -> usize {
+    REQUEST_BYTES + rows * ROW_BYTES
+}
+
+/// Returns the memory charged for parsing a body of this size. The parser makes up to three copies of its texts, and
+/// an element that needs a row has at least 16 bytes.
+pub(crate) fn memory_to_parse(bytes: usize) -> usize {
+    4 * bytes + ROWS_MAX.min(bytes / 16) * ROW_BYTES
+}
+
+// One client may use half of the memory, so its largest read must fit into that.
+const _: () = assert!(
+    memory_for(ROWS_MAX) + TREE_ROWS_MAX * DETAILED_ROW_BYTES + REPLY_BYTES_MAX
+        < MEMORY_BYTES_MAX / 2
+);

@@ -3,7 +3,7 @@
 mod reports;
 pub(crate) mod turns;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::{Account, CreateResult, LedgerClient, LedgerClientError, LedgerDefinition, Pending};
 use ledger::status::PutStatus;
@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tables::attachment::Attachment;
 
+use crate::budget::Share;
 use crate::handler::{Admitted, Handler, failed_write, unsent};
 use crate::problem::{
     CONFLICT, FORBIDDEN, IMPLAUSIBLE, MALFORMED, NOT_FOUND, Problem, UNAVAILABLE,
@@ -19,7 +20,8 @@ use crate::records::{
     ATTACHMENT_OPTIONS, BY_VALUE_DATE, NEW_ATTACHMENT, OF_ID, OF_LEDGER, PRESENTATION,
     REVERSAL_OPTIONS, Record, STATEMENT_OPTIONS, TRIAL_BALANCE_OPTIONS,
 };
-use crate::{books, decode, extras};
+use crate::response::{Reply, Response};
+use crate::{books, decode, details, extras};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resource {
@@ -82,6 +84,9 @@ pub(crate) struct Exchange {
     pub(crate) admitted: Admitted,
     pub(crate) reader: LedgerClient,
     pub(crate) writer: LedgerClient,
+    /// The memory that the request and its body need, whatever the ledger answers.
+    pub(crate) base_bytes: usize,
+    pub(crate) share: Mutex<Share>,
 }
 
 #[derive(Deserialize)]
@@ -121,7 +126,7 @@ pub(crate) async fn stored(sent: Pending<CreateResult>, ledger: u32) -> Result<P
 }
 
 impl Exchange {
-    pub(crate) async fn answer(&self, resource: Resource, body: &[u8]) -> Result<Value, Problem> {
+    pub(crate) async fn answer(self, resource: Resource, body: &[u8]) -> Result<Response, Problem> {
         let options = &self.admitted.parameters.options;
         let (id, ledger) = (options.id.get(), options.ledger.get());
         if !resource.has_body() && !matches!(body.trim_ascii(), b"" | b"{}") {
@@ -133,11 +138,7 @@ impl Exchange {
             Resource::TrialBalance => self.trial_balance().await?,
             Resource::ReplaceAttachment => self.replace_attachment(Some(body)).await?,
             Resource::EraseAttachment => self.replace_attachment(None).await?,
-            Resource::Ledgers => books::definitions(&self.reader)
-                .await?
-                .iter()
-                .map(ledger_value)
-                .collect(),
+            Resource::Ledgers => return self.list_ledgers().await,
             Resource::Ledger => match self
                 .reader
                 .ledger_definitions(&[ledger])
@@ -156,7 +157,38 @@ impl Exchange {
         options
             .present(&self.reader, &self.handler.scales, &mut reply)
             .await?;
-        Ok(reply)
+        // A write has reserved enough for its reply, which must not be refused once the write is executed.
+        if self.admitted.route.writes() {
+            return Ok(Reply::new(self.into_share()).finish_with(details::to_text(&reply)));
+        }
+        let mut text = Reply::new(self.into_share());
+        text.push_value(&reply)?;
+        drop(reply);
+        text.finish()
+    }
+
+    /// Makes sure that this much memory is charged for the rows that the request is about to read or build.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Problem> {
+        let mut share = self.share.lock().unwrap_or_else(PoisonError::into_inner);
+        share.grow_to(self.base_bytes + bytes)
+    }
+
+    fn into_share(self) -> Share {
+        self.share
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn list_ledgers(self) -> Result<Response, Problem> {
+        let all = books::definitions_within(&self.reader, |bytes| self.reserve(bytes)).await?;
+        let mut text = Reply::new(self.into_share());
+        text.push(b"[")?;
+        for (at, one) in all.into_iter().enumerate() {
+            text.push(if at == 0 { b"" } else { b"," })?;
+            text.push_value(&ledger_value(&one))?;
+        }
+        text.push(b"]")?;
+        text.finish()
     }
 
     /// Returns the error for a path whose id belongs to nothing.
@@ -224,7 +256,7 @@ impl Exchange {
                 != PutStatus::ExistsWithDifferentAttachment
             {
                 let mut reply = json!({});
-                crate::details::add_attachment(&mut reply, &Attachment::decode(&bytes));
+                details::add_attachment(&mut reply, &Attachment::decode(&bytes));
                 return Ok(reply);
             }
             if let Some(version) = demanded {

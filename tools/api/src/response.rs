@@ -1,6 +1,7 @@
 //! Builds HTTP responses, whose body is complete or a stream of events.
 
 use std::convert::Infallible;
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -10,10 +11,12 @@ use hyper::header::{
     ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER,
     WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
+use serde_json::Value;
 use tokio::sync::mpsc::Receiver;
 
 use crate::budget::Share;
-use crate::problem::{self, BUSY, Problem, UNAUTHORIZED, UNAVAILABLE};
+use crate::limits::{REPLY_BYTES_MAX, REQUEST_BYTES};
+use crate::problem::{self, BUSY, Problem, TOO_LARGE, UNAUTHORIZED, UNAVAILABLE};
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const EVENTS: &str = "text/event-stream";
@@ -84,6 +87,81 @@ pub(crate) fn json(text: Vec<u8>, share: Share) -> Response {
         _share: share,
     };
     new(JSON, Body::Whole(Some(Bytes::from_owner(counted))))
+}
+
+/// The JSON of a reply whose size is not known in advance. Its memory is charged before it grows.
+pub(crate) struct Reply {
+    text: Vec<u8>,
+    share: Share,
+    /// The part of the share that the request needs besides the text.
+    working: usize,
+}
+
+impl Reply {
+    /// Begins a reply that is charged on top of this share.
+    pub(crate) const fn new(share: Share) -> Self {
+        Self {
+            text: Vec::new(),
+            working: share.amount(),
+            share,
+        }
+    }
+
+    /// Charges this much text now, so that a write is refused before it is executed and not afterwards.
+    pub(crate) fn expecting(mut self, bytes: usize) -> Result<Self, Problem> {
+        self.share.grow_to(self.working + bytes).map(|()| self)
+    }
+
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+        let length = self.text.len() + bytes.len();
+        if length > REPLY_BYTES_MAX {
+            let most = REPLY_BYTES_MAX >> 20;
+            return Err(TOO_LARGE.because(format!(
+                "the reply would have more than {most} MiB; ask for fewer rows"
+            )));
+        }
+        if length > self.text.capacity() {
+            let capacity = REPLY_BYTES_MAX.min(length + length / 4 + 1024);
+            self.share.grow_to(self.working + capacity)?;
+            self.text.reserve_exact(capacity - self.text.len());
+        }
+        self.text.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    pub(crate) fn push_value(&mut self, value: &Value) -> Result<(), Problem> {
+        struct Sink<'a>(&'a mut Reply, Result<(), Problem>);
+
+        impl io::Write for Sink<'_> {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                self.1 = self.0.push(bytes);
+                match self.1 {
+                    Ok(()) => Ok(bytes.len()),
+                    Err(_) => Err(io::ErrorKind::OutOfMemory.into()),
+                }
+            }
+
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+
+        let mut sink = Sink(self, Ok(()));
+        crate::details::write(&mut sink, value).or(sink.1)
+    }
+
+    /// Returns the response with a text for which the share was taken in the first place.
+    pub(crate) fn finish_with(self, mut text: Vec<u8>) -> Response {
+        text.push(b'\n');
+        json(text, self.share)
+    }
+
+    /// Returns the response, which stays charged only for its text.
+    pub(crate) fn finish(mut self) -> Result<Response, Problem> {
+        self.push(b"\n")?;
+        self.share.shrink_to(REQUEST_BYTES + self.text.capacity());
+        Ok(json(self.text, self.share))
+    }
 }
 
 pub(crate) fn wants_events(request: &HeaderMap) -> bool {

@@ -9,12 +9,25 @@ use serde_json::{Value, json};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::clients::{unavailable, unread};
+use crate::limits::memory_for;
 use crate::problem::{NOT_FOUND, Problem};
 use crate::records::{ID, MARK_FILTER};
 use crate::routes::{Form, Route};
 
 /// A page stops querying the groups once it has this many marked accounts and owners.
 const PAGE_MIN: usize = 1_000;
+
+/// Returns the memory charged for a read about the rules.
+pub(crate) const fn memory(route: &Route) -> usize {
+    memory_for(match route.form {
+        // The last page of a group may add 4,096 rows.
+        Form::Marked => 6 * PAGE_MIN,
+        // Each of up to 512 rules has a total, which takes two rows as a tree of JSON values.
+        Form::Totals { .. } => 1_024,
+        // An explanation reads a version of the rules, and pages of the audit trail.
+        _ => 4_096,
+    })
+}
 
 /// Answers a read about the rules, whose parameters have filled `record`. Returns its JSON.
 pub(crate) fn read(

@@ -30,6 +30,7 @@ use self::reading::Reversal;
 use crate::decode::{self, Parsed};
 use crate::extras::{self, Given};
 use crate::handler::outcome_unknown;
+use crate::limits::{DETAILED_ROW_BYTES, ROWS_MAX};
 use crate::plausible;
 use crate::problem::{BUSY, CONFLICT, IMPLAUSIBLE, MALFORMED, Problem, UNAVAILABLE};
 use crate::records::{NEW_LEG, NEW_TRANSACTION, NEW_TRANSFER};
@@ -194,15 +195,15 @@ pub(crate) fn parse(body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
         .0
         .into_iter()
         .partition(|(name, _)| name == "legs");
-    let others = Vec::from_iter(
+    let names = Vec::from_iter(
         others
             .iter()
-            .map(|(name, value)| format!("{}:{value}", Value::from(name.as_str()))),
+            .map(|(name, _)| Value::from(name.as_str()).to_string()),
     );
-    let mut head = decode::object(
-        &NEW_TRANSACTION,
-        format!("{{{}}}", others.join(",")).as_bytes(),
-    )?;
+    let members = names.iter().zip(&others);
+    let members = members.flat_map(|(name, (_, value))| [",", name.as_str(), ":", value.get()]);
+    let head = Vec::from_iter(["{"].into_iter().chain(members.skip(1)).chain(["}"]));
+    let mut head = decode::object(&NEW_TRANSACTION, head.concat().as_bytes())?;
     let wrong_legs = || {
         MALFORMED.because(format!(
             "give `legs` once, as a list of 1 to {LEGS_MAX} transfers"
@@ -211,8 +212,7 @@ pub(crate) fn parse(body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
     let [(_, legs)] = legs[..] else {
         return Err(wrong_legs());
     };
-    let legs =
-        decode::list(&NEW_LEG, crate::limits::ROWS_MAX, legs.get().as_bytes()).map_err(in_legs)?;
+    let legs = decode::list(&NEW_LEG, ROWS_MAX, legs.get().as_bytes()).map_err(in_legs)?;
     if !(1..=LEGS_MAX).contains(&(legs.records.len() / NEW_LEG.bytes)) {
         return Err(wrong_legs());
     }
@@ -230,6 +230,7 @@ fn view(records: &mut [u8]) -> &mut [Transfer] {
 impl Exchange {
     pub(crate) async fn create_transaction(&self, body: &[u8]) -> Result<Value, Problem> {
         let (id, head, legs) = parse(body)?;
+        self.reserve(legs.records.len() / NEW_LEG.bytes * DETAILED_ROW_BYTES)?;
         let conflict = match self.prepare(id, head, legs).await {
             // The hold of a booked post may be lost, and with it the ledger that the request leaves out.
             Err(problem) if *problem.kind == IMPLAUSIBLE => problem,

@@ -2,32 +2,48 @@
 //! request skips them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
 
 use engine::{Account, Details, LedgerClient, LedgerClientError, Pending, Transfer, TransferFlags};
 use futures_lite::FutureExt;
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use ledger::period::{BalanceAt, Moment};
+use ledger::pieces::PIECE_BYTES;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use super::{Admitted, Handler, memory_for, outcome_unknown};
+use super::{Admitted, Handler, outcome_unknown};
 use crate::books::History;
 use crate::budget::Share;
 use crate::clients::{Class, blocking, call, caller_of, unavailable};
-use crate::limits::{
-    DETAILED_ROW_WEIGHT, INLINE_BODY_BYTES_MAX, INLINE_DETAILED_ROWS_MAX,
-    INLINE_RESOURCE_BYTES_MAX, INLINE_ROWS_MAX, ROWS_MAX,
-};
+use crate::limits::*;
 use crate::problem::{IMPLAUSIBLE, Problem, TOO_LARGE};
 use crate::records::{ACCOUNT, Options, Record, TRANSFER};
 use crate::resources::{Exchange, Resource};
-use crate::response::{self, Response};
+use crate::response::{Reply, Response};
 use crate::timing::Timing;
 use crate::{decode, details, extras, plausible};
+
+/// The events or keys of a body.
+#[derive(Default)]
+pub(super) struct List {
+    pub(super) records: Vec<u8>,
+    /// The details of each record, or nothing if none has any.
+    pub(super) details: Vec<Details>,
+    /// The charge for both, until the request has reserved the memory of its execution.
+    pub(super) share: Option<Share>,
+}
+
+fn too_many_pieces() -> Problem {
+    TOO_LARGE.because(format!(
+        "a request may have {ROWS_MAX} events, and every 100 bytes of names, descriptions and metadata count as one, plus one for each account that has any; send several requests"
+    ))
+}
 
 /// Sends a write, whose events have these details unless the list is empty.
 pub(super) fn send(
@@ -54,9 +70,7 @@ pub(super) fn send(
         ),
     };
     sent.map(Pending::into_bytes).map_err(|error| match error {
-        LedgerClientError::TooMuch => TOO_LARGE.because(format!(
-            "a request may have {ROWS_MAX} events, and every 100 bytes of names, descriptions and metadata count as one, plus one for each account that has any; send several requests"
-        )),
+        LedgerClientError::TooMuch => too_many_pieces(),
         error => error.into(),
     })
 }
@@ -114,8 +128,7 @@ pub(super) async fn by_value_date(
 
 /// Returns the ledger of each of these transfers. One that was left out comes from the stored transfer, because the hold
 /// that it has ended may be in old history.
-async fn stored_ledgers(client: &LedgerClient, events: &[u8]) -> Result<Vec<u32>, Problem> {
-    let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+async fn stored_ledgers(client: &LedgerClient, events: &[Transfer]) -> Result<Vec<u32>, Problem> {
     let ids = Vec::from_iter(
         events
             .iter()
@@ -141,10 +154,81 @@ async fn stored_ledgers(client: &LedgerClient, events: &[u8]) -> Result<Vec<u32>
     Ok(events.iter().map(ledger_of).collect())
 }
 
-fn rows_of(reply: &mut Value) -> &mut [Value] {
-    match reply {
-        Value::Array(rows) => rows,
-        one => std::slice::from_mut(one),
+/// Adds the balances that these transfers have left to their results.
+async fn add_balances(
+    client: &LedgerClient,
+    events: &[Transfer],
+    results: &mut [Value],
+) -> Result<(), Problem> {
+    let found = client.transfer_details(events).await?;
+    let ledgers = stored_ledgers(client, events).await?;
+    for ((result, stored), ledger) in results.iter_mut().zip(found).zip(ledgers) {
+        if let Some(stored) =
+            stored.filter(|_| result["status"] == "created" || result["status"] == "exists")
+        {
+            result["ledger"] = ledger.into();
+            details::add_balances(result, &stored);
+        }
+    }
+    Ok(())
+}
+
+impl Options {
+    /// Returns the memory in which a list of this many rows is rewritten.
+    pub(super) fn memory_of_trees(&self, rows: usize) -> usize {
+        let row_bytes = match self.details.get() {
+            0 => TREE_ROW_BYTES,
+            _ => DETAILED_ROW_BYTES,
+        };
+        rows.min(TREE_ROWS_MAX) * row_bytes
+    }
+}
+
+/// The JSON of one row or of a list, which is rewritten in parts, because all its rows as trees would take many
+/// times their size.
+struct Rows<'a> {
+    rows: Vec<&'a RawValue>,
+    is_single: bool,
+    /// The rows that [`Self::next_part`] has returned last.
+    part: Range<usize>,
+}
+
+impl<'a> Rows<'a> {
+    fn new(text: &'a [u8]) -> Self {
+        let is_single = text.starts_with(b"{");
+        let rows = match is_single {
+            true => serde_json::from_slice(text).map(|row| vec![row]),
+            false => serde_json::from_slice(text),
+        };
+        Self {
+            rows: rows.expect("it was just written"),
+            is_single,
+            part: 0..0,
+        }
+    }
+
+    fn next_part(&mut self) -> Option<Vec<Value>> {
+        self.part = self.part.end..self.rows.len().min(self.part.end + TREE_ROWS_MAX);
+        let tree = |row: &&RawValue| serde_json::from_str(row.get()).expect("it was just written");
+        (!self.part.is_empty()).then(|| self.rows[self.part.clone()].iter().map(tree).collect())
+    }
+
+    /// Appends the rewritten rows of the last part.
+    fn write_part(&self, reply: &mut Reply, part: &Value) -> Result<(), Problem> {
+        for (at, row) in self.part.clone().zip(part.as_array().into_iter().flatten()) {
+            if !self.is_single {
+                reply.push(if at == 0 { b"[" } else { b"," })?;
+            }
+            reply.push_value(row)?;
+        }
+        Ok(())
+    }
+
+    fn finish(self, mut reply: Reply) -> Result<Response, Problem> {
+        if !self.is_single {
+            reply.push(if self.rows.is_empty() { b"[]" } else { b"]" })?;
+        }
+        reply.finish()
     }
 }
 
@@ -184,14 +268,15 @@ impl Handler {
         admitted: &Admitted,
         of: &'static Record,
         text: Vec<u8>,
-        shares: Vec<Share>,
+        mut share: Share,
         timing: &mut Timing<'_>,
-    ) -> Result<(Vec<u8>, Vec<Details>), Problem> {
+    ) -> Result<List, Problem> {
+        share.grow_to(share.amount() - text.len() + memory_to_parse(text.len()))?;
         let (handler, most) = (Arc::clone(self), admitted.route.elements_max());
         let is_long = text.len() > INLINE_BODY_BYTES_MAX;
         // The body's memory stays reserved while it is decoded, even if its client has gone.
-        let decoding = async move { Ok((handler.decode(of, most, &text)?, shares)) };
-        let ((mut parsed, details), _shares) = run(is_long, decoding).await?;
+        let decoding = async move { Ok((handler.decode(of, most, &text)?, share)) };
+        let ((mut parsed, details), mut share) = run(is_long, decoding).await?;
         timing.has_body();
         let scales = admitted
             .parameters
@@ -208,7 +293,15 @@ impl Handler {
                 ))
                 .await?;
         }
-        plausible::check_list(of, &parsed.records).map(|()| (parsed.records, details))
+        plausible::check_list(of, &parsed.records)?;
+        let attachments = details.iter().map(|one| one.attachment.capacity());
+        let of_details = details.capacity() * size_of::<Details>() + attachments.sum::<usize>();
+        share.shrink_to(parsed.records.capacity() + of_details);
+        Ok(List {
+            records: parsed.records,
+            details,
+            share: Some(share),
+        })
     }
 
     /// Decodes a list of at most `most` records, and encodes their details.
@@ -225,6 +318,7 @@ impl Handler {
                 .enumerate()
                 .filter(|_| !of.extras().is_empty());
             let ledgers = Vec::from_iter(of.column("ledger", &parsed.records));
+            let mut pieces = 0;
             for (index, mut one) in given {
                 // Do not store the name of a transfer for another region. The name would be an attachment, and an
                 // attachment may leave the region only if the rules permit it.
@@ -233,7 +327,12 @@ impl Handler {
                         .destinations([ledgers[index] as u32].into_iter(), || false)
                         .1
                 });
-                details.push(one.encode(&format!("/{index}"))?);
+                let encoded = one.encode(&format!("/{index}"))?;
+                pieces += encoded.attachment.len() / PIECE_BYTES;
+                if pieces > ROWS_MAX {
+                    return Err(too_many_pieces());
+                }
+                details.push(encoded);
             }
         }
         Ok((parsed, details))
@@ -246,8 +345,8 @@ impl Handler {
         client: LedgerClient,
         of: &'static Record,
         text: Vec<u8>,
-        share: Share,
-    ) -> Result<(Vec<u8>, Share), Problem> {
+        mut share: Share,
+    ) -> Result<Response, Problem> {
         let (options, scales, deadline) = (
             admitted.parameters.options,
             Arc::clone(&self.scales),
@@ -265,25 +364,30 @@ impl Handler {
         }
         let (account, is_long) = (parameter("account_id"), is_long(&options, &text));
         let work = async move {
-            let mut reply: Value = serde_json::from_slice(&text).expect("it was just written");
-            let is_single = reply.is_object();
-            match rows_of(&mut reply) {
-                rows if options.details != 0 && of.name == TRANSFER.name => {
-                    details::of_transfers(&client, rows, true).await?
+            let mut rows = Rows::new(&text);
+            share.grow_to(share.amount() + options.memory_of_trees(rows.rows.len()))?;
+            let mut reply = Reply::new(share);
+            while let Some(mut part) = rows.next_part() {
+                match &mut part[..] {
+                    part if options.details != 0 && of.name == TRANSFER.name => {
+                        details::of_transfers(&client, part, true).await?
+                    }
+                    part if options.details != 0 && of.name == ACCOUNT.name => {
+                        details::of_accounts(&client, part).await?
+                    }
+                    [row] if rows.is_single && of.name == TRANSFER.name => {
+                        details::add_state(&client, row).await?
+                    }
+                    part if options.has_decimals() && of.field("ledger").is_none() => {
+                        details::add_ledgers(&client, part, account).await?
+                    }
+                    _ => {}
                 }
-                rows if options.details != 0 && of.name == ACCOUNT.name => {
-                    details::of_accounts(&client, rows).await?
-                }
-                [row] if is_single && of.name == TRANSFER.name => {
-                    details::add_state(&client, row).await?
-                }
-                rows if options.has_decimals() && of.field("ledger").is_none() => {
-                    details::add_ledgers(&client, rows, account).await?
-                }
-                _ => {}
+                let mut part = Value::Array(part);
+                options.present(&client, &scales, &mut part).await?;
+                rows.write_part(&mut reply, &part)?;
             }
-            options.present(&client, &scales, &mut reply).await?;
-            Ok((details::to_text(&reply), share))
+            rows.finish(reply)
         };
         run(is_long, async move {
             timeout_at(deadline, work).await.map_err(super::late)?
@@ -297,34 +401,25 @@ impl Handler {
         admitted: &Admitted,
         events: Vec<u8>,
         text: Vec<u8>,
-        share: Share,
-    ) -> Result<(Vec<u8>, Share), Problem> {
+        mut reply: Reply,
+    ) -> Result<Response, Problem> {
         let (options, deadline) = (admitted.parameters.options, admitted.deadline);
         let adds_balances = options.details != 0 && admitted.route.operation == CREATE_TRANSFERS;
         let (client, scales) = (self.reader(admitted), Arc::clone(&self.scales));
         // The results have no attachments.
         let is_long = events.len() > INLINE_ROWS_MAX * size_of::<Transfer>();
         let work = async move {
-            let client = client?;
-            let mut reply: Value = serde_json::from_slice(&text).expect("it was just written");
-            if adds_balances {
-                let found = client
-                    .transfer_details(<[Transfer]>::ref_from_bytes(&events).unwrap_or_default())
-                    .await?;
-                let ledgers = stored_ledgers(&client, &events).await?;
-                for ((result, stored), ledger) in
-                    rows_of(&mut reply).iter_mut().zip(found).zip(ledgers)
-                {
-                    if let Some(stored) = stored
-                        .filter(|_| result["status"] == "created" || result["status"] == "exists")
-                    {
-                        result["ledger"] = ledger.into();
-                        details::add_balances(result, &stored);
-                    }
+            let (client, mut rows) = (client?, Rows::new(&text));
+            while let Some(mut part) = rows.next_part() {
+                if adds_balances {
+                    let events = <[Transfer]>::ref_from_bytes(&events).unwrap_or_default();
+                    add_balances(&client, &events[rows.part.clone()], &mut part).await?;
                 }
+                let mut part = Value::Array(part);
+                options.present(&client, &scales, &mut part).await?;
+                rows.write_part(&mut reply, &part)?;
             }
-            options.present(&client, &scales, &mut reply).await?;
-            Ok((details::to_text(&reply), share))
+            rows.finish(reply)
         };
         run(is_long, async move {
             timeout_at(deadline, work).await.map_err(super::late)?
@@ -339,22 +434,14 @@ impl Handler {
         resource: Resource,
         body: Vec<u8>,
     ) -> Result<Response, Problem> {
-        let (options, deadline, writes) = (
-            &admitted.parameters.options,
-            admitted.deadline,
-            admitted.route.writes(),
-        );
-        let rows = if options.by_account != 0 {
-            ROWS_MAX
-        } else {
-            DETAILED_ROW_WEIGHT * options.limit.get() as usize
-        };
+        let (deadline, writes) = (admitted.deadline, admitted.route.writes());
         let budget = if writes {
             &self.resource_writes
         } else {
             &self.reads
         };
-        let share = budget.take(admitted.holder, memory_for(rows) + body.len())?;
+        let base_bytes = REQUEST_BYTES + body.capacity() - body.len() + memory_to_parse(body.len());
+        let share = Mutex::new(budget.take(admitted.holder, base_bytes)?);
         let (reader, writer) = (
             self.reader(&admitted)?,
             self.clients
@@ -372,14 +459,10 @@ impl Handler {
             admitted,
             reader,
             writer,
+            base_bytes,
+            share,
         };
-        let work = async move {
-            let reply = exchange.answer(resource, &body).await?;
-            Ok(response::json(
-                [&details::to_text(&reply)[..], b"\n"].concat(),
-                share,
-            ))
-        };
+        let work = async move { exchange.answer(resource, &body).await };
         if !writes {
             return run(is_long, async move {
                 timeout_at(deadline, work).await.map_err(super::late)?

@@ -15,7 +15,7 @@ use zerocopy::FromZeros;
 use super::Exchange;
 use crate::books::{self, History, Posted};
 use crate::details;
-use crate::limits::ROWS_MAX;
+use crate::limits::{DETAILED_ROW_BYTES, ROW_BYTES, ROWS_MAX, VALUE_DATES_BYTES};
 use crate::problem::{IMPLAUSIBLE, Problem, UNKNOWN_CURSOR, quoted};
 
 fn parse_cursor(text: &str, owner: &str) -> Result<books::StatementCursor, Problem> {
@@ -71,6 +71,8 @@ impl Exchange {
         if first > last {
             return Err(IMPLAUSIBLE.because("timestamp_min is later than timestamp_max; swap them"));
         }
+        let for_dates = usize::from(options.by_value_date != 0) * VALUE_DATES_BYTES;
+        self.reserve(for_dates + limit * ROW_BYTES)?;
         let history = History::open(&self.reader, &account, options.by_value_date != 0).await?;
         // A cursor carries the running balance, so it must not be used for another statement.
         let owner = format!("{:x}.{}.", account.id.get(), options.by_value_date);
@@ -89,6 +91,27 @@ impl Exchange {
             .await?
             .into_iter()
             .unzip();
+        self.reserve(transfers.len() * DETAILED_ROW_BYTES)?;
+        let lines = self.statement_lines(&account, &transfers, sums).await?;
+        let mut page = json!({
+            "ledger": account.ledger.get(),
+            "opening_balance": opening.to_string(),
+            "closing_balance": cursor.posted.to_string(),
+        });
+        page["lines"] = lines;
+        if transfers.len() == limit {
+            page["cursor"] = format!("{owner}{cursor}").into();
+        }
+        Ok(page)
+    }
+
+    /// Returns a line for each of an account's transfers, given the sums after each.
+    async fn statement_lines(
+        &self,
+        account: &Account,
+        transfers: &[Transfer],
+        sums: Vec<Posted>,
+    ) -> Result<Value, Problem> {
         let sides = |one: &Transfer| match one.debit_account_id == account.id {
             true => ("debit", one.credit_account_id.get()),
             false => ("credit", one.debit_account_id.get()),
@@ -98,7 +121,7 @@ impl Exchange {
             transfers.iter().map(|one| sides(one).1).collect(),
         )
         .await?;
-        let described = books::describe(&self.reader, &transfers).await?;
+        let described = books::describe(&self.reader, transfers).await?;
         let lines = transfers.iter().zip(sums).zip(described).map(
             |((transfer, sums), (stored, attachment))| {
                 let (side, counterparty) = sides(transfer);
@@ -120,16 +143,7 @@ impl Exchange {
                 line
             },
         );
-        let mut page = json!({
-            "ledger": account.ledger.get(),
-            "opening_balance": opening.to_string(),
-            "closing_balance": cursor.posted.to_string(),
-        });
-        page["lines"] = lines.collect();
-        if transfers.len() == limit {
-            page["cursor"] = format!("{owner}{cursor}").into();
-        }
-        Ok(page)
+        Ok(lines.collect())
     }
 
     async fn credit_limit_of(&self, account: &Account) -> Result<u128, Problem> {
@@ -201,6 +215,7 @@ impl Exchange {
         };
         let (mut lines, mut total) = (BTreeMap::<_, Posted>::new(), Posted::default());
         while filter.timestamp_min <= time {
+            self.reserve((MOMENTS_MAX + 2 * lines.len()) * ROW_BYTES)?;
             let accounts = client.query_accounts(&filter)?.await?;
             let Some(last) = accounts.last() else { break };
             filter.timestamp_min = last.timestamp + 1;
@@ -235,6 +250,7 @@ impl Exchange {
                 return Err(IMPLAUSIBLE.because(format!("it would have more than {ROWS_MAX} lines; leave by_account out, or run `quorate trial-balance`")));
             }
         }
+        self.reserve(2 * lines.len() * ROW_BYTES)?;
         let mut report = sums(total);
         (report["ledger"], report["timestamp"]) =
             (options.ledger.get().into(), time.to_string().into());

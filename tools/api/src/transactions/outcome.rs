@@ -11,7 +11,8 @@ use super::reading::lost;
 use super::{Chain, REFUSAL_NOTE, REQUEST_NOTE, Refusal, derived};
 use crate::clients::{caller_of, unavailable};
 use crate::extras;
-use crate::handler::{memory_for, outcome_unknown};
+use crate::handler::outcome_unknown;
+use crate::limits::memory_for;
 use crate::problem::{CONFLICT, FORBIDDEN, Problem, UNAVAILABLE};
 use crate::resources::{Exchange, stored};
 

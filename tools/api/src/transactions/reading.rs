@@ -10,6 +10,7 @@ use zerocopy::IntoBytes;
 
 use super::{REFUSAL_NOTE, REQUEST_NOTE, Refusal, RequestNote, derived, leg_id, reversal_id};
 use crate::details;
+use crate::limits::DETAILED_ROW_BYTES;
 use crate::problem::{CONFLICT, FORBIDDEN, Problem};
 use crate::records::TRANSFER;
 use crate::resources::Exchange;
@@ -174,6 +175,7 @@ impl Exchange {
         id: u128,
         note: &RequestNote,
     ) -> Result<Vec<(Transfer, Value)>, Problem> {
+        self.reserve(note.ledgers.len() * DETAILED_ROW_BYTES)?;
         let ids =
             Vec::from_iter((0..note.ledgers.len()).map(|index| leg_id(id, note.ledgers[0], index)));
         let found = self
