@@ -304,6 +304,7 @@ impl Handler {
             .map_err(late)??;
         let client = client.acting_for(caller_of(admitted.holder));
         let mut reply = send(&client, admitted.route.operation, &events, &details)?;
+        drop(details);
         let ((sender, answer), deadline) = (oneshot::channel(), admitted.deadline);
         tokio::spawn(async move {
             if let Ok(result) = timeout_at(deadline, &mut reply).await {

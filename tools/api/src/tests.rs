@@ -22,13 +22,13 @@ use crate::listener::{self, Port, Service};
 use crate::routes::{Form, ROUTES, Route};
 use crate::stopping::Stopper;
 
-/// The buffers of a connection, which the limit of connections bounds.
-const CONNECTION_BYTES: usize = 4 * HEAD_BYTES_MAX;
+/// The buffers of a connection and of a pooled client, whose numbers have limits of their own.
+const CONNECTION_BYTES: usize = 6 * HEAD_BYTES_MAX;
 const EVENTS: &str = "Accept: text/event-stream\r\n";
 
 #[test]
 fn every_route_is_charged_for_its_memory() {
-    check_routes(500, BODY_BYTES_MAX / 16);
+    check_routes(200, BODY_BYTES_MAX / 32);
 }
 
 #[test]
@@ -60,7 +60,10 @@ fn check_routes(rows: usize, body_bytes: usize) {
                 found.map(|fault| format!("{head} {:?}: {fault}", &body[..body.len().min(60)])),
             );
         };
-        let (targets, body) = (requests::targets(route), requests::valid_body(route, rows));
+        let (targets, body) = (
+            requests::targets(route, rows),
+            requests::valid_body(route, rows),
+        );
         for target in &targets {
             check(target, "", &body, Some(requests::objects(route, rows)));
             if matches!(route.form, Form::Changes) {

@@ -224,11 +224,11 @@ impl<'a> Rows<'a> {
         Ok(())
     }
 
-    fn finish(self, mut reply: Reply) -> Result<Response, Problem> {
-        if !self.is_single {
-            reply.push(if self.rows.is_empty() { b"[]" } else { b"]" })?;
+    fn write_end(self, reply: &mut Reply) -> Result<(), Problem> {
+        match self.is_single {
+            true => Ok(()),
+            false => reply.push(if self.rows.is_empty() { b"[]" } else { b"]" }),
         }
-        reply.finish()
     }
 }
 
@@ -387,7 +387,9 @@ impl Handler {
                 options.present(&client, &scales, &mut part).await?;
                 rows.write_part(&mut reply, &part)?;
             }
-            rows.finish(reply)
+            rows.write_end(&mut reply)?;
+            drop(text);
+            reply.finish()
         };
         run(is_long, async move {
             timeout_at(deadline, work).await.map_err(super::late)?
@@ -419,7 +421,9 @@ impl Handler {
                 options.present(&client, &scales, &mut part).await?;
                 rows.write_part(&mut reply, &part)?;
             }
-            rows.finish(reply)
+            rows.write_end(&mut reply)?;
+            drop((text, events));
+            reply.finish()
         };
         run(is_long, async move {
             timeout_at(deadline, work).await.map_err(super::late)?

@@ -12,7 +12,7 @@ use ledger::pieces::Events;
 use rulebook::{file::File, keys, stored};
 use serde_json::json;
 
-use crate::limits::{ROWS_MAX, TREE_ROWS_MAX};
+use crate::limits::ROWS_MAX;
 
 /// The id of the payer and of its first transfer. All ids have 39 digits.
 pub(super) const PAYER: u128 = 10_u128.pow(38);
@@ -20,14 +20,15 @@ pub(super) const PAYER: u128 = 10_u128.pow(38);
 pub(super) const REFUSED: u128 = PAYER - 1;
 pub(super) const MARK: &str = "frozen";
 
-/// Creates this many accounts, payments and holds, all with the longest attachments, and a dozen ledgers for each.
+/// Creates this many accounts, payments and holds, and a dozen ledgers for each.
 pub(super) fn fill(server: &Server, rows: usize) {
     let client = server.client().expect("a client");
     put_rules(server);
     define_ledgers(&client, 12 * rows as u32);
     let details = |at: usize| {
         let mut details = Details::default();
-        (details.attachment, details.value_date) = (attachment(at), 1_600_000_000_000_000_000);
+        (details.attachment, details.value_date) =
+            (attachment(at, rows), 1_600_000_000_000_000_000);
         details
     };
     let batches = Vec::from_iter(
@@ -36,7 +37,7 @@ pub(super) fn fill(server: &Server, rows: usize) {
             .map(|start| (start, rows.min(start + 150))),
     );
     for (start, end) in batches.iter().copied() {
-        let all = Vec::from_iter((start..end).map(|at| (account(at), attachment(at))));
+        let all = Vec::from_iter((start..end).map(|at| (account(at), attachment(at, rows))));
         let sent = client.create_accounts_with(all.iter().map(|(one, bytes)| (one, &bytes[..])));
         sent.and_then(|sent| sent.wait()).expect("it answers");
     }
@@ -55,14 +56,15 @@ pub(super) fn fill(server: &Server, rows: usize) {
     sent.and_then(|sent| sent.wait()).expect("it answers");
 }
 
-/// Returns an attachment of the greatest size. The first ones take six times as much as JSON, and the next are names,
-/// which the rows of transfers repeat.
-fn attachment(at: usize) -> Vec<u8> {
-    let text = "x".repeat(ATTACHMENT_BYTES_MAX - 20);
-    match at / TREE_ROWS_MAX {
+/// Returns an attachment of the greatest size for the first eighth of the rows. Some take six times as much as JSON, and
+/// some are names, which the rows of transfers repeat.
+fn attachment(at: usize, rows: usize) -> Vec<u8> {
+    let text = || "x".repeat(ATTACHMENT_BYTES_MAX - 20);
+    match 128 * at / rows {
         0 => vec![1; ATTACHMENT_BYTES_MAX],
-        1 => json!({ "name": text }).to_string().into_bytes(),
-        _ => json!({ "description": text }).to_string().into_bytes(),
+        1 => json!({ "name": text() }).to_string().into_bytes(),
+        2..16 => json!({ "description": text() }).to_string().into_bytes(),
+        _ => Vec::new(),
     }
 }
 

@@ -13,7 +13,7 @@ const TRANSACTION: u128 = 3 * PAYER;
 
 /// Returns the route's path with each different query: for the plain reply, with the other forms of its values, and
 /// with all switches too.
-pub(super) fn targets(route: &Route) -> Vec<String> {
+pub(super) fn targets(route: &Route, rows: usize) -> Vec<String> {
     let value = match (route.variable().unwrap_or_default(), &route.form) {
         (_, Form::Refusals(_)) => REFUSED.to_string(),
         _ if route.path.starts_with("/v1/transactions/") => TRANSACTION.to_string(),
@@ -27,8 +27,9 @@ pub(super) fn targets(route: &Route) -> Vec<String> {
     let mut plain = route.path.replace(&variable, &value) + "?";
     for field in parameters(route) {
         match field.name {
-            "limit" | "timeout_ms" => plain += &format!("{}={}&", field.name, field.bounds().1),
-            "interval" => plain += "interval=1&",
+            "limit" => plain += &format!("limit={}&", field.bounds().1.min(rows as u128)),
+            "timeout_ms" => plain += &format!("{}={}&", field.name, field.bounds().1),
+            "interval" => plain += "interval=1000000000&",
             _ => {}
         }
     }
@@ -67,6 +68,8 @@ pub(super) fn objects(route: &Route, rows: usize) -> usize {
         Form::Resource(Resource::TrialBalance | Resource::Ledgers) => 4_000,
         _ if route.path.starts_with("/v1/transactions") => LEGS_MAX,
         Form::Totals { .. } => 0,
+        // A period lasts at least a second, so this ledger has only a few.
+        _ if route.path.ends_with("/sums") => 1,
         _ => limit.map_or(1, |limit| limit.bounds().1 as usize),
     };
     most.min(rows - 1)
