@@ -19,10 +19,11 @@ use crate::clients::{Class, blocking, caller_of, unavailable};
 use crate::decode::Parameters;
 use crate::encode;
 use crate::handler::{Handler, header};
+use crate::limits::REQUEST_BYTES;
 use crate::presentation::Scales;
 use crate::problem::{Problem, UNKNOWN_CURSOR, quoted};
 use crate::records::{Options, TIMEOUT_MS_DEFAULT};
-use crate::response::{self, Body, Response};
+use crate::response::{self, Body, Reply, Response};
 use crate::stopping::Stop;
 
 /// The time between two polls of the groups while nothing changes.
@@ -30,10 +31,12 @@ const POLL: Duration = Duration::from_millis(100);
 /// The time after which a silent stream sends a comment and its position, so that proxies keep it open, and a
 /// reader that reconnects does not scan the skipped events again.
 const HEARTBEAT_NS: u64 = 15_000_000_000;
-/// The number of changes that a stream of events reads ahead.
-const AHEAD: usize = 2_000;
+/// The memory for the changes that a reader reads ahead.
+const AHEAD_BYTES: usize = 3 << 20;
+/// The memory of a change that is read ahead, without and with its details.
+const CHANGE_BYTES: [usize; 2] = [4 << 10, 16 << 10];
 /// Buffered events are handed to the connection once they reach this size.
-const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// The longest time that one page, or one chunk of a stream, spends skipping events that the filter does not select.
 const SEARCH_NS: u64 = 2_000_000_000;
 const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS_DEFAULT as u64);
@@ -62,39 +65,33 @@ pub(crate) async fn serve(
         }
         _ => after.map(parse_cursor).transpose()?.unwrap_or_default(),
     };
-    let feed = |ahead| -> Result<Feed, Problem> {
-        let stream = stream_for(&options, groups, after, ahead)?;
-        let client = handler
-            .clients
-            .plain(Class::Lookup)
-            .acting_for(caller_of(holder));
-        Ok(Feed {
-            stream,
-            options,
-            client,
-            scales: Arc::clone(&handler.scales),
-            is_behind: false,
-        })
+    let wants_events = response::wants_events(&request.headers);
+    let (ahead, memory) = read_ahead(&options, wants_events);
+    let memory = handler.changes.take(holder, memory)?;
+    let client = handler.clients.plain(Class::Lookup);
+    let feed = Feed {
+        stream: stream_for(&options, groups, after, ahead)?,
+        options,
+        client: client.acting_for(caller_of(holder)),
+        scales: Arc::clone(&handler.scales),
+        is_behind: false,
     };
     // When this channel closes, the thread knows that the request was dropped.
     let (begun, has_begun) = oneshot::channel();
-    if !response::wants_events(&request.headers) {
-        let limit = options.limit.get() as usize;
-        let feed = feed(limit)?;
+    if !wants_events {
         let until = SystemClock
             .now()
             .plus(u64::from(options.wait_ms.get()) * 1_000_000);
         let may_wait = move || SystemClock.now() < until && !begun.is_closed() && !stop.has_begun();
-        let read = move |client: &mut Client| page(client, feed, limit, may_wait);
+        let read = move |client: &mut Client| page(client, feed, Reply::new(memory), may_wait);
         return blocking(move || {
-            let text = handler.clients.with_groups(holder, TIMEOUT, read);
+            let response = handler.clients.with_groups(holder, TIMEOUT, read);
+            drop(share);
             // The token or certificate may have expired or been revoked during the wait.
-            caller.holder()?;
-            Ok(response::json(text?, share))
+            caller.holder().and(response)
         })
         .await;
     }
-    let feed = feed(AHEAD)?;
     let (chunks, events) = mpsc::channel(1);
     if begins_now {
         // A server-sent id without data delivers no event, but tells a reconnecting reader where to resume.
@@ -103,7 +100,7 @@ pub(crate) async fn serve(
     tokio::task::spawn_blocking(move || {
         let work = |client: &mut Client| follow(client, feed, &caller, &stop, begun, &chunks);
         handler.clients.with_groups(holder, TIMEOUT, work);
-        drop(share);
+        drop((share, memory));
     });
     has_begun.await.map_err(unavailable)??;
     Ok(response::events(Body::Events(events)))
@@ -114,15 +111,23 @@ fn parse_cursor(text: &str) -> Result<Position, Problem> {
         .map_err(|fix| UNKNOWN_CURSOR.because(format!("{} is no cursor; {fix}", quoted(text))))
 }
 
+/// Returns how many changes a request reads ahead, and the memory that it needs for them and for the events in flight.
+fn read_ahead(options: &Options, wants_events: bool) -> (usize, usize) {
+    let each = CHANGE_BYTES[usize::from(options.details != 0)];
+    let ahead = match wants_events || options.ledger != 0 || options.id != 0 {
+        true => AHEAD_BYTES / each,
+        false => (AHEAD_BYTES / each).min(options.limit.get() as usize),
+    };
+    (ahead, REQUEST_BYTES + ahead * each + 8 * CHUNK_BYTES)
+}
+
 fn stream_for(
     options: &Options,
     groups: u64,
     after: Position,
     ahead: usize,
 ) -> Result<Stream, Problem> {
-    let is_filtered = options.ledger != 0 || options.id != 0;
-    let stream =
-        Stream::new(groups, after, if is_filtered { AHEAD } else { ahead }).map_err(problem)?;
+    let stream = Stream::new(groups, after, ahead).map_err(problem)?;
     Ok(if options.details == 0 {
         stream
     } else {
@@ -208,20 +213,23 @@ impl Feed {
     }
 }
 
-/// Returns the JSON of the next changes. If there is none, it waits while `may_wait` allows that.
+/// Returns the response with the next changes. If there is none, it waits while `may_wait` allows that.
 fn page(
     client: &mut Client,
     mut feed: Feed,
-    limit: usize,
+    mut reply: Reply,
     may_wait: impl Fn() -> bool,
-) -> Result<Vec<u8>, Problem> {
-    let (mut text, mut count) = (b"{\"changes\":[".to_vec(), 0);
+) -> Result<Response, Problem> {
+    let (limit, mut count, mut text) = (feed.options.limit.get(), 0, Vec::new());
+    reply.push(b"{\"changes\":[")?;
     let mut until = SystemClock.now().plus(SEARCH_NS);
     while count < limit {
         match feed.next(client, until.0)? {
             Some((group, event)) => {
                 text.extend((count > 0).then_some(b','));
                 feed.write(&mut text, group, &event)?;
+                reply.push(&text)?;
+                text.clear();
                 count += 1;
             }
             None if count == 0 && may_wait() => {
@@ -232,8 +240,10 @@ fn page(
         }
     }
     let more = if feed.is_behind { ",\"more\":true" } else { "" };
-    _ = writeln!(text, "],\"cursor\":\"{}\"{more}}}", feed.stream.position());
-    Ok(text)
+    _ = write!(text, "],\"cursor\":\"{}\"{more}}}", feed.stream.position());
+    drop(feed);
+    reply.push(&text)?;
+    reply.finish()
 }
 
 /// Sends events until the reader has gone, the API stops or an error occurs. An error before the first chunk goes

@@ -222,8 +222,8 @@ pub(crate) struct Arguments {
     pub(crate) tigerbeetle_anywhere: bool,
 
     /// Ids of the users whose processes may use --tigerbeetle on the loopback without a
-    /// certificate, besides root and the node's own user; 0 allows no further user [default: every
-    /// user if --tigerbeetle is a loopback address, otherwise 0]
+    /// certificate, besides root and the node's own user; 0 allows no further user [default: 0
+    /// with --tls, otherwise every user]
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = crate::relay::parse_user, conflicts_with = "tigerbeetle_anywhere")]
     pub(crate) tigerbeetle_users: Vec<u32>,
 
@@ -289,7 +289,7 @@ pub(crate) struct Arguments {
     )]
     pub(crate) peering: Option<Place>,
 
-    /// Allow a start without --tls beyond the loopback
+    /// Allow connections without TLS beyond the loopback
     #[arg(long)]
     pub(crate) trust_network: bool,
 
