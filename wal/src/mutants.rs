@@ -31,6 +31,7 @@ pub enum Mutant {
     /// A file is recycled at once, before a durable block has declared it unneeded.
     RetiredTooEarly,
     /// The readers of a chapter see the bytes on the disk, as through a mapping of its file.
+    #[cfg(feature = "testing")]
     ChaptersMapped,
 }
 
