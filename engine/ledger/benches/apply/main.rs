@@ -4,6 +4,7 @@
 //! ```text
 //! cargo bench -p quorate-ledger                    every case, a million transfers each
 //! cargo bench -p quorate-ledger -- zipf pending    cases whose name contains one of the words
+//! cargo bench ... sustained                        loads with chapters and a horizon, as on a node
 //! LEDGER_TRANSFERS=10000000 cargo bench ...        shows how speed changes as the history grows
 //! LEDGER_HISTORY=100000000 cargo bench ... history id checks among this many transfers
 //!     LEDGER_FOLDER=/path                          the folder for the chapter files
@@ -32,6 +33,7 @@ mod allocations;
 mod beyond;
 mod history;
 mod map;
+mod sustained;
 mod workload;
 
 use std::sync::Arc;
@@ -114,6 +116,9 @@ fn main() {
     );
     for case in CASES.iter().filter(|case| wanted(case.name)) {
         measure(case, transfers);
+    }
+    for load in sustained::LOADS.iter().filter(|load| wanted(load.name)) {
+        sustained::measure(load, transfers.max(4_000_000));
     }
     if wanted("memory") {
         account_memory();
