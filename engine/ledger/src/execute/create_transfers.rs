@@ -11,7 +11,7 @@
 //!
 //! An id that is not greater than all earlier ids must also be looked up in the chapters (files of past
 //! transfers), unless the [`Sieve`] has shown that none has it. Stages 1 and 2 prefetch for that lookup
-//! too, and the buckets of such ids are loaded for [`WARMED`] events at a time. The loop does not log
+//! too. The loop does not log
 //! or lock, and allocates only when an index needs room.
 //!
 //! - Guesses stay valid because this command does not change the account index. Reads from the
@@ -35,7 +35,6 @@ use crate::execute::new_transfer::{self, Movement, Sides};
 use crate::execute::resolution::{self, Resolution};
 use crate::execute::undo_log::{UndoLog, UndoStep};
 use crate::memory::account_state::AccountState;
-use crate::memory::id_index::WARMED;
 use crate::memory::prefetch::prefetch;
 use crate::records::account::AccountFlags;
 use crate::records::mutants::{Mutant, is_planted};
@@ -153,9 +152,6 @@ impl<'a> TransferCreation<'a> {
     /// buckets.
     fn hash(&mut self, first: usize) {
         let books = &*self.books;
-        if first.is_multiple_of(WARMED) && first + 1 < self.events.len() {
-            books.transfers.warm(&self.events[first..]);
-        }
         widest!({
             let mut lines = Lines::new();
             let events = step(self.events, first).iter().zip(first..);

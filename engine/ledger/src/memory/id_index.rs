@@ -10,9 +10,6 @@
 //! of microseconds. The parts' thresholds range from 50 to 80 % load, so that they double at
 //! different times.
 //!
-//! Entries may also *expire*. A partition that becomes full first drops its expired entries, in one
-//! sequential pass. Removing them one by one would cost a cache miss for each.
-//!
 //! - The entries of a bucket are kept at its front, so a bucket is full exactly when its last tag
 //!   is not 0.
 //! - An entry that hashes to bucket h is in a later bucket b only if buckets h to b - 1 are full.
@@ -27,9 +24,6 @@ const PART_ROWS: usize = 16_384;
 
 /// The maximum number of partitions. A larger table gets larger partitions instead.
 const PARTS_MAX: usize = 1 << 14;
-
-/// The number of searches whose buckets are loaded together.
-pub(crate) const WARMED: usize = 128;
 
 /// Hashes an id to 64 bits. The function is the same on every machine and will never change.
 #[inline]
@@ -126,38 +120,30 @@ impl Part {
         buckets.get_mut(at).push(tag, row);
     }
 
-    /// Drops the expired entries, and doubles the partition unless that has freed a quarter of it.
+    /// Doubles the partition.
     #[inline(never)]
-    fn make_room(&mut self, is_live: impl Fn(u32) -> bool, buckets: &mut Buckets) {
+    fn double(&mut self, buckets: &mut Buckets) {
         let (old, count) = (self.first as usize, self.mask as usize + 1);
-        let (mut live, mut end) = (vec![(0, 0); self.entries as usize + 1], 0);
-        for bucket in old..old + count {
-            let bucket = core::mem::replace(buckets.get_mut(bucket), Bucket::EMPTY);
-            for (tag, row) in bucket.tags.into_iter().zip(bucket.rows) {
-                // A branch here would be mispredicted for every other entry.
-                live[end] = (tag, row);
-                end += usize::from((tag != 0) & is_live(row));
-            }
-        }
-        if end * 4 > self.entries_max() * 3 {
-            self.first = u32::try_from(buckets.take(count * 2)).expect("rows outnumber buckets");
-            self.mask = self.mask * 2 + 1;
-            buckets.give(old, count);
-        }
-        self.entries = end as u32;
+        self.first = u32::try_from(buckets.take(count * 2)).expect("rows outnumber buckets");
+        self.mask = self.mask * 2 + 1;
         // The lengths are counted separately, because reading one from a bucket's tags would stall the
         // CPU on the preceding store.
-        let mut lengths = vec![0_u8; self.mask as usize + 1];
-        for &(tag, row) in &live[..end] {
-            let mut at = self.first_bucket(tag);
-            while usize::from(lengths[at - self.first as usize]) == WIDTH {
-                at = self.next(at);
+        let mut lengths = vec![0_u8; 2 * count];
+        for bucket in old..old + count {
+            let moved = *buckets.get(bucket);
+            for (tag, row) in moved.tags.into_iter().zip(moved.rows).take(moved.len()) {
+                let mut at = self.first_bucket(tag);
+                while usize::from(lengths[at - self.first as usize]) == WIDTH {
+                    at = self.next(at);
+                }
+                let (bucket, length) =
+                    (buckets.get_mut(at), &mut lengths[at - self.first as usize]);
+                bucket.tags[usize::from(*length)] = tag;
+                bucket.rows[usize::from(*length)] = row;
+                *length += 1;
             }
-            let (bucket, length) = (buckets.get_mut(at), &mut lengths[at - self.first as usize]);
-            bucket.tags[usize::from(*length)] = tag;
-            bucket.rows[usize::from(*length)] = row;
-            *length += 1;
         }
+        buckets.give(old, count);
     }
 
     /// Removes entry `slot` from bucket `hole`. It then moves overflowed entries back
@@ -252,38 +238,6 @@ impl IdIndex {
         self.bucket(hash).into_iter().for_each(prefetch);
     }
 
-    /// Loads into the CPU cache every bucket that will be read when up to [`WARMED`] absent ids are
-    /// looked up.
-    ///
-    /// A prefetch instruction cannot tell whether a search continues in the next bucket, so these loops
-    /// read the buckets. No branch depends on a bucket's content, so the cache misses overlap.
-    #[inline(always)]
-    pub(crate) fn warm(&self, hashes: &[u64]) {
-        let Some(part) = self.parts.first() else {
-            return;
-        };
-        let (mut probes, mut count) = ([(part, 0); WARMED], hashes.len());
-        for (probe, hash) in probes.iter_mut().zip(hashes) {
-            let part = &self.parts[self.part(*hash)];
-            *probe = (part, part.first_bucket(Self::tag(*hash)));
-        }
-        let (mut buckets, mut are_full) = ([&Bucket::EMPTY; WARMED], [false; WARMED]);
-        while count > 0 {
-            for (bucket, (_, at)) in buckets.iter_mut().zip(&probes[..count]) {
-                *bucket = self.buckets.get(*at);
-            }
-            for (is_full, bucket) in are_full.iter_mut().zip(&buckets[..count]) {
-                *is_full = bucket.full();
-            }
-            for nth in 0..core::mem::take(&mut count) {
-                let (part, at) = probes[nth];
-                probes[count] = (part, part.next(at));
-                count += usize::from(are_full[nth]);
-            }
-            core::hint::black_box(count);
-        }
-    }
-
     /// Returns the first row whose tag matches the hash and for which `is_it` returns true.
     #[inline(always)]
     pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
@@ -313,21 +267,13 @@ impl IdIndex {
     /// Adds a row. Its id must be new.
     #[inline]
     pub(crate) fn insert(&mut self, hash: u64, row: u32) {
-        self.insert_expiring(hash, row, |_| true);
-    }
-
-    /// Adds a row, and may drop the entries of rows for which `is_live` returns false.
-    #[inline(always)]
-    pub(crate) fn insert_expiring(&mut self, hash: u64, row: u32, is_live: impl Fn(u32) -> bool) {
         if self.parts.is_empty() {
             self.divide();
         }
         let at = self.part(hash);
         let part = &mut self.parts[at];
         if part.entries as usize == part.entries_max() {
-            self.len -= part.entries as usize;
-            part.make_room(is_live, &mut self.buckets);
-            self.len += part.entries as usize;
+            part.double(&mut self.buckets);
         }
         part.insert_entry(Self::tag(hash), row, &mut self.buckets);
         part.entries += 1;
@@ -352,11 +298,6 @@ impl IdIndex {
             assert!(entries.full(), "a row to remove is in the index");
             bucket = part.next(bucket);
         }
-    }
-
-    /// Removes all entries, and frees their memory.
-    pub(crate) fn clear(&mut self) {
-        *self = Self::new(self.rows_max);
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -411,19 +352,6 @@ mod tests {
             u64::from(row % 97) << 57 | u64::from(row % 13) << 1
         });
         drive(1_000, 300, |_| 42);
-    }
-
-    #[test]
-    fn expired_entries_make_room_and_live_ones_stay() {
-        const LIVE: u32 = 3_000;
-        let (mut index, hash) = (IdIndex::new(100_000), |row| id_hash(u128::from(row)));
-        for row in 0..100 * LIVE {
-            let oldest = row.saturating_sub(LIVE);
-            index.insert_expiring(hash(row), row, |row| row >= oldest);
-            assert_eq!(index.find(hash(oldest), |row| row == oldest), Some(oldest));
-        }
-        let room: usize = index.parts.iter().map(|part| part.entries_max()).sum();
-        assert!(index.len <= room && room < 3 * LIVE as usize, "{room}");
     }
 
     #[test]

@@ -21,6 +21,8 @@
 //!   another, its next id usually falls into the same gap of the other's run, or into the following
 //!   gap.
 
+pub(crate) mod strays;
+
 use core::cell::Cell;
 
 use crate::memory::gap::Gap;
@@ -103,9 +105,15 @@ impl IdRun {
         }
     }
 
+    /// Returns whether the run's range has an id in common with that from `least` to `most`.
+    #[inline(always)]
+    fn overlaps(&self, least: u128, most: u128) -> bool {
+        (self.rows.len() > 0) & (most >= self.first) & (least <= self.last)
+    }
+
     #[inline]
     fn find(&self, id: u128, id_of: impl Fn(u64) -> u128) -> Option<u64> {
-        if self.rows.last().is_none() || id < self.first || id > self.last {
+        if !self.overlaps(id, id) {
             return None;
         }
         self.find_near(id, &id_of)
@@ -236,6 +244,8 @@ pub(crate) struct IdRuns {
     falls: usize,
     last_stray: u128,
     is_scattered: bool,
+    /// True if the ids look random and all runs are empty, so that no run has or accepts any id.
+    is_idle: bool,
     /// The run that accepted the last id. It remains the best run for larger ids up to
     /// `nearest_until`, unless they are far beyond it.
     current: usize,
@@ -251,6 +261,7 @@ impl IdRuns {
             falls: 0,
             last_stray: 0,
             is_scattered: false,
+            is_idle: false,
             current: 0,
             nearest_until: 0,
         }
@@ -260,6 +271,12 @@ impl IdRuns {
     #[inline]
     pub(crate) fn surely_new(&self, id: u128) -> bool {
         id > self.highest
+    }
+
+    /// Returns false if no run has an id from `least` to `most`. It reads no row.
+    #[inline(always)]
+    pub(crate) fn may_have(&self, least: u128, most: u128) -> bool {
+        !self.is_idle && self.runs.iter().any(|run| run.overlaps(least, most))
     }
 
     #[inline]
@@ -284,6 +301,9 @@ impl IdRuns {
     #[inline(always)]
     pub(crate) fn record(&mut self, id: u128, row: u64) -> Recorded {
         self.highest = self.highest.max(id);
+        if self.is_idle {
+            return self.count_stray(id);
+        }
         let run = &mut self.runs[self.current % RUNS];
         if run.last < id && id <= self.nearest_until && id <= run.reach() {
             run.push(id, row);
@@ -339,14 +359,23 @@ impl IdRuns {
                 self.strays = 0;
                 Recorded::InRun
             }
-            None => {
-                let before = if self.strays == 0 { 0 } else { self.falls };
-                self.falls = before + usize::from(id < self.last_stray);
-                self.last_stray = id;
-                self.strays += 1;
-                Recorded::Stray
-            }
+            None => self.count_stray(id),
         }
+    }
+
+    #[inline(always)]
+    fn count_stray(&mut self, id: u128) -> Recorded {
+        let before = if self.strays == 0 { 0 } else { self.falls };
+        self.falls = before + usize::from(id < self.last_stray);
+        self.last_stray = id;
+        self.strays += 1;
+        Recorded::Stray
+    }
+
+    /// Returns whether so many consecutive ids were out of order that [`Self::dissolve`] has work.
+    #[inline(always)]
+    pub(crate) const fn is_stuck(&self) -> bool {
+        self.strays >= STRAYS_MAX
     }
 
     /// Frees run slots after many consecutive out-of-order ids. It dissolves the shortest run if
@@ -354,7 +383,7 @@ impl IdRuns {
     /// caller must insert into the hash index.
     pub(crate) fn dissolve(&mut self) -> Vec<u64> {
         let mut rows = Vec::new();
-        if self.strays < STRAYS_MAX {
+        if !self.is_stuck() {
             return rows;
         }
         (self.strays, self.nearest_until) = (0, 0);
@@ -367,6 +396,7 @@ impl IdRuns {
                 *run = IdRun::new();
             }
         }
+        self.is_idle = self.is_scattered && self.runs.iter().all(|run| run.len() == 0);
         rows
     }
 

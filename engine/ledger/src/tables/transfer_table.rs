@@ -23,7 +23,8 @@ use crate::chapter::chapter_set::{ChapterSet, Fetch};
 use crate::chapter::event_row::{EventRow, RowKind, RowRef};
 use crate::chapter::sieve::{Sieve, Sifted};
 use crate::memory::account_state::AccountState;
-use crate::memory::id_index::{IdHasher, IdIndex, WARMED, id_hash};
+use crate::memory::id_index::{IdHasher, id_hash};
+use crate::memory::id_runs::strays::Strays;
 use crate::memory::id_runs::{IdRuns, Recorded};
 use crate::memory::pages::ChunkSource;
 use crate::records::credit_limit::CreditLimit;
@@ -71,11 +72,8 @@ pub(crate) struct TransferTable {
     /// The number of rows that are set aside for resolving the reservations of open transactions.
     kept: u64,
     runs: IdRuns,
-    /// The hash index of ids that are in no run. It stores only the lower 32 bits of a row number,
-    /// because all its live rows are among the newest 2^32.
-    strays: IdIndex,
-    /// A row number above all in `strays`.
-    strays_end: usize,
+    /// The hash index of the ids that are in no run.
+    strays: Strays,
     hasher: IdHasher,
     last_timestamp: u64,
     /// The number of rows whose entries in the in-memory indexes have expired. Their ids are found in
@@ -84,10 +82,6 @@ pub(crate) struct TransferTable {
     /// The first row that a snapshot in progress may still read, or the maximum if there is none.
     pub(crate) pinned: usize,
 }
-
-/// The number of out-of-order ids for which the hash index is sized if older ids are indexed in
-/// chapters. This value keeps the index's list of partitions small enough for the CPU cache.
-const STRAYS_EXPECTED: usize = 1 << 23;
 
 /// Chapters of old history stay mapped until their index volume is built, but for at most this many
 /// volumes.
@@ -102,8 +96,7 @@ impl TransferTable {
             ceiling: TRANSFERS_MAX,
             kept: 0,
             runs: IdRuns::new(),
-            strays: IdIndex::new(row_bits.map_or(rows_max, |_| rows_max.min(STRAYS_EXPECTED))),
-            strays_end: 0,
+            strays: Strays::new(0),
             hasher,
             last_timestamp: 0,
             forgotten: 0,
@@ -188,10 +181,18 @@ impl TransferTable {
     /// to be searched.
     #[inline(always)]
     pub(crate) fn find_hashed(&self, id: u128, hash: u64, sifted: Sifted) -> Option<Known> {
-        if self.runs.surely_new(id) {
+        if self.runs.surely_new(id) || !self.runs.may_have(id, id) && self.lacks(id, hash, sifted) {
             return None;
         }
         self.find_older(id, hash, sifted)
+    }
+
+    /// Returns true for most unused ids that are in no run, and never for a used one. It reads no row.
+    #[inline(always)]
+    fn lacks(&self, id: u128, hash: u64, sifted: Sifted) -> bool {
+        sifted == Sifted::No
+            && !self.strays.may_have(hash)
+            && self.rows.old().prefetched_id(id).is_none()
     }
 
     fn find_older(&self, id: u128, hash: u64, sifted: Sifted) -> Option<Known> {
@@ -253,17 +254,8 @@ impl TransferTable {
     #[inline]
     fn find_recent(&self, id: u128, hash: u64) -> Option<u64> {
         let (id_of, end) = (id_of(&self.rows), self.rows.len() as u64);
-        let whole = |lower: u32| end - u64::from((end as u32).wrapping_sub(lower));
-        let is_it = |lower| self.liveness()(lower) && id_of(whole(lower)) == id;
-        let stray = || self.strays.find(hash, is_it);
-        self.runs.find(id, &id_of).or_else(|| stray().map(whole))
-    }
-
-    /// Returns a function that tells from the lower half of a row number whether its entry is live.
-    #[inline(always)]
-    fn liveness(&self) -> impl Fn(u32) -> bool + use<> {
-        let (first, count) = (self.forgotten as u32, self.rows.len() - self.forgotten);
-        move |lower| (lower.wrapping_sub(first) as usize) < count
+        let stray = || self.strays.find(hash, |row| row < end && id_of(row) == id);
+        self.runs.find(id, &id_of).or_else(stray)
     }
 
     /// Returns the number of the row that has this transfer id or spent id.
@@ -313,25 +305,11 @@ impl TransferTable {
         self.strays.prefetch(self.hasher.hash(id));
     }
 
-    /// Loads the hash-index buckets for the ids of the first [`WARMED`] events into the CPU cache,
-    /// unless the ids appear to be increasing.
-    #[inline(never)]
-    pub(crate) fn warm(&self, events: &[Transfer]) {
-        let events = &events[..events.len().min(WARMED)];
-        let is_old = |event: &Transfer| !self.runs.surely_new(event.id.get());
-        if self.strays_end > self.forgotten && events.iter().take(4).any(is_old) {
-            let mut hashes = [0; WARMED];
-            for (hash, event) in hashes.iter_mut().zip(events) {
-                *hash = self.hasher.hash(event.id.get());
-            }
-            self.strays.warm(&hashes[..events.len()]);
-        }
-    }
-
     /// Runs the first prefetch step for an id that will be looked up after `others` other ids.
     #[inline(always)]
     pub(crate) fn prefetch_index(&self, id: u128, sifted: Sifted, others: usize) {
         if !self.runs.surely_new(id) {
+            self.prefetch_bucket(id);
             let row = |row| self.rows.prefetch_id(TransferRow(row));
             self.runs.coming(id, others, row);
             if sifted == Sifted::Maybe {
@@ -461,22 +439,21 @@ impl TransferTable {
     #[inline(always)]
     fn enter(&mut self, id: u128, hash: u64, row: TransferRow) {
         if self.runs.record(id, row.0) == Recorded::Stray {
-            self.stray(hash, row.0);
+            self.strays.push(hash, row.0);
+            if self.runs.is_stuck() {
+                self.dissolve_runs();
+            }
         }
     }
 
-    /// Inserts an out-of-order id into the hash index. If that dissolves short runs, their ids are
-    /// inserted too.
-    fn stray(&mut self, hash: u64, row: u64) {
-        self.strays_end = self.rows.len();
-        self.strays
-            .insert_expiring(hash, row as u32, self.liveness());
+    /// Moves the ids of short runs into the hash index.
+    #[cold]
+    fn dissolve_runs(&mut self) {
         for row in self.runs.dissolve() {
             // Rows whose in-memory index entries have expired are found through the chapters.
             if row as usize >= self.forgotten {
                 let hash = self.hasher.hash(id_of(&self.rows)(row));
-                self.strays
-                    .insert_expiring(hash, row as u32, self.liveness());
+                self.strays.insert(hash, row);
             }
         }
     }
@@ -553,6 +530,7 @@ impl TransferTable {
     pub(crate) fn begin_restore(&mut self, attached: usize, counts: Counts, id_max: u128) {
         self.rows.start_at(attached);
         self.forgotten = attached;
+        self.strays = Strays::new(attached as u64);
         self.counts = counts;
         self.runs.raise(id_max);
     }
@@ -605,9 +583,7 @@ impl TransferTable {
             return;
         }
         self.forgotten = merged;
-        if self.strays_end <= merged {
-            self.strays.clear();
-        }
+        self.strays.expire_before(merged as u64);
         self.runs.release_before(merged as u64, id_of(&self.rows));
         self.unmap();
     }
@@ -636,7 +612,7 @@ impl TransferTable {
             .get();
         let row = TransferRow::new(self.rows.len()).0;
         if !self.runs.take_back(row, id_of(&self.rows)) {
-            self.strays.remove(self.hasher.hash(id), row as u32);
+            self.strays.remove(self.hasher.hash(id), row);
         }
         self.counts.transfers -= 1;
         self.counts.id_sum = self.counts.id_sum.wrapping_sub(u128::from(id_hash(id)));
