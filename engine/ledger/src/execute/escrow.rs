@@ -17,6 +17,8 @@
 //!   intent may count in the same total, the transfer waits unless it stays within the limit whatever
 //!   the intent's outcome.
 
+mod screening;
+
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
 
@@ -435,6 +437,10 @@ impl Books {
             return Vec::new();
         }
         let mut escrow = Escrow::of_batch(self);
+        if self.passes_screening(events) {
+            debug_assert!(!events.iter().any(|event| escrow.holds_in_batch(event)));
+            return Vec::new();
+        }
         let indexes = 0..events.len();
         indexes
             .filter(|at| escrow.holds_in_batch(&events[*at]))
@@ -483,7 +489,7 @@ impl Books {
             follows_expiries: true,
             ..Escrow::of_batch(self)
         };
-        events.iter().any(|event| escrow.holds_in_batch(event))
+        !self.passes_screening(events) && events.iter().any(|event| escrow.holds_in_batch(event))
     }
 
     /// Returns the escrows of validated transfers. They depend only on state that cannot change while

@@ -171,6 +171,11 @@ impl Intents {
         self.escrows.get(&account)
     }
 
+    /// Returns the escrows of all accounts that have one.
+    pub(crate) const fn escrows(&self) -> &IdMap<AccountEscrow> {
+        &self.escrows
+    }
+
     pub(crate) fn insert(&mut self, intent: Intent) {
         self.ids.extend(intent.ids().map(|id| (id, ())));
         for (account, own) in &intent.escrows {
