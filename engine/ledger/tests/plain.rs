@@ -1,5 +1,4 @@
-//! Tests that plain transfers have the same effects on the batched fast path as when they are executed
-//! one by one.
+//! Tests that transfers have the same effects on the short path as when they are executed one by one.
 
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
@@ -16,10 +15,10 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::commands::{command, execute, reply_to, scrub, take_snapshot};
 
 fn apply(ledger: &mut Ledger, index: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
-    execute(ledger, command(index, index << 20, operation, payload))
+    execute(ledger, command(index, index << 24, operation, payload))
 }
 
-/// Returns a transfer for the fast path. One in ten is altered to be a special case.
+/// Returns a transfer for the short path. One in ten is altered to be a special case.
 fn transfer(id: u128, accounts: u64, random: &mut ChaCha8Rng) -> Transfer {
     let [from, to] = [(); 2].map(|()| u128::from(1 + random.next_u64() % accounts));
     let (mut one, back) = (
@@ -58,6 +57,56 @@ fn transfer(id: u128, accounts: u64, random: &mut ChaCha8Rng) -> Transfer {
     one
 }
 
+/// Turns some of the events into holds, into posts and voids of recent `holds`, and into chains.
+fn mix(events: &mut [Transfer], holds: &mut Vec<u128>, random: &mut ChaCha8Rng) {
+    for one in events {
+        let (id, bits) = (one.id.get(), random.next_u32());
+        let hold = holds.iter().rev().nth(bits as usize % 150).copied();
+        let bare = Transfer::new(id, 0, 0);
+        match (random.next_u32() % 24, hold) {
+            (0..5, _) => {
+                *one = one.pending([0, 0, 1, u32::MAX][bits as usize % 4]);
+                holds.push(id);
+            }
+            (5, Some(hold)) => *one = bare.posting(hold),
+            (6, Some(hold)) => *one = bare.posting(hold).with_amount((bits % 9).into()),
+            (7, Some(hold)) => *one = bare.voiding(hold),
+            (8, Some(hold)) if bits % 8 == 0 => *one = one.posting(hold),
+            _ => {}
+        }
+        if random.next_u32().is_multiple_of(5) {
+            *one = one.with_flags(TransferFlags::LINKED);
+        }
+    }
+}
+
+/// Returns the request with this number. Its ids are the next ones after `next`, or derived from them.
+fn request(
+    index: u64,
+    next: &mut u128,
+    accounts: u64,
+    holds: &mut Vec<u128>,
+    random: &mut ChaCha8Rng,
+) -> Vec<Transfer> {
+    let ids = *next..*next + u128::from(1 + random.next_u32() % 300);
+    *next = ids.end;
+    let mut events = Vec::from_iter(ids.map(|id| transfer(id, accounts, random)));
+    for one in &mut events {
+        one.id.set(match one.id.get() {
+            // Some clients lag behind the others.
+            id if index.is_multiple_of(7) => id % (1 << 30) + (1 << 31),
+            id if (300..450).contains(&index) => {
+                id.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835)
+            }
+            id => id,
+        });
+    }
+    if index.is_multiple_of(2) {
+        mix(&mut events, holds, random);
+    }
+    events
+}
+
 #[test]
 fn transfers_have_the_same_effects_together_as_one_by_one() {
     let mut statuses = BTreeSet::new();
@@ -65,7 +114,7 @@ fn transfers_have_the_same_effects_together_as_one_by_one() {
     for (seed, count) in [(1, 40), (2, 60), (3, 2_000), (4, 70_000)] {
         let limits = Limits {
             transfers_max: 75_000,
-            pendings_max: 75_000,
+            pendings_max: 4_000,
             ..Limits::default()
         };
         let [mut together, mut alone] =
@@ -86,16 +135,9 @@ fn transfers_have_the_same_effects_together_as_one_by_one() {
             }
         }
         let (mut random, mut next) = (ChaCha8Rng::seed_from_u64(seed), 10_000);
-        for index in 100..700 {
-            let ids = next..next + u128::from(1 + random.next_u32() % 300);
-            let mut events = Vec::from_iter(ids.clone().map(|id| transfer(id, count, &mut random)));
-            // Some clients lag behind the others.
-            if index % 7 == 0 {
-                events
-                    .iter_mut()
-                    .for_each(|one| one.id = (one.id.get() % (1 << 30) + (1 << 31)).into());
-            }
-            next = ids.end;
+        let mut holds = Vec::new();
+        for index in 100..900 {
+            let events = request(index, &mut next, count, &mut holds, &mut random);
             // While a snapshot is in progress, every transfer is executed on its own.
             assert!(alone.begin_snapshot());
             let replies = [&mut together, &mut alone]
@@ -119,7 +161,7 @@ fn transfers_have_the_same_effects_together_as_one_by_one() {
         assert!(one == other, "seed {seed}");
     }
     assert!(
-        statuses.len() >= 20 && statuses.contains(&CreateTransferStatus::TransfersFull.number()),
+        statuses.len() >= 30 && statuses.contains(&CreateTransferStatus::TransfersFull.number()),
         "{statuses:?}"
     );
 }

@@ -109,12 +109,10 @@ impl BalanceLines {
         wide
     }
 
-    /// Stores the balances after the next rows, which all fit into 64 bits.
+    /// Returns the lines, to which a caller may append balances that fit into 64 bits.
     #[inline(always)]
-    pub(crate) fn push_narrow(&mut self, lines: &[[u64; 8]]) {
-        (self.lines).add_many(lines.len(), |first, new| {
-            new.copy_from_slice(&lines[first..first + new.len()])
-        });
+    pub(crate) const fn narrow_mut(&mut self) -> &mut Pages<[u64; 8]> {
+        &mut self.lines
     }
 
     /// Returns the unused memory that later lines will occupy, for prefetching; see

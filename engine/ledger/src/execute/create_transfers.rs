@@ -1,33 +1,30 @@
 //! The execution of `create_transfers`, which is the hot loop of the product.
 //!
 //! A transfer accesses one index bucket for its id, one for each account, and both account rows.
-//! These are scattered in memory, so the loop is a software pipeline whose three stages run
-//! [`AHEAD`] events apart:
+//! These are scattered in memory, so the events are taken a [`Window`] at a time, in two passes:
 //!
-//! 1. Hash the ids and prefetch their buckets.
-//! 2. Guess the accounts' rows from the buckets.
-//! 3. Validate the transfer and execute it, and prefetch the rows of a later one. Prefetching
-//!    all rows at once would fill the processor's queue of cache misses, and stall the processor.
+//! 1. Hash the ids, guess the rows, and prefetch everything, so that the cache misses overlap.
+//! 2. Execute the events. Those that surely succeed take the [`short_path`], and all others the general
+//!    code in this file, which alone decides a status.
 //!
 //! An id that is not greater than all earlier ids must also be looked up in the chapters (files of past
-//! transfers), unless the [`Sieve`] has shown that none has it. Stages 1 and 2 prefetch for that lookup
-//! too. The loop does not log
-//! or lock, and allocates only when an index needs room.
+//! transfers), unless the [`Sieve`] has shown that none has it. The first pass prefetches for that lookup
+//! too. The loop does not log or lock, and allocates only when an index needs room.
 //!
-//! - Guesses stay valid because this command does not change the account index. Reads from the
-//!   transfer indexes in stages 1 and 2 are only hints.
+//! - Guesses stay valid because this command does not change the account index. The first pass's
+//!   reads from the other indexes are only hints.
 //! - A transfer that passes validation cannot fail during execution.
 
-mod ahead;
 mod by_rules;
 mod details;
-mod plain;
+mod eligibility;
 mod promises;
+mod short_path;
+mod window;
 
 use rows::widest;
 
-use self::ahead::{AHEAD, Ahead, Lines};
-use self::by_rules::SUMS_AHEAD;
+use self::window::{Ahead, WINDOW, Window};
 use crate::chapter::sieve::{Sieve, Sifted};
 use crate::execute::batch::{Creation, Head, Outcome};
 use crate::execute::imported;
@@ -49,11 +46,12 @@ use crate::tables::outcomes::Ended;
 use crate::tables::pending::Reservation;
 use crate::tables::transfer_table::Known;
 
-/// The size of the ring buffer that holds the pipeline's state for each event. It is a power of two
-/// and covers all three stages.
-const RING_SLOTS: usize = 64;
+/// The number of rows by which the prefetching of the transfer table's unused memory is ahead.
+const ROWS_AHEAD: usize = 16;
 
-const _: () = assert!(RING_SLOTS.is_power_of_two() && RING_SLOTS >= 3 * AHEAD);
+/// The number of events by which the second pass prefetches accounts once more. Some processors drop many of
+/// the first pass's prefetches, because they come in quick succession.
+const ACCOUNTS_AHEAD: usize = 6;
 
 /// The status of an event whose outcome depends on an open cross-group transaction. The event's id
 /// stays usable. Requests of a session never get this status, because they wait for the transaction
@@ -65,7 +63,7 @@ pub(crate) struct TransferCreation<'a> {
     digest: &'a mut Digest,
     undo_log: &'a mut UndoLog,
     events: &'a [Transfer],
-    ahead: [Ahead; RING_SLOTS],
+    window: Window,
     sieve: Sieve,
     /// True if the events are the reservations of a cross-group transaction.
     promises: bool,
@@ -100,7 +98,7 @@ impl<'a> TransferCreation<'a> {
         creation
     }
 
-    /// Creates the executor with an empty pipeline, which [`Self::prime`] then fills in place.
+    /// Creates the executor with an empty sieve, which [`Self::prime`] then fills in place.
     /// Filling it here would require moving its buffers, which costs as much as executing a
     /// transaction's few events.
     #[inline(always)]
@@ -121,14 +119,14 @@ impl<'a> TransferCreation<'a> {
             digest,
             undo_log,
             events,
-            ahead: [Ahead::NOTHING; RING_SLOTS],
+            window: Window::EMPTY,
             sieve: Sieve::UNSIFTED,
             promises: false,
             held: &[],
         }
     }
 
-    /// Fills the pipeline. `sifted` says whether any of the events' ids may be in a chapter.
+    /// Prepares the execution. `sifted` says whether any of the events' ids may be in a chapter.
     pub(crate) fn prime(&mut self, sifted: Sifted) {
         if self.books.accounts.is_elsewhere() {
             self.books.fetch_accounts(self.events);
@@ -137,10 +135,6 @@ impl<'a> TransferCreation<'a> {
             Sifted::Maybe => self.books.transfers.sift(self.events, &mut self.sieve),
             Sifted::No => self.sieve.pass(self.events.len()),
         }
-        self.hash(0);
-        self.hash(AHEAD);
-        self.guess(0);
-        (0..AHEAD.min(self.events.len())).for_each(|index| self.prefetch_for(index));
     }
 
     /// Refuses the events at these indexes without using up their ids.
@@ -148,58 +142,37 @@ impl<'a> TransferCreation<'a> {
         self.held = indexes;
     }
 
-    /// Runs the first pipeline stage: hashes the ids of [`AHEAD`] events and prefetches their index
-    /// buckets.
-    fn hash(&mut self, first: usize) {
-        let books = &*self.books;
-        widest!({
-            let mut lines = Lines::new();
-            let events = step(self.events, first).iter().zip(first..);
-            for ((event, place), ahead) in events.zip(&mut self.ahead[first % RING_SLOTS..]) {
-                ahead.hash(books, event, self.sieve.of(place), &mut lines);
-            }
-            lines.prefetch();
-        });
+    /// Runs the first pass over the window that begins at the index `first`.
+    #[inline(never)]
+    fn fill_window(&mut self, first: usize) {
+        let events = window_at(self.events, first);
+        widest!(self.window.fill(self.books, events, &self.sieve, first));
+        if self.has_rules {
+            self.prefetch_sums(first);
+        }
     }
 
-    /// Prefetches the accounts that were guessed for the event at this index. It also prefetches the
-    /// bytes of a later event.
+    /// Prefetches the bytes of the event one window after this index, the accounts of a nearer one, and the
+    /// memory of a later row.
     #[inline(always)]
-    fn prefetch_for(&self, index: usize) {
-        let ahead = &self.ahead[index % RING_SLOTS];
-        let of_pending = || Some(self.books.pendings.accounts(ahead.slot?));
-        if index < self.events.len()
-            && let Some((debit, credit)) = ahead.rows().or_else(of_pending)
-        {
+    fn prefetch_after(&self, index: usize) {
+        if let Some(later) = self.events.get(index + WINDOW) {
+            prefetch(later);
+        }
+        let nearer = self.window.ahead.get(index % WINDOW + ACCOUNTS_AHEAD);
+        if let Some((debit, credit)) = nearer.and_then(Ahead::rows) {
             self.books.accounts.prefetch(debit);
             self.books.accounts.prefetch(credit);
         }
-        if let Some(later) = self.events.get(index + 3 * AHEAD) {
-            prefetch(later);
-        }
-    }
-
-    /// Runs the second pipeline stage: guesses the rows that [`AHEAD`] events refer to and
-    /// prefetches them.
-    fn guess(&mut self, first: usize) {
-        let books = &*self.books;
-        widest!({
-            let mut lines = Lines::new();
-            for (event, ahead) in step(self.events, first)
-                .iter()
-                .zip(&mut self.ahead[first % RING_SLOTS..])
-            {
-                ahead.guess(books, event, &mut lines);
-            }
-            lines.prefetch();
-        });
+        self.books.transfers.rows().prefetch_upcoming(ROWS_AHEAD);
     }
 }
 
-/// Returns the up to `AHEAD` events that start at index `first`.
+/// Returns the events of the window that has the one at this index.
 #[inline(always)]
-fn step(events: &[Transfer], first: usize) -> &[Transfer] {
-    &events[first.min(events.len())..(first + AHEAD).min(events.len())]
+fn window_at(events: &[Transfer], index: usize) -> &[Transfer] {
+    let first = index - index % WINDOW;
+    &events[first..events.len().min(first + WINDOW)]
 }
 
 impl Creation for TransferCreation<'_> {
@@ -218,42 +191,30 @@ impl Creation for TransferCreation<'_> {
 
     #[inline(always)]
     fn look_ahead(&mut self, index: usize) {
-        if index.is_multiple_of(AHEAD) && index + AHEAD < self.events.len() {
-            self.guess(index + AHEAD);
-            self.hash(index + 2 * AHEAD);
-        }
-        if self.has_rules && index.is_multiple_of(SUMS_AHEAD) {
-            self.prefetch_sums(index);
+        if index.is_multiple_of(WINDOW) {
+            self.fill_window(index);
         }
     }
 
     #[inline(always)]
     fn create_several(&mut self, first: usize, times: Timestamps, reply: &mut Vec<u8>) -> usize {
-        // Try the fast path only if the first two events of this pipeline step seem to qualify for
-        // it.
-        let may_be_plain = || match step(self.events, first) {
-            [one, other, ..] => {
-                one.flags.get() | other.flags.get() == 0 && one.id.get() < other.id.get()
-            }
-            _ => false,
-        };
-        match first.is_multiple_of(AHEAD) && !self.has_rules && may_be_plain() {
-            true => self.create_plain(first, times, reply),
+        let may_be_eligible = |eligible| eligible >> (first % WINDOW) & 1 == 1_u64;
+        match !self.has_rules && self.window.eligible.is_none_or(may_be_eligible) {
+            true => self.take_short_path(first, times, reply),
             false => 0,
         }
     }
 
     #[inline(always)]
     fn create(&mut self, index: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
-        self.prefetch_for(index + AHEAD);
-        self.books.transfers.rows().prefetcher(AHEAD / 2)(0);
+        self.prefetch_after(index);
         if !self.held.is_empty() && self.held.binary_search(&index).is_ok() {
             return Outcome {
                 status: TRY_AGAIN,
                 timestamp: at,
             };
         }
-        let ahead = self.ahead[index % RING_SLOTS];
+        let ahead = self.window.ahead[index % WINDOW];
         match self.settle(event, &ahead, at) {
             Ok(timestamp) => {
                 self.store_details(index);

@@ -24,6 +24,7 @@ pub(crate) struct Resolution {
 
 /// Validates a post or a void whose id is new, at timestamp `at`. `hash` is the hash of the pending
 /// transfer's id.
+#[inline(always)]
 pub(crate) fn judge(
     books: &Books,
     event: &Transfer,
@@ -149,7 +150,8 @@ fn matches(
 
 /// Returns the amount that the event requests. The full pending amount is written as 2^128 - 1 in a
 /// post, and as 0 in a void.
-fn requested_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
+#[inline(always)]
+pub(super) fn requested_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
     let all = if voids { 0 } else { u128::MAX };
     let requested = event.amount.get();
     if requested == all {
@@ -162,10 +164,21 @@ fn requested_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
 /// Builds the transfer to store for a post or a void, with the omitted fields filled in from the
 /// pending transfer.
 pub(crate) fn complete(event: &Transfer, pending: &Transfer, resolution: &Resolution) -> Transfer {
+    fill_in(event, pending, resolution.amount, resolution.timestamp)
+}
+
+/// Acts as [`complete`] for a post or a void with this final amount and timestamp.
+#[inline(always)]
+pub(super) fn fill_in(
+    event: &Transfer,
+    pending: &Transfer,
+    amount: u128,
+    timestamp: u64,
+) -> Transfer {
     let mut stored = *event;
     stored.debit_account_id = pending.debit_account_id;
     stored.credit_account_id = pending.credit_account_id;
-    stored.amount = resolution.amount.into();
+    stored.amount = amount.into();
     if stored.user_data_128.get() == 0 {
         stored.user_data_128 = pending.user_data_128;
     }
@@ -177,7 +190,7 @@ pub(crate) fn complete(event: &Transfer, pending: &Transfer, resolution: &Resolu
     }
     stored.ledger = pending.ledger;
     stored.code = pending.code;
-    stored.timestamp = resolution.timestamp.into();
+    stored.timestamp = timestamp.into();
     stored
 }
 

@@ -16,7 +16,7 @@
 //! - The layout depends on the order of insertion, but no result does.
 //! - Memory use is proportional to the number of entries, at 10 to 20 bytes each.
 
-use crate::memory::buckets::{Bucket, Buckets, WIDTH};
+use crate::memory::buckets::{Buckets, WIDTH};
 use crate::memory::prefetch::prefetch;
 
 /// The intended number of entries per partition when the table is at its limit.
@@ -226,16 +226,12 @@ impl IdIndex {
         tag
     }
 
-    /// Returns the bucket that a search for this hash reads first, for prefetching.
-    #[inline(always)]
-    pub(crate) fn bucket(&self, hash: u64) -> Option<&Bucket> {
-        let part = self.parts.get(self.part(hash)).filter(|_| self.len > 0)?;
-        Some(self.buckets.get(part.first_bucket(Self::tag(hash))))
-    }
-
+    /// Prefetches the bucket that a search for this hash reads first.
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
-        self.bucket(hash).into_iter().for_each(prefetch);
+        if let Some(part) = self.parts.get(self.part(hash)) {
+            prefetch(self.buckets.get(part.first_bucket(Self::tag(hash))));
+        }
     }
 
     /// Returns the first row whose tag matches the hash and for which `is_it` returns true.

@@ -221,24 +221,26 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         chunk.map_or(&[], |chunk| &chunk.rows()[row % Self::CHUNK..])
     }
 
-    /// Appends `count` rows, and lets `fill` write each stretch of them that is contiguous in memory. It also gets
-    /// the number of new rows before that stretch.
+    /// Lends the unused memory after the last row for writing. It has `wanted` rows or more, unless a chunk
+    /// ends before. The next call must be [`Self::extend`].
     #[inline(always)]
-    pub(crate) fn add_many(&mut self, count: usize, mut fill: impl FnMut(usize, &mut [T])) {
-        let mut done = 0;
-        while done < count {
-            let row = self.len;
-            if row < self.head_rows || row / Self::CHUNK == self.given_up + self.chunks.len() {
-                fill(done, core::slice::from_mut(self.add()));
-                done += 1;
-                continue;
-            }
-            let rest =
-                &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut()[row % Self::CHUNK..];
-            let more = rest.len().min(count - done);
-            fill(done, &mut rest[..more]);
-            (self.len, done) = (row + more, done + more);
+    pub(crate) fn unused(&mut self, wanted: usize) -> &mut [T] {
+        let row = self.len;
+        if row < self.head_rows {
+            (self.head).resize_with(self.head_rows.min(row + wanted), T::new_zeroed);
+            return &mut self.head[row..];
         }
+        if row / Self::CHUNK == self.given_up + self.chunks.len() {
+            self.grow();
+        }
+        &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut()[row % Self::CHUNK..]
+    }
+
+    /// Appends the first `count` rows that [`Self::unused`] has lent.
+    #[inline(always)]
+    pub(crate) fn extend(&mut self, count: usize) {
+        self.len += count;
+        self.head.truncate(self.len);
     }
 
     #[inline(always)]

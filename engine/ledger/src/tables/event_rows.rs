@@ -27,9 +27,8 @@ use crate::memory::prefetch::prefetch;
 use crate::records::account::AccountFlags;
 use crate::records::filter::Period;
 use crate::records::row::TransferRow;
-use crate::records::transfer::{Transfer, TransferFlags};
+use crate::records::transfer::TransferFlags;
 use crate::tables::horizon::OldRows;
-use crate::tables::lane::Timestamps;
 use crate::volumes::names::CHILDREN;
 
 /// A row that is aligned so that it occupies exactly two cache lines.
@@ -270,35 +269,29 @@ impl EventRows {
         }
     }
 
-    /// Appends transfers between open accounts with these timestamps, and the balances after each.
+    /// Lets `write` fill unused rows with transfers between open accounts, and unused lines with the
+    /// balances after each. It gets `wanted` of both or more, unless a chunk ends before, and returns how
+    /// many are to be appended. This function returns the same number.
     #[inline(always)]
-    pub(crate) fn push_plain(
+    pub(crate) fn append(
         &mut self,
-        events: &[Transfer],
-        times: Timestamps,
-        lines: &[[u64; 8]],
-    ) {
-        self.rows.add_many(
-            events.len(),
-            #[inline(always)]
-            |first, rows| {
-                for ((row, event), index) in rows.iter_mut().zip(&events[first..]).zip(first..) {
-                    row.0 = EventRow::of(event);
-                    row.0.stamp(times.at(index));
-                }
-            },
-        );
-        self.balances.push_narrow(lines);
+        wanted: usize,
+        write: impl FnOnce(&mut [EventRow], &mut [[u64; 8]]) -> usize,
+    ) -> usize {
+        let (rows, lines) = (self.rows.unused(wanted), self.balances.narrow_mut());
+        let rows = <[EventRow]>::mut_from_bytes(rows.as_mut_bytes()).expect("whole rows");
+        let count = write(rows, lines.unused(wanted));
+        self.rows.extend(count);
+        lines.extend(count);
+        count
     }
 
-    /// Returns a function that prefetches the memory of the n-th row after the next `skipped`, and of its balances.
+    /// Prefetches the memory of the row after the next `skipped`, and of its balances.
     #[inline(always)]
-    pub(crate) fn prefetcher(&self, skipped: usize) -> impl Fn(usize) {
+    pub(crate) fn prefetch_upcoming(&self, skipped: usize) {
         let (rows, lines) = (self.rows.upcoming(skipped), self.balances.upcoming(skipped));
-        move |nth| {
-            rows.get(nth).into_iter().for_each(prefetch);
-            lines.get(nth).into_iter().for_each(prefetch);
-        }
+        rows.first().into_iter().for_each(prefetch);
+        lines.first().into_iter().for_each(prefetch);
     }
 
     /// Records zero balances for the newest row, which affects no account.

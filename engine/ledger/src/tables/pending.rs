@@ -17,10 +17,9 @@ use raft::state_machine::RestoreError;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use crate::memory::buckets::Bucket;
 use crate::memory::freezing::{Freeze, Freezing};
 use crate::memory::id_index::{IdHasher, IdIndex};
-use crate::memory::prefetch::Burst;
+use crate::memory::prefetch::prefetch;
 use crate::records::limits::{ROWS_MAX, TIMESTAMP_MAX};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -278,19 +277,28 @@ impl Pendings {
     }
 
     #[inline(always)]
-    pub(crate) fn bucket(&self, hash: u64) -> Option<&Bucket> {
-        self.ids.bucket(hash)
+    pub(crate) fn prefetch_index(&self, hash: u64) {
+        self.ids.prefetch(hash);
     }
 
-    /// Returns the slot that most likely holds the id with this hash, and adds its four cache lines
-    /// to `burst`.
+    /// Returns the slot that most likely holds the id with this hash.
     #[inline(always)]
-    pub(crate) fn guess<const N: usize>(&self, hash: u64, burst: &mut Burst<N>) -> Option<Slot> {
-        let slot = Slot(self.ids.find(hash, |_| true)?);
-        burst.add(Some(self.slot_rows.get(slot.index())), 1);
-        burst.add(Some(self.reserved.get(slot.index())), 2);
-        burst.add(self.heap_positions.get(slot.index()), 1);
-        Some(slot)
+    pub(crate) fn guess(&self, hash: u64) -> Option<Slot> {
+        self.ids.find(hash, |_| true).map(Slot)
+    }
+
+    /// Prefetches the four cache lines of a slot.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, slot: Slot) {
+        prefetch(self.slot_rows.get(slot.index()));
+        prefetch(self.reserved.get(slot.index()));
+        prefetch(&self.heap_positions[slot.index()]);
+    }
+
+    /// Returns the pending transfer in a slot.
+    #[inline(always)]
+    pub(crate) fn transfer(&self, slot: Slot) -> &Transfer {
+        &self.reserved.get(slot.index()).0
     }
 
     /// Returns the debit and the credit account of the transfer that last had this slot.

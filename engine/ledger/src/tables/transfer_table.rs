@@ -189,7 +189,7 @@ impl TransferTable {
 
     /// Returns true for most unused ids that are in no run, and never for a used one. It reads no row.
     #[inline(always)]
-    fn lacks(&self, id: u128, hash: u64, sifted: Sifted) -> bool {
+    pub(crate) fn lacks(&self, id: u128, hash: u64, sifted: Sifted) -> bool {
         sifted == Sifted::No
             && !self.strays.may_have(hash)
             && self.rows.old().prefetched_id(id).is_none()
@@ -305,11 +305,25 @@ impl TransferTable {
         self.strays.prefetch(self.hasher.hash(id));
     }
 
-    /// Runs the first prefetch step for an id that will be looked up after `others` other ids.
+    /// Prefetches the buckets of the ids with these hashes in the hash index.
+    #[inline(always)]
+    pub(crate) fn prefetch_buckets(&self, hashes: impl Iterator<Item = u64>) {
+        if !self.strays.is_empty() {
+            hashes.for_each(|hash| self.strays.prefetch(hash));
+        }
+    }
+
+    /// Returns false if no sorted run has an id from `least` to `most`.
+    #[inline(always)]
+    pub(crate) fn may_have_in_runs(&self, least: u128, most: u128) -> bool {
+        self.runs.may_have(least, most)
+    }
+
+    /// Runs the first prefetch step for an id that will be looked up in the runs and the chapters after
+    /// `others` other ids.
     #[inline(always)]
     pub(crate) fn prefetch_index(&self, id: u128, sifted: Sifted, others: usize) {
         if !self.runs.surely_new(id) {
-            self.prefetch_bucket(id);
             let row = |row| self.rows.prefetch_id(TransferRow(row));
             self.runs.coming(id, others, row);
             if sifted == Sifted::Maybe {
@@ -350,26 +364,25 @@ impl TransferTable {
         row
     }
 
-    /// Appends transfers between open accounts, with these timestamps and the balances after each. The
-    /// transfers' ids must be new and increasing, and the table must have room for them.
+    /// Indexes and counts the newest rows, which [`EventRows::append`] has added for these events at these
+    /// times. Their ids must be new, and `hash_of` returns the hash of the id at a position.
     #[inline(always)]
-    pub(crate) fn push_plain(
+    pub(crate) fn note_appended(
         &mut self,
         events: &[Transfer],
         times: Timestamps,
-        lines: &[[u64; 8]],
+        is_rising: bool,
+        hash_of: impl Fn(usize) -> u64,
     ) {
         let Some(last) = events.len().checked_sub(1) else {
             return;
         };
         debug_assert!(self.has_room(events.len()) && self.last_timestamp < times.first);
-        let (first, id) = (self.rows.len() as u64, |index: usize| {
-            events[index].id.get()
-        });
-        self.rows.push_plain(events, times, lines);
-        if !self.runs.record_rising(first, events.len(), id) {
-            for (id, row) in (0..events.len()).map(id).zip(first..) {
-                self.enter(id, self.hasher.hash(id), TransferRow(row));
+        let first = (self.rows.len() - events.len()) as u64;
+        let id = |index: usize| events[index].id.get();
+        if !(is_rising && self.runs.record_rising(first, events.len(), id)) {
+            for (index, row) in (0..events.len()).zip(first..) {
+                self.enter(id(index), hash_of(index), TransferRow(row));
             }
         }
         let hashes = events

@@ -1,4 +1,4 @@
-//! The execution of a transfer in a group that has rules. It is apart from the plain path, so that a
+//! The execution of a transfer in a group that has rules. It is apart from the general code, so that a
 //! group without rules pays only for one branch.
 
 use rows::widest;
@@ -7,8 +7,8 @@ use rules::judge::{Allowed, Objection};
 use rules::rights::Right;
 use rules::trail::Subject;
 
-use crate::execute::create_transfers::ahead::{AHEAD, Ahead};
-use crate::execute::create_transfers::{RING_SLOTS, TransferCreation};
+use crate::execute::create_transfers::TransferCreation;
+use crate::execute::create_transfers::window::{Ahead, each};
 use crate::execute::enforcement::own_facts;
 use crate::execute::new_transfer::{self, Movement};
 use crate::execute::resolution;
@@ -16,11 +16,6 @@ use crate::records::status::CreateTransferStatus as S;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::totals::Counted;
-
-/// The number of events between the two steps that prefetch a customer's sums (the running totals on
-/// which rules set limits). Both steps need the row of an account, so they must fit into the pipeline's
-/// last stage.
-pub(super) const SUMS_AHEAD: usize = AHEAD / 2;
 
 impl TransferCreation<'_> {
     /// Validates and executes an event whose id is new.
@@ -189,8 +184,8 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// Prefetches the customers' sums for the next `SUMS_AHEAD` events. For as many events after
-    /// those, it prefetches the hints, which cache the row numbers of the sums.
+    /// Prefetches the customers' sums (the running totals on which rules set limits) for the window that
+    /// begins at this index. It first prefetches the hints, which cache the row numbers of the sums.
     #[inline(never)]
     pub(super) fn prefetch_sums(&self, index: usize) {
         let books = &*self.books;
@@ -212,21 +207,15 @@ impl TransferCreation<'_> {
             {
                 continue;
             }
-            let (per, events) = (table.sum.per, self.events.len());
-            let accounts = |step: usize| {
-                let first = index + step * SUMS_AHEAD;
-                let ahead =
-                    (first..events.min(first + SUMS_AHEAD)).map(|at| &self.ahead[at % RING_SLOTS]);
-                ahead.filter_map(move |one| {
-                    if per.is_of_credit() {
-                        one.credit
-                    } else {
-                        one.debit
-                    }
+            let per = table.sum.per;
+            let accounts = || {
+                each(self.window.moving).filter_map(|nth| match per.is_of_credit() {
+                    true => self.window.ahead[nth].credit,
+                    false => self.window.ahead[nth].debit,
                 })
             };
-            accounts(2).for_each(|account| table.prefetch_hint(account));
-            for account in accounts(1) {
+            accounts().for_each(|account| table.prefetch_hint(account));
+            for account in accounts() {
                 table.prefetch_row(account, || match per.is_of_owner() {
                     true => books.accounts.row(account).user_data_128,
                     false => books.accounts.row(account).id,

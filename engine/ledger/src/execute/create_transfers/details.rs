@@ -4,8 +4,7 @@
 
 use rules::rights::Right;
 
-use super::ahead::AHEAD;
-use super::{RING_SLOTS, TRY_AGAIN, TransferCreation};
+use super::{TRY_AGAIN, TransferCreation};
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::pieces::{self, CHANGED, Content, OTHER_ATTACHMENT, OTHER_VALUE_DATE, Terms};
 use crate::records::row::TransferRow;
@@ -18,8 +17,7 @@ impl TransferCreation<'_> {
     /// Errors in the transfer itself are reported later, when the transfer's own event is executed.
     #[inline(never)]
     pub(super) fn judge_piece(&mut self, index: usize) -> Result<(), S> {
-        self.prefetch_for(index + AHEAD);
-        self.books.transfers.rows().prefetcher(AHEAD / 2)(0);
+        self.prefetch_after(index);
         if self.held.binary_search(&index).is_ok() {
             return Err(TRY_AGAIN);
         }
@@ -31,11 +29,8 @@ impl TransferCreation<'_> {
         } else if !pieces::are_valid(own, owner) {
             return Err(S::ReservedFlag);
         }
-        let ahead = &self.ahead[(index + 1) % RING_SLOTS];
-        let known = self
-            .books
-            .transfers
-            .find_hashed(owner.id.get(), ahead.id_hash, ahead.sifted);
+        let (id, sifted) = (owner.id.get(), self.sieve.of(index + 1));
+        let known = (self.books.transfers).find_hashed(id, self.books.hasher.hash(id), sifted);
         self.is_id_new = known.is_none();
         match (known, pieces::terms_of(&own[0])) {
             (Some(Known::Transfer(row)), _) if !self.books.transfers.is_lost(row.0 as usize) => {

@@ -8,7 +8,8 @@
 use rules::facts::Facts;
 
 use crate::execute::batch::Creation;
-use crate::execute::create_transfers::{RING_SLOTS, TransferCreation};
+use crate::execute::create_transfers::TransferCreation;
+use crate::execute::create_transfers::window::WINDOW;
 use crate::execute::new_transfer::Movement;
 use crate::execute::resolution::Resolution;
 use crate::records::status::CreateTransferStatus;
@@ -46,7 +47,7 @@ impl TransferCreation<'_> {
                 self.pieces += 1;
                 continue;
             }
-            let (ahead, amount) = (self.ahead[index % RING_SLOTS], event.amount.get());
+            let (ahead, amount) = (self.window.ahead[index % WINDOW], event.amount.get());
             let timestamp = match event.flags().has(TransferFlags::IMPORTED) {
                 true => event.timestamp.get(),
                 false => times.at(index),

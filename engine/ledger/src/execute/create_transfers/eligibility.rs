@@ -1,0 +1,115 @@
+//! Selects the events of a window that the short path may try, by all that does not depend on balances.
+//!
+//! The selection is made once for a window, while no chain is open. It stays true while the window's events
+//! are executed by either path, because an event is not eligible if an earlier one names the same id.
+
+use super::window::{Positions, Window, each, first_positions};
+use crate::execute::resolution;
+use crate::records::limits::TIMESTAMP_MAX;
+use crate::records::transfer::{NANOS_PER_SECOND, Transfer, TransferFlags as F};
+use crate::tables::books::Books;
+use crate::tables::lane::Timestamps;
+
+/// The number of used ids after which the rest of a window counts as a repetition. The general code then
+/// searches for each further id, and nothing else does.
+const REPEATS_MAX: usize = 2;
+
+/// The number of bits that record the hashes of a window's ids. One event in 200 shares its bit by chance.
+const SEEN_BITS: usize = 1 << 13;
+
+impl Window {
+    /// Returns the eligible events among `events`, which are those of the window and get the timestamps
+    /// `times`. It also replaces the guesses for eligible posts and voids by facts.
+    #[inline(always)]
+    pub(super) fn select(
+        &mut self,
+        books: &Books,
+        events: &[Transfer],
+        times: Timestamps,
+    ) -> Positions {
+        let timeout_max = TIMESTAMP_MAX.saturating_sub(times.at(events.len())) / NANOS_PER_SECOND;
+        let mut eligible = 0;
+        for (nth, event) in events.iter().enumerate() {
+            eligible |= Positions::from(has_usual_fields(event, timeout_max)) << nth;
+        }
+        if !self.is_new {
+            eligible = self.unused(books, events, eligible);
+        }
+        if !books.transactions.is_empty() {
+            for nth in each(eligible) {
+                let is_promised = books.transactions.has_promised(events[nth].id.get());
+                eligible &= !(Positions::from(is_promised) << nth);
+            }
+        }
+        if eligible != 0 && (!self.is_rising || self.resolving != 0) {
+            eligible &= !self.repeating(events.len());
+        }
+        for nth in each(eligible & self.resolving) {
+            let (event, ahead) = (&events[nth], &mut self.ahead[nth]);
+            let judge = |_| resolution::judge(books, event, ahead.pending_hash, times.at(nth)).ok();
+            let valid = ahead.slot.and_then(judge).filter(|valid| {
+                let pending = &valid.reservation.transfer;
+                !pending.flags().has(F::CLOSING) && pending.amount.get() >> 64 == 0
+            });
+            match valid {
+                Some(valid) => {
+                    ahead.slot = Some(valid.slot);
+                    ahead.debit = Some(valid.reservation.debit);
+                    ahead.credit = Some(valid.reservation.credit);
+                }
+                None => eligible &= !(1 << nth),
+            }
+        }
+        eligible
+    }
+
+    /// Returns those of the `candidates` whose ids are unused. It may omit some.
+    #[inline(always)]
+    fn unused(&self, books: &Books, events: &[Transfer], mut candidates: Positions) -> Positions {
+        let (transfers, mut repeats) = (&books.transfers, 0);
+        for nth in each(candidates) {
+            let (id, ahead) = (events[nth].id.get(), &self.ahead[nth]);
+            if !self.may_be_in_runs && transfers.lacks(id, ahead.id_hash, ahead.sifted)
+                || (transfers.find_hashed(id, ahead.id_hash, ahead.sifted)).is_none()
+            {
+                continue;
+            }
+            (candidates, repeats) = (candidates & !(1 << nth), repeats + 1);
+            if repeats == REPEATS_MAX {
+                return candidates & first_positions(nth);
+            }
+        }
+        candidates
+    }
+
+    /// Returns the events that may share an id, their own or that of a pending transfer, with an earlier one.
+    #[inline(always)]
+    fn repeating(&self, count: usize) -> Positions {
+        let (mut seen, mut repeating) = ([0_u64; SEEN_BITS / 64], 0);
+        for (nth, ahead) in self.ahead[..count].iter().enumerate() {
+            let is_resolving = self.resolving >> nth & 1 == 1;
+            let other =
+                core::hint::select_unpredictable(is_resolving, ahead.pending_hash, ahead.id_hash);
+            let [own, other] = [ahead.id_hash, other].map(|hash| hash as usize % SEEN_BITS);
+            let is_seen = (seen[own / 64] >> (own % 64) | seen[other / 64] >> (other % 64)) & 1;
+            repeating |= is_seen << nth;
+            seen[own / 64] |= 1 << (own % 64);
+            seen[other / 64] |= 1 << (other % 64);
+        }
+        repeating
+    }
+}
+
+/// Returns whether an event is a valid payment or hold of less than 2^64 if its accounts are valid, or a post
+/// or a void that [`resolution::judge`] alone can refuse. It has no branch.
+#[inline(always)]
+fn has_usual_fields(event: &Transfer, timeout_max: u64) -> bool {
+    let flags = event.flags();
+    let is_usual = !flags.has(F(!(F::LINKED | F::PENDING | F::RESOLVING).0))
+        & (event.timestamp.get() == 0)
+        & (event.id.get().wrapping_add(1) > 1);
+    let moves = (event.pending_id.get() | event.amount.get() >> 64 == 0)
+        & (event.code.get() != 0)
+        & (u64::from(event.timeout.get()) <= timeout_max * u64::from(flags.has(F::PENDING)));
+    is_usual & (moves | flags.has(F::RESOLVING))
+}
