@@ -388,17 +388,22 @@ impl TransferCreation<'_> {
                 credit,
             };
             self.books.pendings.open(&reservation, hash);
-            let mut account = self.books.accounts.row_mut(debit);
-            account.debits_pending += amount;
-            close_if(&mut account, flags.has(TransferFlags::CLOSING_DEBIT));
-            drop(account);
-            let mut account = self.books.accounts.row_mut(credit);
-            account.credits_pending += amount;
-            close_if(&mut account, flags.has(TransferFlags::CLOSING_CREDIT));
+            self.books.accounts.change(debit, |account| {
+                account.debits_pending += amount;
+                close_if(account, flags.has(TransferFlags::CLOSING_DEBIT));
+            });
+            self.books.accounts.change(credit, |account| {
+                account.credits_pending += amount;
+                close_if(account, flags.has(TransferFlags::CLOSING_CREDIT));
+            });
         } else {
-            self.books.accounts.row_mut(debit).debits_posted += amount;
+            self.books
+                .accounts
+                .change(debit, |account| account.debits_posted += amount);
             if !is_planted(Mutant::CreditForgotten) || amount < 990 {
-                self.books.accounts.row_mut(credit).credits_posted += amount;
+                self.books
+                    .accounts
+                    .change(credit, |account| account.credits_posted += amount);
             }
         }
         self.record(&stored, debit, credit);
@@ -427,8 +432,12 @@ impl TransferCreation<'_> {
         self.books
             .give_back(*slot, reservation, posts.then_some(*amount));
         if posts {
-            self.books.accounts.row_mut(debit).debits_posted += amount;
-            self.books.accounts.row_mut(credit).credits_posted += amount;
+            self.books
+                .accounts
+                .change(debit, |account| account.debits_posted += amount);
+            self.books
+                .accounts
+                .change(credit, |account| account.credits_posted += amount);
         }
         if posts && self.has_rules {
             self.books.note_release(event.id.get(), reservation);

@@ -54,12 +54,15 @@ impl Books {
         if limit.account as usize >= self.accounts.len() || has_limit && limit.change >= rows {
             return Err(malformed);
         }
-        let mut account = self.accounts.row_mut(AccountRow(limit.account));
+        let row = AccountRow(limit.account);
+        let account = self.accounts.row(row);
         if account.credit_limit != 0 || has_limit && !account.flags.has(LIMITED) {
             return Err(malformed);
         }
         self.credit_limits.rows.push(limit);
-        account.credit_limit = self.credit_limits.len() as u32;
+        let number = self.credit_limits.len() as u32;
+        self.accounts
+            .change(row, |account| account.credit_limit = number);
         Ok(())
     }
 
@@ -207,7 +210,9 @@ impl Books {
                 account: row.0,
                 marks: 0,
             });
-            self.accounts.row_mut(row).credit_limit = self.credit_limits.len() as u32;
+            let number = self.credit_limits.len() as u32;
+            self.accounts
+                .change(row, |account| account.credit_limit = number);
         }
         let index = self.accounts.row(row).credit_limit as usize - 1;
         self.credit_limits.rows.get_mut(index)

@@ -58,16 +58,16 @@ impl UndoLog {
     pub(crate) fn roll_back(&mut self, books: &mut Books, mut digest: Option<&mut Digest>) {
         while let Some(UndoStep { debit, credit }) = self.steps.pop() {
             let (pending, posted) = self.take_back_newest(books);
-            let mut account = books.accounts.row_mut(credit.0);
-            account.credits_pending = account.credits_pending.wrapping_sub(pending);
-            account.credits_posted = account.credits_posted.wrapping_sub(posted);
-            account.flags = credit.1;
-            drop(account);
-            let mut account = books.accounts.row_mut(debit.0);
-            account.debits_pending = account.debits_pending.wrapping_sub(pending);
-            account.debits_posted = account.debits_posted.wrapping_sub(posted);
-            account.flags = debit.1;
-            drop(account);
+            books.accounts.change(credit.0, |account| {
+                account.credits_pending = account.credits_pending.wrapping_sub(pending);
+                account.credits_posted = account.credits_posted.wrapping_sub(posted);
+                account.flags = credit.1;
+            });
+            books.accounts.change(debit.0, |account| {
+                account.debits_pending = account.debits_pending.wrapping_sub(pending);
+                account.debits_posted = account.debits_posted.wrapping_sub(posted);
+                account.flags = debit.1;
+            });
             if let Some(digest) = &mut digest {
                 digest.touched(books.accounts.row(credit.0));
                 digest.touched(books.accounts.row(debit.0));

@@ -9,7 +9,7 @@
 
 use core::cell::Cell;
 use core::mem::offset_of;
-use core::ops::{Deref, DerefMut, Range};
+use core::ops::Range;
 
 use crate::memory::account_state::AccountState;
 
@@ -78,19 +78,20 @@ impl AccountChecksums {
         self.add(credit, amount.wrapping_mul(credits));
     }
 
-    /// Lends a row for writing, and includes the changes when the loan ends.
+    /// Lets `write` change a row, and includes the changes.
     #[inline(always)]
-    pub(crate) fn follow<'a>(
-        &'a mut self,
+    pub(crate) fn change(
+        &mut self,
         row: usize,
-        account: &'a mut AccountState,
-    ) -> RowMut<'a> {
-        RowMut {
-            before: words(account),
-            checksums: self,
-            account,
-            row,
-        }
+        account: &mut AccountState,
+        write: impl FnOnce(&mut AccountState),
+    ) {
+        let before = words(account);
+        write(account);
+        // Subtracting word by word lets the compiler leave out the fields that were not written.
+        let after = words(account);
+        let differences = core::array::from_fn(|word| after[word].wrapping_sub(before[word]));
+        self.add(row, combine(&differences));
     }
 
     /// Verifies the blocks with these rows of a table that has `len` rows, and records any damage.
@@ -127,40 +128,6 @@ impl AccountChecksums {
     fn add(&mut self, row: usize, difference: u64) {
         let sum = &mut self.sums[row >> self.block_bits];
         *sum = sum.wrapping_add(difference.wrapping_mul(weight(row)));
-    }
-}
-
-/// An account row that is being written.
-pub(crate) struct RowMut<'a> {
-    checksums: &'a mut AccountChecksums,
-    account: &'a mut AccountState,
-    row: usize,
-    before: Words,
-}
-
-impl Deref for RowMut<'_> {
-    type Target = AccountState;
-
-    #[inline(always)]
-    fn deref(&self) -> &AccountState {
-        self.account
-    }
-}
-
-impl DerefMut for RowMut<'_> {
-    #[inline(always)]
-    fn deref_mut(&mut self) -> &mut AccountState {
-        self.account
-    }
-}
-
-impl Drop for RowMut<'_> {
-    #[inline(always)]
-    fn drop(&mut self) {
-        // Subtracting word by word lets the compiler leave out the fields that were not written.
-        let after = words(self.account);
-        let differences = core::array::from_fn(|word| after[word].wrapping_sub(self.before[word]));
-        self.checksums.add(self.row, combine(&differences));
     }
 }
 

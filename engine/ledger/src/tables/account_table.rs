@@ -18,7 +18,7 @@ use raft::state_machine::RestoreError;
 use zerocopy::little_endian::U128;
 
 use crate::memory::account_blocks::AccountBlocks;
-use crate::memory::account_checksums::{AccountChecksums, RowMut};
+use crate::memory::account_checksums::AccountChecksums;
 use crate::memory::account_state::AccountState;
 use crate::memory::freezing::Freezing;
 use crate::memory::id_index::{IdHasher, IdIndex};
@@ -214,8 +214,9 @@ impl AccountTable {
         self.rows.get(row)
     }
 
+    /// Lets `write` change an account.
     #[inline(always)]
-    pub(crate) fn row_mut(&mut self, row: AccountRow) -> RowMut<'_> {
+    pub(crate) fn change(&mut self, row: AccountRow, write: impl FnOnce(&mut AccountState)) {
         let row = row.0 as usize;
         self.verify_spilled(row);
         if !self.parked.is_empty() {
@@ -223,7 +224,7 @@ impl AccountTable {
             let account = self.rows.get(row);
             self.parked.each(|read| read.account_changes(row, account));
         }
-        self.checksums.follow(row, self.rows.get_mut(row))
+        self.checksums.change(row, self.rows.get_mut(row), write);
     }
 
     /// Returns the rows for writing, unless a read or a snapshot in progress must see accounts before they

@@ -373,17 +373,18 @@ impl Books {
     pub(crate) fn release(&mut self, reservation: &Reservation) {
         let amount = reservation.transfer.amount.get();
         let flags = reservation.transfer.flags();
-        let mut account = self.accounts.row_mut(reservation.debit);
-        account.debits_pending -= amount;
-        if flags.has(TransferFlags::CLOSING_DEBIT) {
-            account.flags = account.flags.without(AccountFlags::CLOSED);
-        }
-        drop(account);
-        let mut account = self.accounts.row_mut(reservation.credit);
-        account.credits_pending -= amount;
-        if flags.has(TransferFlags::CLOSING_CREDIT) {
-            account.flags = account.flags.without(AccountFlags::CLOSED);
-        }
+        self.accounts.change(reservation.debit, |account| {
+            account.debits_pending -= amount;
+            if flags.has(TransferFlags::CLOSING_DEBIT) {
+                account.flags = account.flags.without(AccountFlags::CLOSED);
+            }
+        });
+        self.accounts.change(reservation.credit, |account| {
+            account.credits_pending -= amount;
+            if flags.has(TransferFlags::CLOSING_CREDIT) {
+                account.flags = account.flags.without(AccountFlags::CLOSED);
+            }
+        });
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -276,11 +276,16 @@ impl Stretch<'_> {
             return None;
         }
         let checksums = &mut *self.accounts.checksums;
-        (debit.debits_posted, credit.credits_posted) = (from[1].into(), to[3].into());
-        checksums.post(debit_row, credit_row, amounts.posted);
         if HAS_FLAGS {
-            checksums.follow(debit_row, debit).debits_pending = from[0].into();
-            checksums.follow(credit_row, credit).credits_pending = to[2].into();
+            checksums.change(debit_row, debit, |account| {
+                (account.debits_pending, account.debits_posted) = (from[0].into(), from[1].into());
+            });
+            checksums.change(credit_row, credit, |account| {
+                (account.credits_pending, account.credits_posted) = (to[2].into(), to[3].into());
+            });
+        } else {
+            (debit.debits_posted, credit.credits_posted) = (from[1].into(), to[3].into());
+            checksums.post(debit_row, credit_row, amounts.posted);
         }
         *line = [
             from[0], from[1], from[2], from[3], to[0], to[1], to[2], to[3],
@@ -304,13 +309,14 @@ impl Stretch<'_> {
             ) = (&self.ahead[at], &mut self.accounts);
             let [debit, credit] = [ahead.debit, ahead.credit]
                 .map(|row| row.expect("its amount has moved").0 as usize);
-            let mut account = checksums.follow(debit, accounts.get_mut(debit));
-            account.debits_pending = account.debits_pending + released - reserved;
-            account.debits_posted -= posted;
-            drop(account);
-            let mut account = checksums.follow(credit, accounts.get_mut(credit));
-            account.credits_pending = account.credits_pending + released - reserved;
-            account.credits_posted -= posted;
+            checksums.change(debit, accounts.get_mut(debit), |account| {
+                account.debits_pending = account.debits_pending + released - reserved;
+                account.debits_posted -= posted;
+            });
+            checksums.change(credit, accounts.get_mut(credit), |account| {
+                account.credits_pending = account.credits_pending + released - reserved;
+                account.credits_posted -= posted;
+            });
         }
     }
 }
