@@ -232,7 +232,8 @@ pub(crate) fn document<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Prob
 fn check_strings(json: &[u8]) -> Result<(), Problem> {
     // Such a string covers a whole chunk, so an ordinary body needs only a glance at the start of each.
     let has_quote = |chunk: &[u8]| (chunk.array_windows()).any(|[a, b]| *a != b'\\' && *b == b'"');
-    if json.chunks_exact(STRING_BYTES_MAX / 2).all(has_quote) {
+    let (chunks, _) = json.as_chunks::<{ STRING_BYTES_MAX / 2 }>();
+    if chunks.iter().all(|chunk| has_quote(chunk)) {
         return Ok(());
     }
     let (mut start, mut bytes) = (None, json.iter().enumerate());
