@@ -266,9 +266,9 @@ impl Connection {
             limits,
             queue_bytes_max,
         );
-        match welcome.founding {
-            Some(_) => self.stage = ConnectionStage::AwaitFounding(hello),
-            None => _ = self.open(context, hello.remote()),
+        match (hello.role, welcome.founding) {
+            (Role::Peer, Some(_)) => self.stage = ConnectionStage::AwaitFounding(hello),
+            _ => _ = self.open(context, hello.remote()),
         }
         Ok(())
     }
