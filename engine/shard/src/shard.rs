@@ -134,13 +134,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let progress = self.io.wal.poll(now.0);
         let has_failed = progress.failed.is_some() && !is_planted(Mutant::FailureUnnoticed);
         self.shared.turn.activity.has_news = has_failed || progress.completed > 0;
-        if self.shared.turn.awaits_other_cores {
-            (self.splits).hear_other_cores(
-                &mut self.shared,
-                &mut self.io.transport,
-                own_clock.wall(),
-            );
-        }
+        (self.splits).hear_other_cores(&mut self.shared, &mut self.io.transport, own_clock.wall());
         self.durable(now);
         let began = now;
         let (now, busy) = self.receive(began, clock);

@@ -151,7 +151,9 @@ impl<M: StateMachine> Splits<M> {
         transport: &mut dyn Transport,
         wall: u64,
     ) {
-        if self.node.cores_loaded.load(Ordering::Acquire) >= shared.setup.cores {
+        if shared.turn.awaits_other_cores
+            && self.node.cores_loaded.load(Ordering::Acquire) >= shared.setup.cores
+        {
             (
                 shared.turn.awaits_other_cores,
                 shared.turn.activity.has_news,
