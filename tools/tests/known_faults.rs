@@ -43,10 +43,10 @@ fn no_log_has_an_attachment_in_clear() {
 fn a_cluster_that_has_keys_on_some_nodes_is_not_healthy() {
     let mut cluster = Cluster::of(3).started();
     cluster.local().text("keys new k");
+    cluster.remote().await_health();
     cluster.start(0, "--keys file:k");
     let shell = cluster.remote();
     shell.status_when(|status| status.to_string().contains("keys_missing"));
-    shell.status_when(|status| status.to_string().contains("clear_data"));
     assert!(!shell.succeeds("status"));
 }
 

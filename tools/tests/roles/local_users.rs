@@ -40,6 +40,7 @@ fn a_gateway_with_tls_refuses_other_users_by_default() {
 #[ignore = "known fault: the main port of a node without TLS admits every local user"]
 fn a_main_port_without_tls_admits_no_other_user() {
     let cluster = crate::cluster::Cluster::of(1).started();
+    cluster.remote().await_health();
     let Some(mut stream) = connect_as(OTHER, cluster.addresses()[0]) else {
         return skip("root", "only root can give a socket to another user");
     };
