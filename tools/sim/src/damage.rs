@@ -304,6 +304,7 @@ impl World {
                 && !has_hole
                 && !self.has_silent_corruption(node)
                 && !self.has_rotten_chapter(node)
+                && !(self.nodes[node].stores.iter()).any(|store| store.will_misread())
             {
                 self.suspects.remove(&node);
             }

@@ -198,6 +198,12 @@ impl MemoryStore {
         self.lock().misreads.clear();
     }
 
+    /// Returns whether a later read will still be distorted.
+    #[must_use]
+    pub fn will_misread(&self) -> bool {
+        !self.lock().misreads.is_empty()
+    }
+
     /// Evicts the copies of all chapters from memory, so that no file can be repaired from them.
     pub fn evict_copies(&self) {
         self.lock().copies.clear();
