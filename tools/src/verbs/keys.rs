@@ -147,6 +147,7 @@ fn add_key(path: &Path) -> io::Result<String> {
     if !before.is_empty() {
         FileKeeper::decode(before.clone()).map_err(io::Error::other)?;
     }
+    FileKeeper::check_permissions(&file.metadata()?).map_err(io::Error::other)?;
     let (now, random) = (
         Date(SystemClock.wall() / 1_000_000_000),
         wal::cipher::random()?,

@@ -1,6 +1,7 @@
 //! Tests that `quorate backup` says which times a real node's store can restore, proves it by a replay,
 //! and never passes a damaged backup or a store without a backup.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -80,6 +81,7 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
     let (folder, file) = (base.path().join("cold"), base.path().join("keys"));
     let keys = format!("first {}\n", "3c".repeat(32));
     std::fs::write(&file, &keys).expect("a file");
+    std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).expect("it is ours");
     std::fs::create_dir(&folder).expect("a folder");
     let keyless = format!("--cold file://{}", folder.display());
     let cold = format!("{keyless} --cold-keys {}", file.display());

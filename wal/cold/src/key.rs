@@ -13,8 +13,9 @@ pub mod command;
 pub(crate) mod derived;
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fmt, fs};
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -40,6 +41,12 @@ pub enum KeyError {
     /// The key file cannot be read.
     #[error("the key file cannot be read: {0}")]
     File(String),
+    /// The key file has this mode, with which other users have access to it, or its group may do more than
+    /// read it.
+    #[error(
+        "the key file is accessible to other users (mode {0:03o}): chmod 600 it, or give a Kubernetes secret volume defaultMode: 0440 and its pod an fsGroup"
+    )]
+    Exposed(u32),
     /// The line with this number does not hold a valid key.
     #[error("line {0} of the key file is not a name and 64 hexadecimal digits")]
     Line(usize),
@@ -107,14 +114,33 @@ impl FileKeeper {
     /// The size in bytes from which a file is refused as a key file.
     pub const FILE_BYTES_MAX: u64 = 16 << 20;
 
+    /// The permission bits that a key file must not have. The file's Unix group may read it, because that
+    /// is how Kubernetes and systemd give a root-owned file to a service.
+    const FORBIDDEN_BITS: u32 = 0o037;
+
     /// Reads a key file. It waits while a writer holds the file's lock, so that it returns no key
     /// that is incomplete or not yet durable. A pipe can be read only once, so share the result.
     ///
     /// # Errors
-    /// Fails if the file cannot be read, is a pipe that times out, or is not a valid key file.
+    /// Fails if the file cannot be read, is a pipe that times out, is not a valid key file, or is open to
+    /// other users.
     pub fn open(path: &Path) -> Result<Self, KeyError> {
+        let unreadable = |error: std::io::Error| KeyError::File(error.to_string());
         let bytes = wal::whole_file::read_locked(path, Self::FILE_BYTES_MAX);
-        Self::decode(bytes.map_err(|error| KeyError::File(error.to_string()))?)
+        let keys = Self::decode(bytes.map_err(unreadable)?)?;
+        Self::check_permissions(&fs::metadata(path).map_err(unreadable)?)?;
+        Ok(keys)
+    }
+
+    /// Checks that a file is fit to hold keys.
+    ///
+    /// # Errors
+    /// Fails with `Exposed`.
+    pub fn check_permissions(file: &fs::Metadata) -> Result<(), KeyError> {
+        match file.mode() & 0o777 {
+            mode if mode & Self::FORBIDDEN_BITS == 0 => Ok(()),
+            mode => Err(KeyError::Exposed(mode)),
+        }
     }
 
     /// Parses the content of a key file, which is text in UTF-8 or UTF-16.
@@ -290,7 +316,7 @@ mod tests {
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect();
-        std::fs::write(file.path(), wide).expect("room for a file");
+        fs::write(file.path(), wide).expect("room for a file");
         let wide = FileKeeper::open(file.path()).expect("the same in UTF-16");
         assert_eq!((wide.keys, wide.newest), (plain.keys, plain.newest));
     }

@@ -17,24 +17,24 @@ pub enum KeysError {
     /// given by mistake.
     #[error("the key provider is neither file:PATH nor command:PROGRAM")]
     Provider,
-    /// The key file is invalid, or lacks the required key.
+    /// The key file is invalid, is open to other users, or lacks the required key.
     #[error("{0}: {1}")]
     File(PathBuf, KeyError),
     /// The key file cannot unwrap the keyring: its key of that name is a different key, or another
     /// provider wrapped the keyring.
     #[error("{0}: none of its keys opens the node's keyring")]
     WrongKey(PathBuf),
-    /// Other users have access to the key file, or the file's Unix group may do more than read it.
-    #[error(
-        "{0} is accessible to other users (mode {1:03o}): chmod 600 it, or give a Kubernetes secret volume defaultMode: 0440 and its pod an fsGroup"
-    )]
-    OpenFile(PathBuf, u32),
     /// The key file lies in the folder that it is to protect.
     #[error("{0} is in the data folder, so it would be stolen with it: move it to another disk")]
     FileInFolder(PathBuf),
     /// The key provider's program did not return a key.
     #[error("{0}: {1}")]
     Command(PathBuf, CommandError),
+    /// A crash of the key provider's program would hand its memory to a crash reporter.
+    #[error(
+        "the hard limit on the size of core dumps is 0, with which the kernel still pipes a dump of the key program to the crash reporter: set the limit to 1 byte, as with LimitCORE=1 in systemd or --ulimit core=1 in Docker"
+    )]
+    ProgramDumps,
     /// The folder is encrypted, and its keys were not given.
     #[error("the folder is encrypted, and --keys is missing")]
     Forgotten,

@@ -1,7 +1,5 @@
 //! The key provider: a file or a program that has the region's keys, and wraps data keys with them.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,15 +8,11 @@ use cold::key::{DataKey, FileKeeper, KeyError, KeyKeeper, WrappedKey};
 
 use crate::config::archive::ColdOptions;
 use crate::config::error::EngineError;
-use crate::storage::keys::core_dumps::forbid_core_dumps;
+use crate::storage::keys::core_dumps::{forbid_core_dumps, may_dump_children};
 use crate::storage::keys::error::KeysError;
 
 /// The timeout for one call of the provider's program.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The permission bits that a key file must not have. The file's Unix group may read it, because that
-/// is how Kubernetes and systemd give a root-owned file to a service.
-const FORBIDDEN_BITS: u32 = 0o037;
 
 /// A key provider.
 #[derive(Clone, Debug)]
@@ -39,7 +33,7 @@ impl Provider {
     /// The process writes no core dump from then on ([`forbid_core_dumps`]).
     ///
     /// # Errors
-    /// Returns `Provider`, `File` or `OpenFile`.
+    /// Returns `Provider`, `File` or `ProgramDumps`.
     pub fn new(text: &str) -> Result<Self, KeysError> {
         forbid_core_dumps();
         let parts = text.split_once(':').filter(|(_, path)| !path.is_empty());
@@ -47,6 +41,7 @@ impl Provider {
         let path = PathBuf::from(path);
         let source = match kind {
             "file" => Source::File(read(&path)?),
+            "command" if may_dump_children() => return Err(KeysError::ProgramDumps),
             "command" => Source::Command(KeyCommand::new(path.clone(), TIMEOUT)),
             _ => return Err(KeysError::Provider),
         };
@@ -80,8 +75,8 @@ impl Provider {
         }
     }
 
-    /// Reads the key file again, so that a running node sees rotations. If the file is unavailable,
-    /// the keys read earlier stay in use.
+    /// Reads the key file again, so that a running node sees rotations. If the file is unavailable
+    /// or refused, the keys read earlier stay in use.
     fn refresh(&mut self) {
         if let Source::File(key_provider) = &mut self.source
             && self.path.is_file()
@@ -136,12 +131,7 @@ pub(crate) fn read_cold_keys(options: &ColdOptions) -> Result<Option<FileKeeper>
 }
 
 fn read(path: &Path) -> Result<FileKeeper, KeysError> {
-    let key_provider =
-        FileKeeper::open(path).map_err(|why| KeysError::File(path.to_owned(), why))?;
-    match fs::metadata(path).map(|about| about.permissions().mode() & 0o777) {
-        Ok(mode) if mode & FORBIDDEN_BITS != 0 => Err(KeysError::OpenFile(path.to_owned(), mode)),
-        _ => Ok(key_provider),
-    }
+    FileKeeper::open(path).map_err(|why| KeysError::File(path.to_owned(), why))
 }
 
 fn for_store(error: KeysError) -> KeyError {
