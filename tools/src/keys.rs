@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::polling;
 use crate::refusal;
 
-/// The value of `--keys` with which a node stays unencrypted on purpose.
+/// The value of `--keys` with which a node or a copy of its data stays unencrypted on purpose.
 pub(crate) const NONE: &str = "none";
 
 /// The first and the longest pause of the exponential backoff for an unavailable key provider.

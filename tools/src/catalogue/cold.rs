@@ -25,7 +25,8 @@ entries! {
             name. Quorate never overwrites objects, so the cause is corruption, a truncated copy or a manual change. Damaged \
             data is never returned to a reader." }
     COLD_KEY { code: "E6004", title: "a key of the object store is missing or wrong", exit: Failed,
-        fix: ["give the file with the key:  --cold-keys <file>",
+        fix: ["give the keys of the nodes:  --keys file:<path>  or  --keys command:<program>",
+              "or, if the store has a key file of its own:  --cold-keys <file>",
               "each line of the file is a name and 64 hexadecimal digits; the last key encrypts new objects"],
         explanation: "Each object is encrypted with its own data key, which is stored beside it, wrapped by a key from the \
             key file (envelope encryption). Without that key nobody can read the object. If the key was destroyed on \

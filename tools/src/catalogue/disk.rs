@@ -135,5 +135,5 @@ entries! {
               "or, to turn encryption off one node at a time:  --keys none"],
         explanation: "This node has no data yet, and would store what its encrypted peers send it without encryption, on \
             its disk and in the object store. It has stopped before it accepted any of their data, and its folder can be \
-            used as it is." }
+            used as it is. A restore or a standby that has --cold-keys and no --keys stops for the same reason." }
 }

@@ -229,6 +229,7 @@ impl Session {
     ) -> Result<Self, Failure> {
         let key_provider = match cold_keys {
             None => {
+                let keys = keys.filter(|text| *text != crate::keys::NONE);
                 let provider = keys.map(crate::keys::provider).transpose()?;
                 provider.map(|provider| Box::new(provider) as _)
             }

@@ -12,6 +12,7 @@ use clap::Args;
 use engine::GroupId;
 use engine::changes::{ChangesError, Source};
 use engine::restore::{GroupCopy, RouteError};
+use engine::spill::is_on_encrypted_volume;
 use export::{Export, ExportError};
 use indicatif::{ProgressBar, ProgressStyle};
 use rulebook::{stored, words};
@@ -25,6 +26,7 @@ use crate::catalogue::{cluster, cold as store, disk};
 use crate::choices::Output;
 use crate::client::{rules_if_readable, unanswered};
 use crate::failure::Failure;
+use crate::keys::NONE;
 use crate::nodes::Nodes;
 use crate::polling;
 use crate::quantity::parse_positive_duration;
@@ -69,7 +71,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
     cold_keys: Option<PathBuf>,
 
-    /// Key provider (file:PATH or command:PROGRAM), if the nodes encrypt objects with --keys
+    /// Key provider (file:PATH or command:PROGRAM), if the nodes encrypt objects with --keys.
+    /// If the rules have `encrypted = true`, none permits an --out that is not on a dm-crypt volume
     #[arg(
         long,
         value_name = "PROVIDER",
@@ -114,7 +117,6 @@ struct ExportRun<'a> {
     export: Export,
     bar: ProgressBar,
     report: ExportReport,
-    has_warned_of_keys: bool,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -126,7 +128,6 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             export,
             bar: ProgressBar::no_length().with_style(style.expect("the template is valid")),
             report: ExportReport::default(),
-            has_warned_of_keys: false,
         })
     };
     let report = match &arguments.store {
@@ -203,9 +204,9 @@ impl ExportRun<'_> {
         Ok(self.report)
     }
 
-    /// Fails if the data residency rules do not list this machine's site. The rules are read from group
-    /// 0, so `source` must have that group.
-    fn check_residency(&mut self, source: &mut impl Source) -> Result<(), Failure> {
+    /// Fails if the data residency rules do not list this machine's site, or forbid files in clear. The rules
+    /// are read from group 0, so `source` must have that group.
+    fn check_residency(&self, source: &mut impl Source) -> Result<(), Failure> {
         let demands = rules_if_readable(stored::copy_demands(source), &self.arguments.nodes)?;
         let own = self
             .arguments
@@ -223,10 +224,18 @@ impl ExportRun<'_> {
             );
             return Err(Failure::new(&cluster::COPY_FORBIDDEN, cause, "--location"));
         }
-        if demands.is_encrypted && !std::mem::replace(&mut self.has_warned_of_keys, true) {
-            log::warn!(
-                "the rules have `encrypted = true`, and Parquet files are not encrypted; keep --out on an encrypted volume"
+        let (out, keys) = (&self.arguments.out, self.arguments.keys.as_deref());
+        if demands.is_encrypted && keys != Some(NONE) && !is_on_encrypted_volume(out) {
+            let cause = format!(
+                "the rules have `encrypted = true`, Parquet files are not encrypted, and {} is not on a dm-crypt volume",
+                out.display()
             );
+            let fix = [
+                "put --out on a volume that cryptsetup encrypts",
+                "or, if that folder is protected in another way, give  --keys none  (and the backup's key file in --cold-keys)",
+            ];
+            let failure = Failure::new(&cluster::COPY_FORBIDDEN, cause, "--out");
+            return Err(failure.with_fix(fix.map(str::to_owned).into()));
         }
         Ok(())
     }

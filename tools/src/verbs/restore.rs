@@ -109,7 +109,7 @@ pub(crate) struct Arguments {
     location: Option<String>,
 
     /// Key provider (file:PATH or command:PROGRAM) that encrypts the new folder; it also decrypts
-    /// the backup, unless --cold-keys is given
+    /// the backup, unless --cold-keys is given. With none, the folder is unencrypted on purpose
     #[arg(
         long,
         value_name = "PROVIDER",
@@ -119,7 +119,7 @@ pub(crate) struct Arguments {
     )]
     keys: Option<String>,
 
-    /// Key file that decrypts the backup
+    /// Key file that decrypts the backup, if --keys does not; it needs --keys too
     #[arg(
         long,
         value_name = "FILE",
@@ -261,6 +261,7 @@ fn options(arguments: &Arguments) -> Result<RestoreOptions, Failure> {
     options.prewrite_bytes = arguments.preallocate.unwrap_or(options.prewrite_bytes);
     let provider = arguments.keys.as_deref().filter(|text| *text != keys::NONE);
     options.keys = provider.map(keys::provider).transpose()?;
+    options.stores_clear = arguments.keys.as_deref() == Some(keys::NONE);
     options.cold_keys.clone_from(&arguments.cold_keys);
     (options.is_in_place, options.accepts_loss) = (arguments.in_place, arguments.accept_loss);
     options.accounts_dir.clone_from(&arguments.accounts_dir);
@@ -389,6 +390,13 @@ fn choice(error: &RestoreFailure) -> Option<(&'static Entry, Vec<String>)> {
     })
 }
 
+/// Returns the failure of a restore that has no keys for its folder, with another way out if there is one.
+fn lacks_keys(entry: &'static Entry, error: &RestoreFailure, other: Option<&str>) -> Failure {
+    let give = "repeat the command with --keys file:<path>, and start the node with the same";
+    let fix = [give].into_iter().chain(other).map(str::to_owned);
+    Failure::new(entry, error.to_string(), "--keys").with_fix(fix.collect())
+}
+
 /// Translates an error into the catalogue. `dir` is the data folder.
 pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
     if let Some((entry, fix)) = choice(error) {
@@ -424,10 +432,10 @@ pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
             None => (&disk::DISK_FAILED, dir),
         },
         RestoreFailure::Replay(ReplayError::File(_)) => (&disk::DISK_FAILED, dir),
-        RestoreFailure::KeysDemanded => {
-            let fix = "repeat the command with --keys, and start the node with the same".to_owned();
-            return Failure::new(&cluster::COPY_FORBIDDEN, error.to_string(), "--keys")
-                .with_fix(vec![fix]);
+        RestoreFailure::KeysDemanded => return lacks_keys(&cluster::COPY_FORBIDDEN, error, None),
+        RestoreFailure::KeysMissing => {
+            let or_clear = "or, if the folder is to be unencrypted, with  --keys none";
+            return lacks_keys(&disk::CLUSTER_ENCRYPTED, error, Some(or_clear));
         }
         RestoreFailure::SiteForbidden(_) => (&cluster::COPY_FORBIDDEN, "--location"),
         RestoreFailure::SameCluster(_) => (&entries::SAME_CLUSTER, "--cluster"),

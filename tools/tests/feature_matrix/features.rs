@@ -490,7 +490,7 @@ fn follow_the_export(bank: &mut Bank) {
     let shell = bank.deployment.shell(AUDITOR);
     let export = bank.memory.export.get_or_insert_with(|| {
         let mut command =
-            shell.command("export --out lake --follow --interval 200ms --timeout 10m");
+            shell.command("export --out lake --follow --interval 200ms --timeout 10m --keys none");
         KillOnDrop(command.spawn().expect("the binary runs"))
     });
     let (lake, accounts) = (bank.deployment.path("lake"), bank.model.local_accounts());

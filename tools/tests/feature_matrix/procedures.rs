@@ -537,7 +537,7 @@ fn export_the_backup(bank: &mut Bank) {
     let (deployment, lake) = (&bank.deployment, bank.deployment.path("lake-of-backup"));
     copy(deployment.path("lake"), &lake);
     deployment.run(&format!(
-        "export --out lake-of-backup {KEYS} --store {}",
+        "export --out lake-of-backup --cold-keys home.keys --keys none --store {}",
         deployment.store
     ));
     check_exported_transfers(bank, &lake);

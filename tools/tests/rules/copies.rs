@@ -29,7 +29,7 @@ fn standbys_restores_and_exports_obey_the_residency() {
     );
     for (line, words) in [
         (
-            format!("{restore} plain --cold-keys region.keys"),
+            format!("{restore} plain --cold-keys region.keys --keys none"),
             "repeat the command with --keys",
         ),
         (
@@ -59,7 +59,12 @@ fn standbys_restores_and_exports_obey_the_residency() {
         );
     }
     assert!(!has_bytes(cluster.folder(), &[secret]));
-    office.expect("export --out lake --location Pune", 0, "not encrypted");
+    // Shared memory is on no dm-crypt volume, whatever the machine's disks are.
+    let clear = tempfile::tempdir_in("/dev/shm").expect("a folder");
+    let export = format!("export --out {} --location Pune", clear.path().display());
+    office.expect(&export, 1, "E4114");
+    assert!(!clear.path().join("accounts").exists());
+    office.expect(&format!("{export} --keys none"), 0, "wrote");
     let (code, reply) = office.local(&format!("{restore} plain {keys}"));
     assert_eq!(code, 0, "{reply}");
 }

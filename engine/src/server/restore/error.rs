@@ -83,6 +83,9 @@ pub enum RestoreFailure {
         /// The nearest time that does not need the chapter.
         nearest: Option<u64>,
     },
+    /// The options have keys for the backup, but neither keys for the new folder nor `stores_clear`.
+    #[error("the backup is read with keys, and the new folder would have its data in clear")]
+    KeysMissing,
     /// The rules in the backup demand encrypted disks, and the options have no keys for the new folder.
     #[error(
         "the rules in the backup have `encrypted = true`, and the new folder would have no keys"

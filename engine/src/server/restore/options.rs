@@ -39,6 +39,8 @@ pub struct RestoreOptions {
     pub keys: Option<Provider>,
     /// The key file that decrypts the backup.
     pub cold_keys: Option<PathBuf>,
+    /// True if the new folder is unencrypted on purpose. Otherwise `cold_keys` needs `keys` too.
+    pub stores_clear: bool,
     /// The folder for accounts that do not fit into memory, as in
     /// [`crate::ServerBuilder::accounts_in`].
     pub accounts_dir: Option<PathBuf>,
@@ -74,6 +76,7 @@ impl RestoreOptions {
             prewrite_bytes: 0,
             keys: None,
             cold_keys: None,
+            stores_clear: false,
             accounts_dir: None,
             is_in_place: false,
             accepts_loss: false,
@@ -82,7 +85,7 @@ impl RestoreOptions {
     }
 
     /// Returns the options with which a standby or an unfinished restore last ran in this folder,
-    /// except for keys, `accounts_dir`, `is_in_place`, `accepts_loss` and `location`.
+    /// except for keys, `stores_clear`, `accounts_dir`, `is_in_place`, `accepts_loss` and `location`.
     ///
     /// # Errors
     /// Fails with `NoStandby` or `Finished` if the folder holds neither a standby nor an unfinished

@@ -72,6 +72,9 @@ impl<'a> RestoreRun<'a> {
         continued(options, &record)?;
         match options.keys.clone() {
             None if keys::is_encrypted(dir) => return Err(KeysError::Forgotten.into()),
+            None if options.cold_keys.is_some() && !options.stores_clear => {
+                return Err(RestoreFailure::KeysMissing);
+            }
             Some(mut provider) => drop(provider.new_key()?),
             None => {}
         }
