@@ -81,7 +81,7 @@ fn known_values_are_in_no_file_and_everything_is_read_with_a_new_key_alone() {
     drop(node);
     bank.write("old", &old);
     bank.fails(
-        "start --data-dir n --keys file:old",
+        &format!("start --data-dir n --keys file:old {cold}"),
         &["E3050", "is missing"],
     );
 

@@ -43,7 +43,7 @@ pub struct Forgotten {
 /// Returns the protections among a node's settings. `has_keys` is true if the node encrypts its disk,
 /// even if those keys are not in `security` yet.
 #[must_use]
-pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Protection; 4] {
+pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Protection; 5] {
     let cold = options.history.as_ref().and_then(|it| it.cold.as_ref());
     let is_gateway_open = security.tls().is_none() && !security.is_gateway_private;
     [
@@ -74,6 +74,13 @@ pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Prote
             consequence: "store objects without a lock",
             is_given: cold.is_some_and(|cold| matches!(cold.stay, Retention::Lock(_))),
             is_needed: cold.is_some(),
+        },
+        Protection {
+            flag: "--cold",
+            marker: "cold-used",
+            consequence: "make no backup",
+            is_given: cold.is_some(),
+            is_needed: true,
         },
     ]
 }

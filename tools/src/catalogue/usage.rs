@@ -38,7 +38,7 @@ entries! {
     PROTECTION_FORGOTTEN { code: "E1008", title: "a protection that the node has had is missing", exit: Usage,
         fix: ["give the flag as before", "or, if that is intended, delete the marker file that the message names"],
         explanation: "A node records in its data folder that it has run with --http-tokens, --admin-token-file, \
-            --tigerbeetle-users, --map, --cold-keys or --cold-retention lock:TIME. It refuses to start without that flag \
+            --tigerbeetle-users, --map, --cold, --cold-keys or --cold-retention lock:TIME. It refuses to start without that flag \
             later, because an old settings file or a forgotten flag would leave its ports or its data unprotected." }
     ADMIN_TOKEN { code: "E1060", title: "the admin port needs a token", exit: Usage,
         fix: ["make one:  (umask 077; head -c 24 /dev/urandom | base64 > admin.token),  and give --admin-token-file admin.token",

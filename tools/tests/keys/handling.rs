@@ -114,6 +114,7 @@ fn a_process_with_a_key_cannot_be_dumped() {
     // The node's standard input is a pipe with the keys, which can be read only once.
     let piped_keys = format!("{} --cold-keys /dev/stdin", bank.cold());
     for flags in ["", &piped_keys, "--keys command:./kms"] {
+        bank.shell("rm -f n/cold-used");
         let node = spawn(&format!("{start} {flags}"));
         until("it runs", || try_status(bank.address()).is_some());
         assert_eq!(is_dumpable(&node), flags.is_empty(), "{flags}");

@@ -5,11 +5,12 @@ use engine::keys::{FolderKeys, Provider};
 use engine::security::Security;
 
 use super::bank::{Bank, files, shows};
+use crate::processes::{outcome, until};
 
 /// Returns a stopped node whose accounts are encrypted with the key file `k`.
 fn encrypted() -> Bank {
     let bank = Bank::new();
-    let _node = bank.start(Some("file:k"));
+    let _node = bank.start_with(Some("file:k"), "");
     bank.open_accounts();
     bank
 }
@@ -76,6 +77,47 @@ fn wrong_providers_are_refused_with_their_cause_and_change_nothing() {
 }
 
 #[test]
+fn no_command_uses_a_key_file_that_other_users_can_read() {
+    let bank = Bank::new();
+    bank.shell("mkdir cold; chmod 644 k");
+    let (before, cold) = (bank.read("k"), bank.cold());
+    let store = cold.replace("--cold", "--store");
+    let node = "--cluster 9 --node 1 --nodes 1=127.0.0.1:1 --data-dir restored";
+    for line in [
+        "keys new k",
+        &format!("start --data-dir n {cold} --cold-keys k"),
+        &format!("backup ls {cold} --cold-keys k"),
+        &format!("backup restore {store} {node} --cold-keys k --keys none"),
+        &format!("export {store} --out lake --cold-keys k"),
+    ] {
+        bank.fails(line, &["mode 644", "chmod 600"]);
+    }
+    assert_eq!(bank.read("k"), before);
+}
+
+#[test]
+fn a_restore_or_a_standby_drops_the_encryption_only_if_told() {
+    let bank = Bank::new();
+    let (node, cold) = (bank.start(Some("file:k")), bank.cold());
+    bank.open_accounts();
+    let verify = format!("backup verify --replay --keys file:k {cold}");
+    until("there is a restore point", || {
+        bank.has("/moments/") && outcome(&mut bank.command(&verify)).0 == Some(0)
+    });
+    drop(node);
+    let restore = format!(
+        "backup restore {} --cold-keys k --cluster 9 --node 1 --nodes 1=127.0.0.1:1 --segment 4MiB --data-dir restored",
+        cold.replace("--cold", "--store")
+    );
+    for flag in ["", "--follow"] {
+        bank.fails(&format!("{restore} {flag}"), &["E3085", "--keys none"]);
+        assert!(!bank.path().join("restored").exists());
+    }
+    bank.run(&format!("{restore} --keys none"));
+    assert!(!engine::keys::is_encrypted(&bank.path().join("restored")));
+}
+
+#[test]
 fn an_embedded_server_with_keys_pages_no_account_out_in_clear() {
     let bank = Bank::new();
     let provider = Provider::new(&format!("file:{}/k", bank.path().display())).expect("a key");
@@ -113,7 +155,7 @@ fn an_encrypted_folder_starts_only_with_its_own_keys_and_keyring() {
     assert!(logs() == before);
 
     bank.run("keys rotate --keys file:k --data-dir n");
-    let node = bank.start(Some("file:k"));
+    let node = bank.start_with(Some("file:k"), "");
     bank.open_accounts();
     drop(node);
     bank.shell("cp keyring keyring.copy n");
@@ -151,7 +193,7 @@ fn a_rotation_that_is_killed_at_any_step_is_repeated() {
     let _node = bank.start(Some("file:new"));
     bank.pay();
     bank.check();
-    crate::processes::until("both copies are the newer one", || {
+    until("both copies are the newer one", || {
         bank.read("n/keyring") == bank.read("n/keyring.copy")
     });
 }
