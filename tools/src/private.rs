@@ -5,7 +5,16 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
+use rustix::fs::Mode;
+use rustix::process::umask;
 use tempfile::TempDir;
+
+/// Adds permission bits to the umask, so that nothing which this process creates has them. It must be
+/// called before another thread creates files.
+pub(crate) fn withhold(bits: u32) {
+    let inherited = umask(Mode::RWXG | Mode::RWXO);
+    umask(inherited | Mode::from_raw_mode(bits));
+}
 
 /// Writes a file that does not exist yet, durably.
 pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {

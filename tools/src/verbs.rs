@@ -52,6 +52,11 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
     if !matches!(verb, Verb::Start(arguments) if arguments.tls.is_none()) {
         engine::keys::forbid_core_dumps();
     }
+    crate::private::withhold(match verb {
+        // These write public files, such as certificates, which a node may read as another user.
+        Verb::Bench(_) | Verb::Cert(_) | Verb::Man(_) | Verb::Rules(_) => 0o022,
+        _ => 0o007,
+    });
     let output = format.of_errors();
     match verb {
         Verb::Account(arguments) => books::account::run(arguments, format),
