@@ -1,11 +1,46 @@
 //! Tests that a node keeps the protections that it has had, and that other users cannot read its data.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::cluster::Cluster;
 use crate::ports::free_address;
-use crate::processes::{create_accounts, files_below, until};
+use crate::processes::{
+    create_accounts, create_transfers, files_below, outcome, quorate, transfers, until,
+};
+use crate::shell::trouble;
+
+const CREDENTIALS: &[(&str, &str)] = &[("AWS_ACCESS_KEY_ID", "x"), ("AWS_SECRET_ACCESS_KEY", "y")];
+
+/// Returns the flag `--cold` for an S3 bucket without object lock, whose server finds nothing.
+fn bucket_without_locks() -> String {
+    let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = server.local_addr().expect("it is bound");
+    std::thread::spawn(move || {
+        for mut stream in server.incoming().flatten() {
+            let head = BufReader::new(&stream).lines().map_while(Result::ok);
+            head.take_while(|line| !line.is_empty()).for_each(drop);
+            let body = "<Error><Code>NoSuchKey</Code></Error>";
+            let reply = format!(
+                "HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            // The node may have been killed meanwhile.
+            let _ = stream.write_all(reply.as_bytes());
+        }
+    });
+    format!("--cold s3://ledger?region=r&endpoint=http://{address}")
+}
+
+fn with_credentials() -> Command {
+    let mut command = quorate(&[]);
+    command.envs(CREDENTIALS.iter().copied());
+    command
+}
 
 #[test]
 fn a_start_without_a_protection_that_the_node_has_had_is_refused() {
@@ -38,7 +73,8 @@ fn a_start_without_a_protection_that_the_node_has_had_is_refused() {
 #[test]
 fn the_protections_of_a_store_and_of_a_region_are_remembered_by_an_embedded_server_too() {
     let mut cluster = Cluster::of(1).id(7).formatted();
-    let (shell, folder) = (cluster.local(), cluster.folder_of(0));
+    let (mut shell, folder) = (cluster.local(), cluster.folder_of(0));
+    shell.variables = CREDENTIALS;
     shell.text("keys new k");
     shell.text("cert new --domain bank.example --regions de,us --out bank");
     let region = |name: &str, cluster: u8| {
@@ -57,9 +93,9 @@ fn the_protections_of_a_store_and_of_a_region_are_remembered_by_an_embedded_serv
         "--cold-keys k",
         "--cold-retention lock:1",
     ];
-    let cold = format!("--cold file://{}", cluster.path("store").display());
+    let cold = bucket_without_locks();
     cluster
-        .start(0, &format!("{cold} {}", all.join(" ")))
+        .start_as(with_credentials(), 0, &format!("{cold} {}", all.join(" ")))
         .says("is running");
     cluster.kill(0);
     for missing in all {
@@ -72,6 +108,85 @@ fn the_protections_of_a_store_and_of_a_region_are_remembered_by_an_embedded_serv
         .start()
         .expect_err("it has no map");
     assert!(refusal.to_string().contains("map-used"), "{refusal}");
+}
+
+#[test]
+fn a_node_goes_without_its_backup_only_on_purpose() {
+    let mut cluster = Cluster::of(1).formatted();
+    cluster.start(0, "--cold @store").says("is running");
+    cluster.kill(0);
+    let shell = cluster.local();
+    shell.ends(
+        "start --data-dir node-1",
+        2,
+        &["E1008", "--cold", "cold-used"],
+    );
+    fs::remove_file(cluster.path("node-1/cold-used")).expect("it was written");
+    cluster.start(0, "").says("is running");
+}
+
+#[test]
+fn a_lock_that_the_store_cannot_enforce_is_refused_or_a_failure() {
+    let mut cluster = Cluster::of(1).started();
+    create_accounts(&mut cluster.client(1));
+    cluster.kill(0);
+    let lock = "--cold-retention lock:1";
+    let start = format!("start --data-dir node-1 --cold @store {lock}");
+    cluster.local().refused(&start, &["E6001", "expire:TIME"]);
+
+    let flags = format!("{} {lock}", bucket_without_locks());
+    cluster.start_as(with_credentials(), 0, &flags);
+    cluster.remote().status_when(|status| {
+        trouble(status, "store_fails", "has no object lock")
+            .is_some_and(|it| it["is_failure"] == true)
+    });
+}
+
+/// Returns a command that runs `quorate` with a umask that withholds no permission.
+fn without_umask() -> Command {
+    let (program, mut command) = (quorate(&[]), Command::new("sh"));
+    command.args(["-c", r#"umask 000; exec "$0" "$@""#]);
+    let variables = program
+        .get_envs()
+        .filter_map(|(name, value)| Some((name, value?)));
+    command.arg(program.get_program()).envs(variables);
+    command
+}
+
+/// Asserts that a folder and all that is below it have none of these permission bits.
+fn assert_lacks(path: &Path, bits: u32) {
+    let mode = path.metadata().expect("it is there").mode();
+    assert_eq!(mode & bits, 0, "{}: {mode:o}", path.display());
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        assert_lacks(&entry.path(), bits);
+    }
+}
+
+#[test]
+fn a_lax_umask_opens_nothing_to_other_users() {
+    let mut cluster = Cluster::of(1).formatted();
+    cluster.start_as(without_umask(), 0, "--snapshot-after 32KiB");
+    let (mut client, folder) = (cluster.client(1), cluster.folder_of(0));
+    create_accounts(&mut client);
+    let mut firsts = (1..).step_by(500);
+    until("there is a chapter", || {
+        let first = firsts.next().expect("it has no end");
+        create_transfers(&mut client, &transfers(first, 500));
+        let is_chapter = |path: &PathBuf| path.to_string_lossy().contains("/chapter-");
+        files_below(&folder).iter().any(is_chapter)
+    });
+    for line in [
+        &format!("export --out lake --addresses {}", cluster.at()),
+        "cert new --domain bank.example --cluster 5 --node-count 2 --out tls",
+    ] {
+        let mut command = without_umask();
+        let (code, printed) = outcome(command.args(line.split(' ')).current_dir(cluster.folder()));
+        assert_eq!(code, Some(0), "{printed}");
+    }
+    cluster.kill(0);
+    assert_lacks(&folder, 0o007);
+    assert_lacks(&cluster.path("lake"), 0o007);
+    assert_lacks(&cluster.path("tls"), 0o022);
 }
 
 #[test]

@@ -8,6 +8,7 @@
 mod comparison;
 pub(crate) mod encrypting;
 mod last;
+pub(crate) mod store_checks;
 
 use std::cell::RefCell;
 use std::pin::{Pin, pin};
@@ -24,11 +25,14 @@ use backup::maker::{Groups, Obstacle, Report, Settings, make_moments};
 use backup::moment::Source;
 use backup::runner::Runner;
 use bytes::Bytes;
+use cold::jobs::JobError;
 use cold::key::{FileKeeper, KeyKeeper};
 use cold::kinds::Enforced;
 use cold::location::Location;
 use cold::offload::Policy;
+use cold::store::StoreError;
 use cold::store::remote::Remote;
+use cold::store_port::StorePort;
 use ledger::instruction::operation::GET_MARKS;
 use net::founding::ExpectedFounding;
 use raft::ids::{NodeId, Time};
@@ -51,6 +55,9 @@ use crate::telemetry::notices::TARGET;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The time after which requests to groups are given up.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The first and the longest pause before a failed procedure on a store is repeated.
+const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 const BARRIERS: Ask = Ask {
     group: 0,
@@ -237,6 +244,10 @@ impl RestorePoints {
         settings
     }
 
+    const fn has_keys(&self) -> bool {
+        self.cold_keys.is_some() || self.folder_keys.is_some()
+    }
+
     pub(crate) fn open_store(&self) -> io::Result<Runner<NodeStore>> {
         self.open_store_at(&self.cold.address, self.expectation.clone())
     }
@@ -281,6 +292,31 @@ impl RestorePoints {
             .name("moment-marks".to_owned())
             .spawn(serve)?;
         Ok((requests, answers))
+    }
+}
+
+/// Runs a procedure on a store that was just opened, until it ends or the node stops.
+fn on_store<T>(
+    opened: io::Result<Runner<NodeStore>>,
+    stop: &AtomicBool,
+    procedure: impl AsyncFnOnce(&StorePort) -> Result<T, JobError>,
+) -> Result<T, JobError> {
+    let unavailable = |cause: String| JobError::Store(StoreError::Unavailable(cause));
+    let mut runner = opened.map_err(|error| unavailable(error.to_string()))?;
+    let store = runner.store();
+    block_on(&mut runner, procedure(store.port()), || {
+        match stop.load(Ordering::Acquire) {
+            true => Err(unavailable("the node stops".to_owned())),
+            false => Ok(LOOK_EVERY),
+        }
+    })?
+}
+
+/// Sleeps for this time, or until the node stops.
+fn pause(stop: &AtomicBool, time: Duration) {
+    let end = SystemClock.now().plus(time.as_nanos() as u64);
+    while SystemClock.now() < end && !stop.load(Ordering::Acquire) {
+        thread::park_timeout(Duration::from_nanos(end.since(SystemClock.now())));
     }
 }
 

@@ -20,7 +20,7 @@ use backup::identity::Expectation;
 use backup::uploader::{Answer, Settings, Uploader};
 use cold::chores::Plan;
 use cold::key::{FileKeeper, KeyKeeper};
-use cold::location::Location;
+use cold::location::{Location, LocationError};
 use cold::store::remote::{OpenError, Remote};
 use shard::founding::NodeFounding;
 use shard::history::merge::merge_segments;
@@ -29,7 +29,7 @@ use shard::history::orders::{self, Event};
 
 use self::statistics::Statistics;
 use crate::config::Layout;
-use crate::config::archive::{ArchiveOptions, ColdOptions};
+use crate::config::archive::{ArchiveOptions, ColdOptions, Retention};
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::runtime::driver::wake::Wake;
@@ -220,7 +220,12 @@ impl OffloadThread {
 }
 
 fn location(options: &ColdOptions) -> Result<Location, EngineError> {
-    (options.address.parse()).map_err(|source| EngineError::ColdAddress {
+    let needs_locks = matches!(options.stay, Retention::Lock(_));
+    let location = match options.address.parse::<Location>() {
+        Ok(location) if needs_locks && !location.can_lock() => Err(LocationError::NoLocks),
+        parsed => parsed,
+    };
+    location.map_err(|source| EngineError::ColdAddress {
         address: options.address.clone(),
         source,
     })

@@ -59,6 +59,10 @@ struct Known {
     unrebuilt: BTreeMap<u64, Value>,
     /// The trouble to report while the store has objects from before the encryption.
     clear_objects: Option<Trouble>,
+    /// The same for the store in `--cold-previous`.
+    clear_previous: Option<Trouble>,
+    /// The trouble to report while the bucket lacks the object lock that the retention needs.
+    missing_locks: Option<Trouble>,
 }
 
 /// The progress of a node's wait for its final restore point.
@@ -88,6 +92,8 @@ impl BackupAge {
             lacks_restore_point: false,
             unrebuilt: BTreeMap::new(),
             clear_objects: None,
+            clear_previous: None,
+            missing_locks: None,
         })))
     }
 
@@ -171,12 +177,27 @@ impl BackupAge {
         self.known().lacks_restore_point = lacks_restore_point;
     }
 
-    pub(crate) fn clear_objects(&self) -> Option<Trouble> {
-        self.known().clear_objects.clone()
+    /// Returns the troubles about protections that the node's stores lack.
+    pub(crate) fn store_troubles(&self) -> Vec<Trouble> {
+        let known = self.known();
+        let all = [
+            &known.clear_objects,
+            &known.clear_previous,
+            &known.missing_locks,
+        ];
+        all.into_iter().flatten().cloned().collect()
     }
 
     pub(crate) fn set_clear_objects(&self, trouble: Option<Trouble>) {
         self.known().clear_objects = trouble;
+    }
+
+    pub(crate) fn set_clear_previous(&self, trouble: Option<Trouble>) {
+        self.known().clear_previous = trouble;
+    }
+
+    pub(crate) fn set_missing_locks(&self, trouble: Option<Trouble>) {
+        self.known().missing_locks = trouble;
     }
 
     /// Records why a chapter was not rebuilt. `has_looked` is false if the previous object store was

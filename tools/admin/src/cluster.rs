@@ -147,7 +147,8 @@ impl Cluster {
         self.healthy
     }
 
-    /// Returns whether the cluster is healthy apart from its object store, its backup and other regions.
+    /// Returns whether the cluster is healthy apart from its object store, its backup, missing keys and other
+    /// regions.
     #[must_use]
     pub const fn is_replicated(&self) -> bool {
         self.replicated

@@ -37,6 +37,6 @@ pub(crate) fn spares_replication(what: &str) -> bool {
         STORE_FAILS | STORE_DAMAGED | STORES_DIFFER | BACKUP_OLD
     ) || matches!(
         what,
-        HISTORY_MISSING | HISTORY_UNCONFIRMED | API_CREDENTIALS | CLEAR_DATA
+        HISTORY_MISSING | HISTORY_UNCONFIRMED | API_CREDENTIALS | CLEAR_DATA | KEYS_MISSING
     ) || concerns_other_regions(what)
 }

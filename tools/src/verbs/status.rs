@@ -53,8 +53,8 @@ pub(crate) struct Arguments {
     watch: Option<Duration>,
 
     /// Wait until the cluster is in this state and every node has caught up. `replicated` is healthy
-    /// apart from the object store, the backup and other regions. `same-map` needs --bank, and waits
-    /// until all nodes of all regions have the same map
+    /// apart from the object store, the backup, missing keys and other regions. `same-map` needs --bank,
+    /// and waits until all nodes of all regions have the same map
     #[arg(long, value_name = "STATE", value_parser = ["healthy", "replicated", "same-map"], requires_if("same-map", "bank"))]
     until: Option<String>,
 

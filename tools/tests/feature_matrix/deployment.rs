@@ -304,7 +304,14 @@ impl Deployment {
         self.nodes[at].process = None;
         let (node, store) = (&self.nodes[at], &self.store);
         let mut line = self.start_line(node, "home");
-        line += &format!(" --cold {store} --cold-retention lock:1 {more}");
+        let retention = if store.starts_with("s3:") {
+            "lock:1"
+        } else {
+            // A folder has no locks, and the node remembers those of an earlier bucket.
+            let _ = std::fs::remove_file(self.path(&node.folder).join("cold-lock-used"));
+            "expire:1"
+        };
+        line += &format!(" --cold {store} --cold-retention {retention} {more}");
         line += &format!(" {KEYS} --tls {}/node-{}", self.certificates(), node.id);
         let (http, site) = (node.http, node.site);
         line += &format!(" --http {http} --location {site} --cold-disk 1 --cold-every 500ms");

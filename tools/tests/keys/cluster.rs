@@ -24,6 +24,8 @@ fn encryption_is_turned_on_node_by_node_and_missing_or_different_keys_show() {
     until("the others notice", || {
         has(1, "keys_missing") && has(2, "keys_missing")
     });
+    (cluster.remote()).status_when(|status| status["replicated"] == true);
+    cluster.remote().ends("status", 3, &["--until replicated"]);
     bank::pay(&mut client, 0, 10);
 
     shell.text("keys new other");
@@ -70,9 +72,11 @@ fn the_store_is_encrypted_only_once_all_nodes_have_keys() {
     cluster.start(0, &with_keys);
     cluster.start(1, &with_keys);
     cluster.start(2, &cold);
-    let waits = |status: &_| trouble(status, "clear_data", "node 3 has keys too").is_some();
-    cluster.remote().status_when(waits);
-    cluster.remote().await_health();
+    let status = cluster.remote().status_when(|status| {
+        trouble(status, "clear_data", "node 3 has keys too").is_some()
+            && status["replicated"] == true
+    });
+    assert_eq!(status["healthy"], false, "{status}");
     let check = format!("keys check --keys file:k --cold file://{}", store.display());
     shell.ends(&check, 3, &["IN CLEAR"]);
 
@@ -82,4 +86,30 @@ fn the_store_is_encrypted_only_once_all_nodes_have_keys() {
     assert_eq!(count_found(&mut cluster.client(3), 1..=10), 10);
     cluster.kill_all();
     assert_eq!(leaks(&shell.base), [""; 0]);
+}
+
+#[test]
+fn a_previous_store_in_clear_is_a_failure_and_stays_unchanged() {
+    let mut cluster = Cluster::of(1).formatted();
+    let (shell, old) = (cluster.local(), cluster.path("old"));
+    shell.text("keys new k");
+    cluster.start(0, "--cold @old --cold-compression none");
+    create_accounts(&mut cluster.client(1));
+    until("a backup", || shell.succeeds("backup verify --cold @old"));
+    cluster.stop(&[0]);
+    let before = bank::files(&old);
+
+    // At the second start, the node's own record does not suggest objects in clear.
+    for _ in 0..2 {
+        cluster.start(0, "--keys file:k --cold @new --cold-previous @old");
+        let status = cluster.remote().status_when(|status| {
+            trouble(status, "clear_data", "--cold-previous has objects in clear").is_some()
+                && trouble(status, "clear_data", "which this node encrypts").is_none()
+                && status["replicated"] == true
+        });
+        assert_eq!(status["healthy"], false, "{status}");
+    }
+    assert!(bank::files(&old) == before);
+    cluster.start(0, "--keys file:k --cold @new");
+    cluster.remote().await_health();
 }

@@ -91,6 +91,19 @@ pub enum LocationError {
     /// The endpoint is not an HTTP or HTTPS URL.
     #[error("the endpoint is not an http:// or https:// address")]
     Endpoint,
+    /// Objects are to be locked, and the store is not an S3 bucket.
+    #[error(
+        "only an s3:// bucket with object lock can lock objects, so this store needs --cold-retention keep or expire:TIME"
+    )]
+    NoLocks,
+}
+
+impl Location {
+    /// Returns whether this kind of store can lock single objects.
+    #[must_use]
+    pub fn can_lock(&self) -> bool {
+        matches!(self, Self::Bucket(bucket) if bucket.service().0 == Service::S3)
+    }
 }
 
 impl FromStr for Location {

@@ -3,24 +3,23 @@
 //! - Every node with keys checks its store once, and records the result in its folder.
 //! - Objects are replaced only while all members have the same keys, because the store may have the only
 //!   copy of old transfers that a member reads.
-//! - The node reports a failure until it has finished. Two causes are only warnings: a member that still
-//!   lacks keys, so that a rolling restart can go on, and a lock, about which nothing can be done.
+//! - The node reports a failure until it has finished. A lock is only a warning, because nothing can be
+//!   done about it.
 
+use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::{io, thread};
 
 use cold::encrypting::{LeftInClear, Pass, find_clear};
 use cold::jobs::JobError;
 use cold::store::StoreError;
-use cold::store_port::StorePort;
 use net::tls::fault::Date;
 use serde_json::Value;
 use shard::metrics::kinds::{CLEAR_DATA, KEYS_DIFFER, KEYS_MISSING};
 use shard::metrics::trouble::Trouble;
 
-use super::{LOOK_EVERY, RestorePoints, block_on};
+use super::{LOOK_EVERY, PAUSE_FIRST, PAUSE_MAX, RestorePoints, on_store, pause};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 use crate::service::background::thread::ServiceThread;
@@ -33,10 +32,7 @@ const SECOND: u64 = 1_000_000_000;
 /// second, so they notice a difference only some seconds after a start.
 const AGREEMENTS_MIN: u32 = 8;
 
-/// The first and the longest pause after a failure, and the pause while only locks remain. Each attempt
-/// takes a request for every object.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The pause while only locks remain. Each attempt takes a request for every object.
 const PAUSE_LOCKED: Duration = Duration::from_secs(6 * 3_600);
 
 const CHECK_STORE: &str = "check the store and the node's rights there; the node tries again by itself, and at once after a restart";
@@ -44,8 +40,7 @@ const CHECK_STORE: &str = "check the store and the node's rights there; the node
 /// Starts the thread, unless the node has no keys or knows that its store is encrypted.
 pub(crate) fn start(node: &RestorePoints, dir: &Path) -> io::Result<Option<ServiceThread>> {
     let (node, record) = (node.clone(), StoreRecord::of(dir));
-    let has_keys = node.cold_keys.is_some() || node.folder_keys.is_some();
-    if !has_keys || record.is_encrypted(&node.cold.address) {
+    if !node.has_keys() || record.is_encrypted(&node.cold.address) {
         return Ok(None);
     }
     let body = move |stop: &AtomicBool| {
@@ -74,7 +69,7 @@ impl Encrypter<'_> {
     fn run(&mut self) {
         let mut backoff = PAUSE_FIRST;
         while !self.is_stopped() {
-            let (trouble, pause) = match self.attempt() {
+            let (trouble, time) = match self.attempt() {
                 Ok(None) => {
                     self.record.set_encrypted(&self.node.cold.address);
                     return self.node.age.set_clear_objects(None);
@@ -95,13 +90,13 @@ impl Encrypter<'_> {
             };
             self.node.age.set_clear_objects(trouble.clone());
             (self.progress, backoff) = (trouble, PAUSE_MAX.min(2 * backoff));
-            self.pause(pause);
+            pause(self.stop, time);
         }
     }
 
     /// Returns `None` if nothing is in clear. Otherwise it encrypts what it can, and returns the rest.
     fn attempt(&mut self) -> Result<Option<LeftInClear>, JobError> {
-        let Some(name) = self.on_store(find_clear)? else {
+        let Some(name) = on_store(self.node.open_store(), self.stop, find_clear)? else {
             return Ok(None);
         };
         self.record.set_clear();
@@ -111,7 +106,7 @@ impl Encrypter<'_> {
         let (policy, second) = (self.node.cold.stay.policy(), &|| {
             SystemClock.wall() / SECOND
         });
-        let left = self.on_store(async |store| {
+        let left = on_store(self.node.open_store(), self.stop, async |store| {
             let pass = Pass {
                 store,
                 policy,
@@ -134,7 +129,7 @@ impl Encrypter<'_> {
                 Ok(_) => agreements + 1,
                 Err(_) => 0,
             };
-            self.pause(LOOK_EVERY);
+            pause(self.stop, LOOK_EVERY);
         }
     }
 
@@ -152,7 +147,7 @@ impl Encrypter<'_> {
             };
             if reports(KEYS_MISSING) {
                 let text = waiting(format!("node {member} has keys too"));
-                return Err(Trouble::warning(
+                return Err(Trouble::failure(
                     CLEAR_DATA,
                     text,
                     "restart that node with the same keys",
@@ -184,30 +179,6 @@ impl Encrypter<'_> {
                     "wait, and see the other troubles if this lasts",
                 ))
             }
-        }
-    }
-
-    /// Runs a procedure on the store until it ends or the node stops.
-    fn on_store<T>(
-        &self,
-        procedure: impl AsyncFnOnce(&StorePort) -> Result<T, JobError>,
-    ) -> Result<T, JobError> {
-        let unavailable = |cause: String| JobError::Store(StoreError::Unavailable(cause));
-        let mut runner =
-            (self.node.open_store()).map_err(|error| unavailable(error.to_string()))?;
-        let store = runner.store();
-        block_on(&mut runner, procedure(store.port()), || {
-            match self.is_stopped() {
-                true => Err(unavailable("the node stops".to_owned())),
-                false => Ok(LOOK_EVERY),
-            }
-        })?
-    }
-
-    fn pause(&self, time: Duration) {
-        let end = SystemClock.now().plus(time.as_nanos() as u64);
-        while SystemClock.now() < end && !self.is_stopped() {
-            thread::park_timeout(Duration::from_nanos(end.since(SystemClock.now())));
         }
     }
 

@@ -42,7 +42,7 @@ const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try 
 const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
     To try out copies, give each of them the addresses of all copies";
 const MAKE_ROOM_ASIDE: &str = "free disk space, or make set-aside in the data folder a link to a folder on another disk; the node tries again";
-const GIVE_KEYS: &str = "restart this node with the --keys or --cold-keys of its peers";
+const GIVE_KEYS: &str = "restart this node with the --keys or --cold-keys of its peers; between the restarts of several nodes, wait for `quorate status --until replicated`";
 const SHARE_KEYS: &str = "give all nodes the same key file or key service. If their files have different keys, \
     put all of these keys into one file, and copy it to every node";
 
@@ -149,7 +149,7 @@ fn of_store<M: StateMachine>(
     Some(failure(kinds::STORE_FAILS, text, since_ns, STORE_REMEDY))
 }
 
-/// Returns the warnings about the differences between this node's encryption and its peers'.
+/// Returns the troubles about the differences between this node's encryption and its peers'.
 fn of_encryption<M>(shard: &ShardView<'_, M>) -> impl Iterator<Item = Trouble> {
     let known = &shard.cluster.encryption;
     let lacking = known.stricter_peer(DISK | OBJECTS).map(|peer| {
@@ -157,7 +157,7 @@ fn of_encryption<M>(shard: &ShardView<'_, M>) -> impl Iterator<Item = Trouble> {
         if known.withholds_uploads() && shard.archived_log.offloading.has_store() {
             text += "; it uploads nothing, so its groups refuse writes once its log is full";
         }
-        Trouble::warning(kinds::KEYS_MISSING, text, GIVE_KEYS)
+        Trouble::failure(kinds::KEYS_MISSING, text, GIVE_KEYS)
     });
     let differing = known.differing.first().map(|&peer| {
         let text = Incident::KeysDiffer { peer }.to_string();
