@@ -156,7 +156,7 @@ pub struct Options {
     /// full".
     pub log_bytes_max: ByteSize,
     /// A group takes a snapshot when its log has grown by this many bytes since the last one, which
-    /// bounds the replay after a restart. 0 disables snapshots, so the log is never truncated.
+    /// bounds the replay after a restart. With 0, the log is truncated only to erase an attachment.
     pub image_after_bytes: ByteSize,
     /// The bytes of log that one core keeps for lagging replicas. Above this amount, entries that
     /// snapshots cover are truncated. The value is capped at half of `log_max`.

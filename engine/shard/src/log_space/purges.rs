@@ -51,10 +51,11 @@ impl Purges {
             secrets.groups += 1;
             secrets.discards = secrets.discards.wrapping_add(discards);
         }
-        // Without snapshots the log is never truncated.
-        if self.is_due(secrets, now) && context.setup.retention.snapshot_bytes > 0 {
+        if self.is_due(secrets, now) {
             context.io.wal.begin_purge();
         }
+        // Without regular snapshots, nothing else would ask for a truncation.
+        context.turn.look_at_log |= context.io.wal.is_purging();
         let is_late = self
             .began_at
             .is_some_and(|began| now.since(began) >= PATIENCE_NS);

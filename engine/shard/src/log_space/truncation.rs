@@ -34,7 +34,7 @@ impl LogSpace {
             let segments = context.io.wal.segments().0;
             self.seen_segments = segments;
             let is_purged = context.io.wal.purge_needs_release();
-            if segments <= keep && !is_purged || context.setup.retention.snapshot_bytes == 0 {
+            if !is_purged && (segments <= keep || context.setup.retention.snapshot_bytes == 0) {
                 return;
             }
             let is_urgent =
