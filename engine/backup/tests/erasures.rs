@@ -9,6 +9,7 @@ use ledger::instruction::operation as op;
 use ledger::pieces::{Events, Subject};
 use raft::state_machine::StateMachine;
 use shard::group::entry::EntryKind;
+use shard::sessions::Sessions;
 use shard::snapshot::restoring::restore_one;
 use wal::archive::memory::MemoryStore;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
@@ -68,6 +69,29 @@ impl Cluster {
             0,
         );
     }
+
+    /// Stores the erasures that the ledger has recorded, and returns them.
+    fn store_erasures(&mut self) -> Vec<Erasure> {
+        let all = recorded(self.machine.inner());
+        (self
+            .fixture
+            .run(async |store| erasures::put(store, 0, &all).await))
+        .unwrap();
+        all
+    }
+
+    fn restored_to(&mut self, time: u64) -> Sessions<Ledger> {
+        let (route, disk) = (self.fixture.route(Some(time)).unwrap(), MemoryStore::new(0));
+        let (restored, mut machine) = (self.restore(&route, &disk).unwrap(), empty(0));
+        restore_one(
+            &mut disk.archive(),
+            &restored.manifest,
+            &mut machine,
+            &mut |_| {},
+        )
+        .unwrap();
+        machine
+    }
 }
 
 #[test]
@@ -91,24 +115,9 @@ fn a_restore_keeps_an_attachment_unless_it_was_erased_later() {
         cluster.attach(1, b"Emil");
         cluster.state();
         let after = cluster.second();
-        let all = recorded(cluster.machine.inner());
-        (cluster
-            .fixture
-            .run(async |store| erasures::put(store, 0, &all).await))
-        .unwrap();
+        let all = cluster.store_erasures();
         for (time, expected) in [(before, ["", "Max"]), (after, ["Emil", "Moritz"])] {
-            let (route, disk) = (
-                cluster.fixture.route(Some(time)).unwrap(),
-                MemoryStore::new(0),
-            );
-            let (restored, mut machine) = (cluster.restore(&route, &disk).unwrap(), empty(0));
-            restore_one(
-                &mut disk.archive(),
-                &restored.manifest,
-                &mut machine,
-                &mut |_| {},
-            )
-            .unwrap();
+            let machine = cluster.restored_to(time);
             let ledger = machine.inner();
             assert_eq!(
                 [1, 2].map(|id| attachment(ledger, id)),
@@ -120,5 +129,28 @@ fn a_restore_keeps_an_attachment_unless_it_was_erased_later() {
                 assert_eq!(streamed(ledger)[4..], [AttachmentChange::Erased]);
             }
         }
+    }
+}
+
+#[test]
+fn an_erasure_covers_every_earlier_version_of_the_attachment() {
+    let mut cluster = Cluster::after(1);
+    cluster.level = 7;
+    let versions = ["first", "second", "third"];
+    let times = versions.map(|text| {
+        cluster.attach(1, text.as_bytes());
+        cluster.attach(2, text.as_bytes());
+        cluster.second()
+    });
+    cluster.attach(1, b"");
+    cluster.attach(1, b"fourth");
+    cluster.second();
+    cluster.store_erasures();
+    for (time, text) in times.into_iter().zip(versions) {
+        let machine = cluster.restored_to(time);
+        assert_eq!(
+            [1, 2].map(|id| attachment(machine.inner(), id)),
+            ["", text].map(str::as_bytes)
+        );
     }
 }
