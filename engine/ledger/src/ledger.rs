@@ -15,6 +15,7 @@
 
 mod barriers;
 mod callers;
+mod encryption;
 mod lost_rows;
 mod memory_share;
 mod old_history;
@@ -62,6 +63,7 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::credit_limit::CreditLimit;
+use crate::records::encryption::Form;
 use crate::records::erasure::{Erasure, REPEAT_ERASURES};
 use crate::records::limits::{AHEAD_MAX, COMMAND_TIME_MAX, Limits, LimitsError};
 use crate::records::mark::Marks;
@@ -403,6 +405,12 @@ impl Ledger {
                 if !self.books.features.directory => {}
             Ok(Request::Write(Write::PutAttachments(_))) if !self.books.features.details => {}
             Ok(Request::Write(request)) if self.has_moved(&request) => {}
+            Ok(Request::Write(request))
+                if let Some(clear) = self.converted(&request, command.payload, Form::Clear) =>
+            {
+                let payload = &clear;
+                self.apply_by(caller, Command { payload, ..command }, reply);
+            }
             Ok(Request::Write(request)) => {
                 match caller {
                     _ if !self.must_name(command.operation) => {}
@@ -722,6 +730,17 @@ impl StateMachine for Ledger {
 
     fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
         crate::seen::confine(sender, self.lane(), operation, payload).map(|body| (operation, body))
+    }
+
+    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        let (_, operation, body) = caller::split(operation, payload);
+        let Ok(Request::Write(request)) = Request::parse(operation, body) else {
+            return None;
+        };
+        let mut encrypted = self.converted(&request, body, Form::Encrypted)?;
+        // The caller's name follows the body.
+        encrypted.extend_from_slice(&payload[body.len()..]);
+        Some(encrypted)
     }
 
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {

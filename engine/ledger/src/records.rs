@@ -10,6 +10,7 @@ pub mod customers;
 pub mod detail_lookup;
 pub mod details;
 pub mod directory;
+pub(crate) mod encryption;
 pub mod erasure;
 pub mod filter;
 pub mod limits;

@@ -494,6 +494,22 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.with_origin(origins::of_ledger_client(sender.name), operation, payload)
     }
 
+    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        let Some((once, batches, _)) = self.named_once(operation, payload) else {
+            return self.inner.encrypt(operation, payload);
+        };
+        // The batches lie one after the other at the start of the payload.
+        let (mut copy, mut start) = (None, 0);
+        for batch in Batches::parse(batches, once.event_bytes).ok()?.iter() {
+            if let Some(encrypted) = self.inner.encrypt(once.inner, batch) {
+                let copy = copy.get_or_insert_with(|| payload.to_vec());
+                copy[start..][..batch.len()].copy_from_slice(&encrypted);
+            }
+            start += batch.len();
+        }
+        copy
+    }
+
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
         self.inner.is_early(sender, operation, payload)
     }

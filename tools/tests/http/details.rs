@@ -1,11 +1,14 @@
 //! Tests names, details, transactions and statements, over HTTP and with the commands.
 
+use engine::GroupId;
+use ledger::instruction::operation::PUT_ATTACHMENTS;
+use ledger::pieces::Events;
 use serde_json::{Value, json};
 
 use super::client::{Http, JSON, column};
 use super::{alone, flagged};
 use crate::cluster::Cluster;
-use crate::processes::until;
+use crate::processes::{files_below, until};
 use crate::rules::border::has_bytes;
 
 /// Starts a node with euros in the ledger 1 and yen in the ledger 2. The shop has 100 euros, and may not overdraw.
@@ -318,21 +321,70 @@ fn the_attachment_of_an_account_is_replaced_and_erased() {
 }
 
 #[test]
-fn an_erased_attachment_leaves_the_disks_of_an_idle_cluster() {
-    let cluster = Cluster::of(3).groups(2).with_http().started();
+fn the_key_of_an_erased_attachment_leaves_the_disks_of_an_idle_cluster() {
+    let mut cluster = Cluster::of(3).groups(2).with_http().formatted();
+    for (node, flags) in ["", "", "--snapshot-after 0"].into_iter().enumerate() {
+        cluster.start(node, flags);
+    }
     cluster.remote().await_health();
-    let (mut http, text) = (Http::of(&cluster, 0), "Erika Mustermann");
-    let account = json!([{ "id": 1, "ledger": 1, "code": 1, "description": text }]);
-    assert_eq!(http.write("/v1/accounts", &account), ["created"]);
-    let value = text.as_bytes().try_into().expect("it has 16 bytes");
-    let has_text = |node: usize| has_bytes(&cluster.path(&format!("node-{node}")), &[value]);
-    until("all logs have the text", || (1..=3).all(has_text));
-    assert_eq!(
-        http.request("DELETE /v1/accounts/1/attachment", JSON, "").0,
-        200
-    );
-    until("no disk has the text", || !(1..=3).any(has_text));
+    cluster.remote().text("account create 1 --ledger 1");
+    let (secret, mut events) = (*b"a secret of 16 B", Events::default());
+    events.replacement(1, 1, b"Erika Mustermann", secret, 0);
+    let mut client = cluster.client(1);
+    (client.request(GroupId(1), PUT_ATTACHMENTS, events.bytes)).expect("it is answered");
+    // The key lies beside the secret in the entry, and a snapshot has only the key.
+    let key_in = |log: Vec<u8>| {
+        let at = memchr::memmem::find(&log, &secret)?;
+        log[at + 24..].first_chunk::<16>().copied()
+    };
+    let mut key = None;
+    until("the first log has the key", || {
+        let files = files_below(&cluster.folder_of(0));
+        key = (files.iter()).find_map(|file| key_in(std::fs::read(file).ok()?));
+        key.is_some()
+    });
+    let traces = [secret, key.expect("it was found")];
+    let has_traces = |node: usize| has_bytes(&cluster.folder_of(node), &traces);
+    until("all logs have the key", || (0..3).all(has_traces));
+    let erased = Http::of(&cluster, 0).request("DELETE /v1/accounts/1/attachment", JSON, "");
+    assert_eq!(erased.0, 200);
+    until("no disk has the key", || !(0..3).any(has_traces));
     cluster.remote().await_health();
+}
+
+#[test]
+fn no_log_has_an_attachment_in_clear() {
+    let texts = ["Erika Mustermann", "Erika Musterfrau"];
+    // One group creates an account in a session's request, and two do so in a transaction.
+    for groups in [1, 2] {
+        let flags = "--cold @store --cold-compression none --cold-every 50ms";
+        let plan = Cluster::of(1).groups(groups).flags(flags);
+        let cluster = plan.with_http().started();
+        cluster.remote().await_health();
+        let mut http = Http::of(&cluster, 0);
+        let accounts =
+            [1, 2].map(|id| json!([{ "id": id, "ledger": 1, "code": 1, "description": texts[0] }]));
+        for account in &accounts {
+            assert_eq!(http.write("/v1/accounts", account), ["created"]);
+            assert_eq!(http.write("/v1/accounts", account), ["exists"]);
+        }
+        let body = json!({ "description": texts[1] }).to_string();
+        let replaced = http.request("PUT /v1/accounts/2/attachment", JSON, &body);
+        assert_eq!(replaced.0, 200);
+        let is_exported = |text: &&str| {
+            let files = files_below(&cluster.path("lake").join("account_details"));
+            let mut rows = files.iter().flat_map(|file| crate::export::rows_in(file));
+            rows.any(|row| format!("{row:?}").contains(text))
+        };
+        until("a replay of the backup gives both texts", || {
+            cluster.local().succeeds("export --store @store --out lake")
+                && cluster.path("lake").join("account_details").exists()
+                && texts.iter().all(is_exported)
+        });
+        let values = texts.map(|text| text.as_bytes().try_into().expect("it has 16 bytes"));
+        assert!(!has_bytes(&cluster.path("store"), &values));
+        assert!(!has_bytes(&cluster.folder_of(0), &values));
+    }
 }
 
 #[test]
@@ -455,7 +507,7 @@ fn a_file_with_details_reaches_the_api_the_statement_and_the_export() {
         ("account_details", "shop-yen"),
         ("ledgers", "JPY"),
     ] {
-        let files = crate::processes::files_below(&cluster.path("lake").join(table));
+        let files = files_below(&cluster.path("lake").join(table));
         assert!(
             files
                 .iter()

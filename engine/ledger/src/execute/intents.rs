@@ -22,6 +22,7 @@ use crate::execute::escrow::Escrow;
 use crate::execute::transactions::{Transacting, differ};
 use crate::memory::account_state::AccountState;
 use crate::records::account::Account;
+use crate::records::encryption::Form;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::pieces;
 use crate::records::row::{Ending, Record};
@@ -258,7 +259,8 @@ impl Transacting<'_> {
             let events: Vec<Account> = as_accounts(own).collect();
             let mut creation = AccountCreation::new(self.books, digest, &events);
             let failure = batch::rehearse(&mut creation, &events, self.at, imports, |_, _| {});
-            return (own.to_vec(), failure);
+            // A snapshot has the events of an open intent.
+            return (self.books.accounts_in(Form::Encrypted, own), failure);
         }
         let misfit = own.iter().enumerate().find_map(|(index, event)| {
             let (status, timestamp) = (misfit(number, context, event)?.number(), self.at.first);
@@ -389,7 +391,7 @@ impl Transacting<'_> {
 
     fn post(&mut self, head: &IntentHead, events: &[Transfer], counted: &[(Facts, Counted)]) {
         if head.context.has(Context::ACCOUNTS) {
-            let mut first = 0;
+            let (events, mut first) = (&self.books.accounts_in(Form::Clear, events), 0);
             for (index, event) in as_accounts(events)
                 .enumerate()
                 .filter(|(index, _)| !pieces::is_piece(&events[*index]))
@@ -539,6 +541,15 @@ impl Record {
 }
 
 impl Books {
+    /// Returns the events of a chain of accounts with their attachments in this form, if the level encrypts them.
+    fn accounts_in(&self, form: Form, events: &[Transfer]) -> Vec<Transfer> {
+        let mut events = events.to_vec();
+        if self.features.encrypted_attachments {
+            form.convert(&mut events);
+        }
+        events
+    }
+
     /// Returns the index of the first event that is no piece of details, or 0 if there is none.
     fn first_event(&self, events: &[Transfer]) -> usize {
         events

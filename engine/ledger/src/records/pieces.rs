@@ -105,9 +105,14 @@ impl Content {
         let mut piece = Transfer::new(owner.id.get(), owner.ledger.get(), self.length.into());
         piece.flags = owner.flags & imported_flag | TransferFlags::LINKED.0;
         piece.timestamp.set(TAG << 32);
+        self.copy_to(&mut piece);
+        piece
+    }
+
+    #[inline]
+    fn copy_to(&self, piece: &mut Transfer) {
         piece.as_mut_bytes()[16..112].copy_from_slice(&self.bytes[..96]);
         piece.as_mut_bytes()[120..124].copy_from_slice(&self.bytes[96..]);
-        piece
     }
 
     /// Returns the terms and the attachment that these contents hold together.
@@ -151,6 +156,17 @@ pub fn terms_of(piece: &Transfer) -> Option<&Terms> {
 /// Returns the terms and the attachment that these pieces hold.
 pub(crate) fn decode(pieces: &[Transfer]) -> (Terms, Vec<u8>) {
     Content::join(pieces.iter().map(Content::of))
+}
+
+/// Replaces the attachment in these pieces by other bytes of the same length.
+pub(crate) fn overwrite(pieces: &mut [Transfer], mut attachment: &[u8]) {
+    for piece in pieces {
+        let mut content = Content::of(piece);
+        let part;
+        (part, attachment) = attachment.split_at(PIECE_BYTES.min(content.length.into()));
+        content.bytes[..part.len()].copy_from_slice(part);
+        content.copy_to(piece);
+    }
 }
 
 /// Returns whether these are valid pieces of `owner`.

@@ -10,6 +10,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::memory::freezing::Freeze;
 use crate::memory::id_index::IdHasher;
+use crate::records::encryption::{Key, apply_keystream, derive, key_for};
 use crate::records::erasure::Erasure;
 use crate::records::value_dates::{Spread, Stretches};
 use crate::tables::by_account::{ByAccount, OfAccount};
@@ -24,7 +25,7 @@ const ERASURES_EXPECTED: usize = 1 << 16;
 #[repr(C)]
 pub(crate) struct AccountEntry {
     pub(crate) account: U128,
-    pub(crate) key: [u8; 16],
+    pub(crate) key: Key,
     /// The row of the attachment's first piece plus 1, or 0 if there is no attachment.
     pub(crate) position: U64,
     /// A keyed hash of the attachment. It lets a write compare a new attachment with this one without reading old rows.
@@ -42,21 +43,10 @@ impl OfAccount for AccountEntry {
     }
 }
 
-/// Fills `out` with the BLAKE3 hash of the inputs, which is independent for each purpose.
-fn derive(purpose: &str, inputs: &[&[u8]], out: &mut [u8]) {
-    let mut hasher = blake3::Hasher::new_derive_key(purpose);
-    inputs.iter().for_each(|input| _ = hasher.update(input));
-    hasher.finalize_xof().fill(out);
-}
-
 impl AccountEntry {
-    /// Chooses the key for a new attachment. It depends on the attachment, so no key encrypts two texts.
+    /// Chooses the key for a new attachment.
     pub(crate) fn rekey(&mut self, secret: &[u8; 16], attachment: &[u8]) {
-        derive(
-            "quorate attachment key",
-            &[secret, self.account.as_bytes(), attachment],
-            &mut self.key,
-        );
+        self.key = key_for(self.account.get(), secret, attachment);
         self.fingerprint = self.fingerprint_of(attachment);
     }
 
@@ -72,12 +62,7 @@ impl AccountEntry {
 
     /// Encrypts or decrypts the attachment.
     pub(crate) fn apply_keystream(&self, bytes: &mut [u8]) {
-        let mut stream = vec![0; bytes.len()];
-        derive("quorate attachment keystream", &[&self.key], &mut stream);
-        bytes
-            .iter_mut()
-            .zip(stream)
-            .for_each(|(byte, key)| *byte ^= key);
+        apply_keystream(&self.key, bytes);
     }
 }
 

@@ -115,6 +115,8 @@ pub struct Features {
     pub draining_splits: bool,
     /// A group records the replacements and erasures of attachments, for the stream of changes and for the backup.
     pub erasures: bool,
+    /// Log entries and intents have the attachments of accounts in encrypted form.
+    pub encrypted_attachments: bool,
 }
 
 impl Features {
@@ -150,6 +152,7 @@ impl Features {
             loss_records: level >= DIGESTS_LEVEL,
             draining_splits: level >= DIGESTS_LEVEL,
             erasures: level >= DIGESTS_LEVEL,
+            encrypted_attachments: level >= DIGESTS_LEVEL,
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::machine::residency::Residency;
 use crate::machine::sender::Sender;
 
 /// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
-/// the client sent.
+/// the client sent, unless [`StateMachine::encrypt`] has replaced them.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
     /// The entry's index in the group's log.
@@ -173,6 +173,13 @@ pub trait StateMachine {
     /// certificates. An auditor's write is refused unless this method replaces it.
     fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
         let _ = (sender, operation, payload);
+        None
+    }
+
+    /// Returns the payload that the log stores for an admitted write, if a part of it must be encrypted. It has the
+    /// same length, and applying it must do the same as applying the original.
+    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        let _ = (operation, payload);
         None
     }
 

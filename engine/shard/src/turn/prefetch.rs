@@ -136,7 +136,8 @@ pub(crate) fn advance<M: StateMachine>(
                 if entries.into_iter().all(|(operation, body)| {
                     propose_own(replica, slot, operation, body, turn, now, time)
                 }) {
-                    replica.waiting.push_back(receive::packed(parked.request));
+                    let request = receive::for_log(&replica.machine, parked.request);
+                    replica.waiting.push_back(request);
                     decide::propose(replica, slot, turn, now, time);
                     continue;
                 }

@@ -171,7 +171,7 @@ fn queue<M: StateMachine>(
         return Err(Status::Busy);
     }
     if let Some(request) = prefetch::begin(replica, request, is_full)? {
-        let request = packed(request);
+        let request = for_log(&replica.machine, request);
         waiting.requests += 1;
         waiting.bytes += request.payload.len();
         replica.waiting.push_back(request);
@@ -202,8 +202,12 @@ fn admit<M: StateMachine>(
     admitted
 }
 
-/// Packs the request's payload if that makes it sufficiently smaller.
-pub(crate) fn packed(mut request: Request) -> Request {
+/// Lets the state machine encrypt the request's payload, and packs it if that makes it sufficiently smaller.
+pub(crate) fn for_log(machine: &impl StateMachine, mut request: Request) -> Request {
+    if let Some(encrypted) = machine.encrypt(request.head.operation, &request.payload) {
+        request.payload_crc = crc32fast::hash(&encrypted);
+        request.payload = encrypted.into();
+    }
     if let Some(packed) = packing::pack(&request.payload, request.payload_crc) {
         request.payload_crc = crc32fast::hash(&packed);
         request.payload = packed;

@@ -124,6 +124,10 @@ impl StateMachine for Watched {
         self.machine.kept()?.confine(sender, operation, payload)
     }
 
+    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        self.machine.kept()?.encrypt(operation, payload)
+    }
+
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
         self.machine
             .kept()
