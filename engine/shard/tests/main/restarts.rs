@@ -187,11 +187,28 @@ fn a_log_that_reaches_back_rebuilds_a_chapter_that_nobody_has() {
 }
 
 #[test]
-fn an_accepted_loss_sets_the_damaged_state_aside() {
+fn an_accepted_loss_gives_up_no_chapter_that_a_peer_has() {
+    let mut world = stopped(3);
+    world.accepts = Accepted::Everything;
+    for node in 1..=3 {
+        flip(&world, node, chapter_name(0, node.into()));
+        world.start(node);
+    }
+    goes_on(&mut world);
+    assert!((world.stores.iter()).all(|store| store.names_set_aside().is_empty()));
+}
+
+#[test]
+fn an_accepted_loss_sets_a_damaged_state_aside_only_without_its_snapshot() {
     let mut world = stopped(1);
-    let names = world.stores[0].names();
     flip(&world, 1, chapter_name(0, 1));
     world.accepts = Accepted::Everything;
+    world.start(1);
+    world.run_for(10 * SECOND);
+    assert!(world.stores[0].names_set_aside().is_empty());
+    world.kill(1, Crash::Everything);
+    assert!(world.stores[0].lose(world.files(1, FileKind::Snapshot)[0]));
+    let names = world.stores[0].names();
     world.start(1);
     assert_eq!(world.stores[0].names_set_aside(), names);
     world.elect();

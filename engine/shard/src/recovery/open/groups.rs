@@ -4,7 +4,8 @@
 //! A snapshot with a damaged chapter cannot be loaded, although the log continues from it. The
 //! group then rebuilds its state from an older snapshot, if the log reaches back that far.
 //! Otherwise the replica keeps its log and its vote, and applies nothing until the chapter has been
-//! fetched from a peer.
+//! fetched from a peer. An accepted loss changes none of this, because a starting node cannot know
+//! whether another node or a store has the chapter.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::recovery::losses::Losses;
 use crate::recovery::open::later_groups;
 use crate::recovery::recover::{self, Overtaken, Recovering, Recovery};
-use crate::setup::{Accepted, Accepting, Setup};
+use crate::setup::{Accepting, Setup};
 use crate::snapshot::restoring;
 
 /// The open log and the replicas that were restored from it and from the archive.
@@ -96,7 +97,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
     let machine = &mut |group| assigned(machine(group), group, setup);
     let (mut faults, mut replicas, mut gap_repairs) = (vec![], vec![], GapRepairs::default());
     let found = snapshots(setup, archive, machine, &mut faults, has_read)?;
-    let (mut recovery, mut adoption, mut states) = begin(found, accepted, machine);
+    let (mut recovery, mut adoption, mut states) = begin(found, machine);
     let mut replay = Replay {
         recovery: &mut recovery,
         setup,
@@ -137,7 +138,8 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         let mut replica = finish(setup, slot, group, recovering, wal, repairs, now)?;
         (replica.is_void, replica.files) = (files.lacks_chapters(), files);
         adoption.record(&mut replica);
-        if accepted.covers(group) && faults.iter().any(|fault| fault.name.group == group.0) {
+        let has_fault = faults.iter().any(|fault| fault.name.group == group.0);
+        if accepted.covers(group) && has_fault && !replica.is_void {
             set_aside_strays(&mut replica.files, archive)?;
         }
         replicas.push(replica);
@@ -236,13 +238,11 @@ struct Incomplete<M> {
 /// Chooses the state on top of which each group's log is read.
 fn begin<M: StateMachine>(
     found: BTreeMap<GroupId, restoring::Restored<M>>,
-    accepted: &Accepted,
     machine: &mut impl FnMut(GroupId) -> M,
 ) -> (Recovery<M>, Adoption, BTreeMap<GroupId, State<M>>) {
     let (mut machines, mut states) = (Vec::new(), BTreeMap::new());
     for (group, mut one) in found {
-        let is_given_up = accepted.covers(group) || is_planted(Mutant::StartRemovesSnapshot);
-        let manifest = one.incomplete.filter(|_| !is_given_up);
+        let manifest = (one.incomplete).filter(|_| !is_planted(Mutant::StartRemovesSnapshot));
         let incomplete = manifest.map(|manifest| Incomplete {
             manifest,
             older: std::mem::replace(&mut one.machine, machine(group)),
