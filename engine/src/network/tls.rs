@@ -90,8 +90,8 @@ struct Watched {
 
 impl Tls {
     /// Reads `cert.pem`, `key.pem`, `nodes.pem` and `clients.pem` from this folder, and
-    /// `revoked.txt` if it exists. Only nodes need `clients.pem`. In place of a missing file, it
-    /// reads `tls.crt`, `tls.key` or `ca.crt`, which are the names in a Kubernetes TLS secret.
+    /// `revoked.txt` if it exists. Only nodes need `clients.pem`. In place of the first three, it
+    /// also reads `tls.crt`, `tls.key` or `ca.crt`, which are the names in a Kubernetes TLS secret.
     ///
     /// # Errors
     /// Returns a `TlsError` if the files cannot be read or used.

@@ -78,8 +78,8 @@ impl fmt::Display for Fault {
                 write!(f, "the certificate of {holder} is for cluster {cluster}, not for this cluster")
             }
             Fault::UnknownAuthority(holder) => {
-                let file = file_of(holder);
-                write!(f, "the certificate of {holder} is not signed by an authority in {file} (or ca.crt) of this end")
+                let (file, other) = (file_of(holder), if holder.listens() { " (or ca.crt)" } else { "" });
+                write!(f, "the certificate of {holder} is not signed by an authority in {file}{other} of this end")
             }
             Fault::Revoked(holder) => write!(
                 f,

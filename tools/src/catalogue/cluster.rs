@@ -58,7 +58,8 @@ entries! {
             holder in one URI, such as spiffe://DOMAIN/quorate/CLUSTER/node/ID. For other holders the URI ends with client, \
             auditor or operator and a name. The certificate must match its key, be signed by the authority for its role, and \
             name the node that uses it. Only the owner and the group of key.pem may have permission to read it. The names \
-            tls.crt, tls.key and ca.crt of a Kubernetes secret are accepted in place of missing files." }
+            tls.crt, tls.key and ca.crt of a Kubernetes secret are accepted in place of the first three files. A node also \
+            needs clients.pem, with another authority, so that nobody who may request a client's certificate can become a node." }
     CERTIFICATE_REFUSED { code: "E4011", title: "the connection cannot be secured", exit: Failed,
         fix: ["quorate cert list DIR  shows whether a certificate has expired",
             "the node's log names the reason why it refused a certificate"],

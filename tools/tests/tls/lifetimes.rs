@@ -49,11 +49,14 @@ fn secret(dir: &Path, holder: &str, issuer: &Root, seconds: u64, trusted: &[&Roo
     let certificate = params.signed_by(&key, issuer).expect("a certificate");
     let version = format!("..{now}");
     fs::create_dir_all(dir.join(&version)).expect("a new folder");
-    for (name, text) in [
+    let roots = String::from_iter(trusted.iter().map(|root| root.pem()));
+    let of_node = (holder.starts_with("node/")).then(|| ("clients.pem", roots.clone()));
+    let files = [
         ("tls.crt", certificate.pem()),
         ("tls.key", key.serialize_pem()),
-        ("ca.crt", trusted.iter().map(|root| root.pem()).collect()),
-    ] {
+        ("ca.crt", roots),
+    ];
+    for (name, text) in files.into_iter().chain(of_node) {
         let path = dir.join(&version).join(name);
         fs::write(&path, text).expect("room");
         fs::set_permissions(path, fs::Permissions::from_mode(0o440)).expect("it is ours");
@@ -94,6 +97,7 @@ fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, line: &str) 
     let local = base.join("tls/local");
     secret(&local, "node/1", issuer, 3_600, &[issuer]);
     let ended = root_until("ended", 2000).pem();
+    fs::remove_file(local.join("clients.pem")).expect("it is ours");
     fs::write(local.join("clients.pem"), ended).expect("room");
     Shell::new(base).json(&format!("{line} --tls tls/local"));
 }
@@ -190,6 +194,15 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
         refused.ends_with("tls.key is not the key of the first certificate in tls.crt"),
         "{refused}"
     );
+}
+
+#[test]
+fn the_authority_of_a_secret_is_not_taken_for_that_of_the_clients() {
+    let (dir, only) = (tempfile::tempdir().expect("a folder"), root("only"));
+    secret(dir.path(), "node/1", &only, 3_600, &[&only]);
+    fs::remove_file(dir.path().join("clients.pem")).expect("it is ours");
+    let refused = Tls::open(dir.path()).expect_err("one authority would sign all roles");
+    assert!(refused.to_string().contains("clients.pem"), "{refused}");
 }
 
 #[test]

@@ -27,7 +27,9 @@ const OTHERS: u32 = 0o037;
 const REVOKED: &str = "revoked.txt";
 /// The names of the certificate, the key, the nodes' authorities and the clients' authorities.
 const USUAL: [&str; 4] = ["cert.pem", "key.pem", "nodes.pem", "clients.pem"];
-const OF_SECRET: [&str; 4] = ["tls.crt", "tls.key", "ca.crt", "ca.crt"];
+/// The names of the first three in a secret. If `ca.crt` stood for both authorities, whoever may request a client's
+/// certificate could request a node's.
+const OF_SECRET: [&str; 3] = ["tls.crt", "tls.key", "ca.crt"];
 
 /// A folder of certificates, and the names that its files have.
 #[derive(Clone, Debug)]
@@ -76,13 +78,7 @@ impl Folder {
         {
             return Err(TlsError::OpenKey { path, mode });
         }
-        // A client does not use `ca.crt` as the clients' authority. That file holds the authority of
-        // the nodes, which need not have signed the client's own certificate.
-        let listens = || first_certificate(&certificate).is_ok_and(|own| own.name.holder.listens());
-        let clients = match clients == USUAL[3] || listens() {
-            true => self.read_if_there(clients, AUTHORITIES_BYTES_MAX)?,
-            false => None,
-        };
+        let clients = self.read_if_there(clients, AUTHORITIES_BYTES_MAX)?;
         Ok(Files {
             certificate,
             key,
