@@ -29,7 +29,10 @@ use net::founding::ExpectedFounding;
 use raft::caller::Caller;
 use raft::ids::NodeId;
 
+use crate::client::Client;
+use crate::client::discovery::Discovery;
 use crate::config::Layout;
+use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};
@@ -70,9 +73,13 @@ pub(crate) fn start(
                 }
             },
         )?);
+        let identity = u128::from(SystemClock.wall()) << 64 | u128::from(node.0);
+        let discovery = Discovery::known(layout.clone(), None).expecting(founding.clone());
+        let client = Client::discovered(discovery, identity);
+        let client = tls.iter().cloned().fold(client, Client::with_tls);
         // A new map of regions must not remove the cluster that decides an open payment, so the map's
         // file is read directly after each count of the open payments.
-        let mut file = MapFile::new(region, layout, node);
+        let mut file = MapFile::new(region, layout, node, client);
         threads.push(ServiceThread::start(
             "region-map",
             Duration::ZERO,

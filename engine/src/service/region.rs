@@ -4,6 +4,7 @@
 //! remote         a gateway's view of the remote regions: their ledgers and addresses
 //! bank           the view of all regions that a node offers to its operators
 //! map_file       takes a changed file as the new map, unless that would do harm
+//! local_ledgers  searches the cluster for accounts in the ledgers that a new map gives away
 //! survey         queries all regions for their reports, and finds troubles and the fastest routes
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        blocking connections to peering ports, for the survey and for votes
@@ -13,6 +14,7 @@
 
 pub mod bank;
 pub(crate) mod foreign;
+pub(crate) mod local_ledgers;
 pub(crate) mod map_file;
 pub mod peering_port;
 pub mod reconcile;

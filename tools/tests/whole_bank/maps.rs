@@ -165,3 +165,26 @@ fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differ
     });
     assert_eq!(trouble(&bank, DE, "map_not_taken"), None);
 }
+
+#[test]
+fn a_node_refuses_a_map_that_gives_away_a_ledger_with_local_accounts() {
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
+    let map = bank.map();
+    bank.write("de.toml", &map);
+    bank.start(DE, "de.toml");
+    // The account in ledger 77 is not on the first page of the search.
+    let account = |id| Account::new(id, if id == 1_003_000 { 77 } else { 5 }, 1);
+    let accounts = Vec::from_iter((1_000_000..=1_003_000).map(account));
+    bank.client(DE).create_accounts(&accounts);
+    let peering = crate::ports::free_address(1);
+    let with_newcomer = |ledgers: &str| {
+        let entry = "[[region]]\nname = 'jp'\ncluster = 81";
+        format!("{map}\n{entry}\npeering = ['{peering}']\nledgers = ['{ledgers}']\n")
+    };
+    bank.write("de.toml", &with_newcomer("70..79"));
+    until("the map is refused", || {
+        trouble(&bank, DE, "map_not_taken").is_some_and(|text| text.contains("ledger 77"))
+    });
+    bank.write("de.toml", &with_newcomer("80..89"));
+    bank[DE].log(0).says("is in force, with 3 clusters");
+}

@@ -14,7 +14,9 @@ use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 
+use crate::client::Client;
 use crate::config::Layout;
+use crate::service::region::local_ledgers::LocalLedgers;
 use crate::service::region::{Region, Source};
 use crate::telemetry::notices::TARGET;
 
@@ -25,6 +27,7 @@ type Refusal = (String, String);
 pub(crate) struct MapFile {
     region: Region,
     cluster: u64,
+    local_ledgers: LocalLedgers,
     /// This node's peering address in the map of regions, with its index among the region's addresses.
     /// The field is `None` if a listening address was configured.
     own_port: Option<(usize, Peering)>,
@@ -33,7 +36,8 @@ pub(crate) struct MapFile {
 }
 
 impl MapFile {
-    pub(crate) fn new(region: &Region, layout: &Layout, node: NodeId) -> Self {
+    /// Creates the watcher, which reads the accounts of its own cluster with `client`.
+    pub(crate) fn new(region: &Region, layout: &Layout, node: NodeId, client: Client) -> Self {
         let region = region.refreshed();
         let own = region.map().of_cluster(layout.cluster as u32);
         let position = layout.nodes.iter().position(|known| known.id == node.0);
@@ -43,6 +47,7 @@ impl MapFile {
         Self {
             own_port: own_port.filter(|_| region.listen.is_none()),
             cluster: layout.cluster,
+            local_ledgers: LocalLedgers::new(client),
             last: None,
             region,
         }
@@ -62,7 +67,7 @@ impl MapFile {
 
     fn take(&mut self, read: &Result<Vec<u8>, String>) -> bool {
         let path = self.region.path.display().to_string();
-        let new = match self.check(read) {
+        let new = match self.check(read).and_then(|new| self.check_ledgers(new)) {
             Ok(new) => new,
             Err((cause, what_to_do)) => {
                 let trouble = Trouble::warning(
@@ -83,6 +88,25 @@ impl MapFile {
         self.region.refresh();
         self.region.report(Source::MapFile, &[]);
         true
+    }
+
+    fn check_ledgers(&mut self, new: Regions) -> Result<Regions, Refusal> {
+        match self.local_ledgers.taken_by(self.region.map(), &new) {
+            Ok(None) => Ok(new),
+            Ok(Some(ledger)) => Err((
+                format!(
+                    "it gives ledger {ledger} to another region, but this cluster has accounts in it"
+                ),
+                "give that region other ledgers, and restart the nodes that have taken this map"
+                    .to_owned(),
+            )),
+            Err(cause) => Err((
+                format!(
+                    "it assigns further ledgers, and the search for local accounts in them has failed: {cause}"
+                ),
+                "let every group of this cluster serve; the node keeps trying".to_owned(),
+            )),
+        }
     }
 
     fn check(&self, read: &Result<Vec<u8>, String>) -> Result<Regions, Refusal> {

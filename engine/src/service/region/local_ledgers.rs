@@ -1,0 +1,79 @@
+//! Finds out whether a new map of regions gives another region a ledger that this cluster uses locally.
+//!
+//! Every cluster may use the ledgers that the map assigns to no region. Its accounts in such a ledger would be out of
+//! reach once another region has it. No index lists the ledgers in use, so the search reads all accounts, but only for
+//! a map that assigns further ledgers.
+
+use ledger::account::Account;
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::QUERY_ACCOUNTS;
+use raft::ids::GroupId;
+use transaction::regions::Regions;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+use crate::client::Client;
+
+/// The number of accounts that one request reads.
+const PAGE: u32 = 2_000;
+
+/// The search in one node's cluster.
+pub(crate) struct LocalLedgers {
+    client: Client,
+    /// The ledger that the last search has found. It stays in use, because accounts are never deleted.
+    used: Option<u32>,
+}
+
+impl LocalLedgers {
+    pub(crate) const fn new(client: Client) -> Self {
+        Self { client, used: None }
+    }
+
+    /// Returns a ledger that has accounts here, and that only the map `new` assigns to another region.
+    ///
+    /// # Errors
+    /// Returns the reason why the accounts cannot be read.
+    pub(super) fn taken_by(&mut self, old: &Regions, new: &Regions) -> Result<Option<u32>, String> {
+        let own = self.client.layout().cluster;
+        let is_taken = |ledger| {
+            let keeper = new.keeper_of(ledger).map(|index| new.all[index].cluster);
+            old.keeper_of(ledger).is_none() && keeper.is_some_and(|keeper| keeper != own)
+        };
+        let ranges = [old, new].map(|map| map.all.iter().flat_map(|region| &region.ledgers));
+        let ranges = ranges.into_iter().flatten();
+        // A ledger's region changes only where a range begins or ends.
+        let mut edges = ranges.flat_map(|&(first, last)| [first, last.saturating_add(1)]);
+        // The accounts of a decision cluster are not reached through the map.
+        let decides = new.of_cluster(own as u32).is_some_and(|own| own.decides);
+        if decides || !edges.any(is_taken) {
+            return Ok(None);
+        }
+        if !self.used.is_some_and(is_taken) {
+            let found = self.client.with_directory(|client, directory| {
+                let mut groups = 0..directory.groups();
+                groups.find_map(|group| first_in(client, GroupId(group), is_taken).transpose())
+            });
+            self.used = found.map_err(|error| error.to_string())?.transpose()?;
+        }
+        Ok(self.used)
+    }
+}
+
+/// Returns the first of the wanted ledgers in which a group has an account.
+fn first_in(
+    client: &mut Client,
+    group: GroupId,
+    is_wanted: impl Fn(u32) -> bool,
+) -> Result<Option<u32>, String> {
+    let mut filter = QueryFilter::new_zeroed();
+    filter.limit = PAGE.into();
+    loop {
+        let reply = client.request(group, QUERY_ACCOUNTS, filter.as_bytes().to_vec());
+        let reply = reply.map_err(|error| error.to_string())?;
+        let accounts = <[Account]>::ref_from_bytes(&reply).map_err(|_| "a reply is malformed")?;
+        let mut ledgers = accounts.iter().map(|account| account.ledger.get());
+        match (ledgers.find(|ledger| is_wanted(*ledger)), accounts.last()) {
+            (None, Some(last)) => filter.timestamp_min = (last.timestamp.get() + 1).into(),
+            (found, _) => return Ok(found),
+        }
+    }
+}
