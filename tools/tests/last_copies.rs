@@ -45,9 +45,8 @@ fn old_chapters(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-#[test]
-#[ignore = "slow"]
-fn the_loss_of_evicted_history_is_reported_and_can_be_accepted() {
+/// Returns a node whose oldest volume is only in the object store `store`.
+fn with_evicted_history() -> Cluster {
     let mut cluster = Cluster::of(1).formatted();
     cluster.start(0, &format!("--cold @store {EVICTING}"));
     let mut client = cluster.client(1);
@@ -66,6 +65,32 @@ fn the_loss_of_evicted_history_is_reported_and_can_be_accepted() {
     until("the removal", || {
         old_chapters(&cluster.path("node-1")).is_empty()
     });
+    cluster
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_change_to_a_third_store_is_unhealthy_until_the_first_one_was_read() {
+    let mut cluster = with_evicted_history();
+    cluster.truncate_log();
+    for stores in ["@second", "@third --cold-previous @second"] {
+        cluster.start(0, &format!("--cold {stores} {EVICTING}"));
+        await_trouble(&cluster, "history_missing", "rows cannot be read");
+    }
+    cluster.start(
+        0,
+        &format!("--cold @third --cold-previous @store {EVICTING}"),
+    );
+    cluster.remote().await_health();
+    cluster.start(0, &format!("--cold @third {EVICTING}"));
+    cluster.remote().await_health();
+    assert!(finds(&cluster, 1));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_loss_of_evicted_history_is_reported_and_can_be_accepted() {
+    let mut cluster = with_evicted_history();
     // The node could rebuild the lost rows from a log that still has their entries.
     cluster.truncate_log();
     after_an_accepted_loss_there_is_a_backup_again(&mut cluster);

@@ -57,6 +57,25 @@ fn old_copies_on_a_majority_never_win_against_a_node_that_has_more() {
     );
 }
 
+#[test]
+fn copies_that_were_made_at_different_times_halt_the_group() {
+    let mut world = filled(3, 4);
+    let copies = [0, 1, 2].map(|at| {
+        world.add(0, &payload(4 + at as u8));
+        world.settle(0);
+        world.run_for(SECOND);
+        (world.disks[at].image(), world.disks[at].marks())
+    });
+    world.kill_all(Crash::Everything);
+    for (disk, (slots, watermarks)) in world.disks.iter().zip(copies) {
+        disk.exchange_all(slots, watermarks);
+    }
+    world.start_all();
+    world.run_for(10 * SECOND);
+    assert_eq!(world.leader(0), None);
+    assert_eq!(troubles(&world, 1), ["replica_damaged"]);
+}
+
 /// Lets a copy of a follower acknowledge writes, and then restarts the original, which lacks them.
 /// Stops the other follower, and returns the cluster and its leader.
 fn after_a_copy_has_stood_in() -> (World, u32) {

@@ -23,8 +23,8 @@ const AWAIT_REPAIR: &str = "the node repairs the file from its memory, a peer or
     disk space and start all nodes, or restart this node so that it replays its log. Look for the device in dmesg";
 
 const FIND_HISTORY: &str = "start all nodes of the cluster with their usual --cold and keys. If the cluster has a \
-    new object store, or was restored in place, name the earlier store in --cold-previous. Otherwise put the \
-    object back from a replica of the bucket. If it is gone for good, run `quorate backup accept-loss`";
+    new object store, or was restored in place, name each earlier store in turn in --cold-previous. Otherwise \
+    put the object back from a replica of the bucket. If it is gone for good, run `quorate backup accept-loss`";
 
 const AWAIT_HISTORY: &str =
     "wait, and keep the other nodes and any store in --cold-previous until this has ended";
