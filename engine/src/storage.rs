@@ -8,5 +8,6 @@ pub(crate) mod known_store;
 pub mod log;
 pub(crate) mod offload_thread;
 pub(crate) mod set_aside;
+pub(crate) mod single_start;
 mod space;
 pub(crate) mod uploads;

@@ -83,6 +83,29 @@ fn a_copy_writes_to_the_originals_store_only_when_it_takes_over() {
 }
 
 #[test]
+fn a_flag_that_stays_in_a_unit_lets_no_later_copy_take_over() {
+    let mut cluster = paid(1, "--cold @store", 1);
+    until("the store is known", || {
+        fs::read_to_string(cluster.path("node-1/cold-store")).is_ok_and(|it| it.contains("origin"))
+    });
+    cluster.start(0, "--take-over");
+    cluster.remote().await_health();
+    cluster.stop(&[0]);
+    fs::rename(cluster.path("node-1"), cluster.path("original")).expect("it is ours");
+    copy(cluster.path("original"), cluster.path("node-1"));
+    for _ in 0..2 {
+        cluster
+            .start(0, "--take-over")
+            .says("--take-over is ignored");
+        await_trouble(&cluster, "store_fails", "copied data folder");
+    }
+    cluster.start(0, "");
+    await_trouble(&cluster, "store_fails", "copied data folder");
+    cluster.start(0, "--take-over");
+    cluster.remote().await_health();
+}
+
+#[test]
 fn the_folder_of_another_state_machine_is_left_alone() {
     use engine::{Admission, Command, Node, Options, Refusal, StateMachine};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine::ledger_client::LedgerClient;
 
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Node, await_port};
 
 use crate::ports::free_address;
 use crate::processes::{CLUSTER, copy, create_accounts, flip, results_of, transfers, until};
@@ -78,6 +78,39 @@ fn status_names_the_survivor_and_its_one_command_continues_from_it() {
     cluster.remote().await_health();
     assert_eq!(balance(&all), 100);
     cluster.log(0).says("the loss is accepted");
+}
+
+#[test]
+fn a_flag_that_stays_in_a_unit_accepts_no_second_loss() {
+    const FLAG: &str = "--accept-loss all";
+    const IGNORED: &str = "--accept-loss is ignored";
+    let (mut cluster, all) = paid_cluster();
+    cluster.start(2, FLAG);
+    let record = cluster.folder_of(2).join("loss-accepted");
+    until("the flag is used up", || record.exists());
+    cluster.remote().await_health();
+    cluster.kill_all();
+    for node in 0..2 {
+        replace_disk(&cluster.folder_of(node));
+        cluster
+            .start(node, &format!("--lost-disk {FLAG}"))
+            .says(IGNORED);
+    }
+    cluster.start(2, FLAG).says(IGNORED);
+    await_trouble(
+        &cluster,
+        &cluster.at(),
+        "quorum_lost",
+        "node 3 has the most",
+    );
+    cluster.start(2, "");
+    until("the record is gone", || !record.exists());
+    // A restart does not use the flag up while the group is halted.
+    cluster.start(2, FLAG);
+    await_port(cluster.address(2));
+    cluster.start(2, FLAG);
+    cluster.remote().await_health();
+    assert_eq!(balance(&all), 100);
 }
 
 /// Returns the files of a core's log that contain `wanted`, each with the offset of the first

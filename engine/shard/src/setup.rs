@@ -1,5 +1,8 @@
 //! The configuration of a shard: its node and core, its groups, and its limits.
 
+use std::fmt;
+use std::sync::Arc;
+
 use net::placement::{self, NodeCore};
 use raft::ids::{GroupId, NodeId};
 use raft::membership::{Membership, MembershipError};
@@ -98,6 +101,17 @@ pub struct Setup {
     pub seed: u64,
 }
 
+/// A callback that a shard calls once, as soon as none of its groups waits for the loss that the node's operator has
+/// accepted.
+#[derive(Clone)]
+pub struct AcceptanceEnd(pub Arc<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for AcceptanceEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("AcceptanceEnd")
+    }
+}
+
 /// A setup together with the losses that an operator accepts. If too few replicas of such a group
 /// are undamaged, the group continues from the most up-to-date log that can be reached.
 #[derive(Clone, Debug)]
@@ -106,6 +120,8 @@ pub struct Accepting {
     pub setup: Setup,
     /// The groups whose losses are accepted.
     pub accepted: Accepted,
+    /// The callback for the end of that acceptance.
+    pub acceptance_end: Option<AcceptanceEnd>,
     /// What the node knows of its cluster's founding. All cores of a node get clones of one value.
     pub node_founding: NodeFounding,
 }
@@ -123,6 +139,7 @@ impl Setup {
         Accepting {
             setup: self,
             accepted,
+            acceptance_end: None,
             node_founding,
         }
     }

@@ -4,9 +4,11 @@
 //!   itself.
 //! - Entries without any remaining copy count as lost only if an operator accepts the loss.
 
+use shard::setup::AcceptanceEnd;
 pub use shard::setup::Accepted;
 
-/// The losses that the operator declares for one start.
+/// The losses that the operator declares for one start. A [`Server`](crate::Server) ignores an acceptance or a take-over
+/// that an earlier start has used up, until it has been started without it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Losses {
@@ -16,6 +18,8 @@ pub struct Losses {
     pub accepted: Accepted,
     /// The cluster is the real one, and writes to its object store even if its folders are copies.
     pub takes_over: bool,
+    /// The callback that records the acceptance as used.
+    pub(crate) acceptance_end: Option<AcceptanceEnd>,
 }
 
 impl Losses {

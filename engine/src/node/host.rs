@@ -343,8 +343,10 @@ impl<M: StateMachine + 'static> Host<M> {
         // cannot be ruled out until the log is read. It must not direct its clients to the original
         // cluster, so it announces no addresses during recovery.
         let may_be_copy = !self.addresses.is_empty();
+        let mut accepting = setup.accepting(self.losses.accepted, self.node_founding.clone());
+        accepting.acceptance_end = self.losses.acceptance_end;
         let opened = Shard::open_answering(
-            setup.accepting(self.losses.accepted.clone(), self.node_founding.clone()),
+            accepting,
             device,
             Box::new(archive),
             options,

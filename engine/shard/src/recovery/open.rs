@@ -192,6 +192,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let Accepting {
             mut setup,
             accepted,
+            acceptance_end,
             node_founding,
         } = setup;
         let founding_groups = setup.groups;
@@ -282,6 +283,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 setup,
             },
         };
+        shard.disk_loss.comparisons.acceptance_end = acceptance_end;
         shard.prepare(&opening, &accepted, now);
         Ok((shard, opening))
     }

@@ -33,6 +33,7 @@ use crate::peers::cluster::Cluster;
 use crate::peers::request_kinds::STANDINGS;
 use crate::peers::standing::{self, Standing};
 use crate::peers::{Peer, frames};
+use crate::setup::AcceptanceEnd;
 use crate::shard::background::Background;
 use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
@@ -73,6 +74,7 @@ pub(crate) struct Comparisons {
     /// between requests.
     request_id: Option<u64>,
     pub(crate) set_aside: Option<SetAside>,
+    pub(crate) acceptance_end: Option<AcceptanceEnd>,
     /// The last entry of each replica at the time when the core's data was last copied.
     copied: Vec<EntryId>,
     /// The time and the reason of the last failure to copy the core's data.
@@ -125,6 +127,11 @@ impl Comparisons {
         now: Time,
         wall: u64,
     ) {
+        let mut acceptances = (self.open.values()).filter_map(|one| one.acceptance.as_ref());
+        if let Some(end) = (self.acceptance_end).take_if(|_| !acceptances.any(Acceptance::is_local))
+        {
+            end.0();
+        }
         if self.open.is_empty() {
             // The rebuild of an outvoted replica may still wait for a copy.
             (self.failure).take_if(|(at, _)| now.since(*at) > 2 * SET_ASIDE_PAUSE_NS);
