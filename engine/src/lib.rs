@@ -24,7 +24,7 @@ mod telemetry;
 
 pub use crate::client::{log_reader, members};
 pub use crate::config::{archive, clock, error, losses};
-pub use crate::network::{access, addresses, local_users, tls};
+pub use crate::network::{access, addresses, local_users, revocations, tls};
 pub use crate::node::{monitor, protections, security};
 pub use crate::runtime::{core, driver};
 pub use crate::server::restore;

@@ -4,4 +4,5 @@ pub mod access;
 pub mod addresses;
 pub(crate) mod known_cores;
 pub mod local_users;
+pub mod revocations;
 pub mod tls;

@@ -12,7 +12,7 @@ pub mod restore;
 mod test_ledger;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
@@ -52,6 +52,7 @@ use crate::telemetry::front_ends::FrontEnds;
 /// ```
 #[derive(Debug)]
 pub struct Server {
+    folder: PathBuf,
     layout: Layout,
     founding: ExpectedFounding,
     gateway: Option<SocketAddr>,
@@ -66,6 +67,12 @@ impl Server {
     /// Begins to describe the server that keeps its data in the folder `dir`.
     pub fn builder(dir: impl Into<PathBuf>) -> ServerBuilder {
         ServerBuilder::new(dir.into())
+    }
+
+    /// Returns the server's data folder.
+    #[must_use]
+    pub fn folder(&self) -> &Path {
+        &self.folder
     }
 
     /// Returns the cluster's layout, with the addresses of this start.

@@ -218,7 +218,7 @@ impl ServerBuilder {
     pub fn start(self) -> Result<Server, EngineError> {
         let (stopper, tls) = (self.stopper(), self.node.security.tls().cloned());
         let (front_ends, (started, first_start)) = (self.node.front_ends.clone(), mpsc::channel());
-        let clock = self.node.clock.clone();
+        let (clock, folder) = (self.node.clock.clone(), self.node.dir.clone());
         let thread = thread::Builder::new()
             .name("server".to_owned())
             .spawn(move || {
@@ -238,6 +238,7 @@ impl ServerBuilder {
             return Err(super::join(thread).expect_err("it ends without a start only by an error"));
         };
         Ok(Server {
+            folder,
             layout,
             founding,
             gateway,

@@ -35,6 +35,8 @@ pub enum Protocol {
     Quorate,
     /// The messages of TigerBeetle's clients.
     TigerBeetle,
+    /// The requests to the admin port.
+    Http,
 }
 
 impl Protocol {
@@ -42,6 +44,7 @@ impl Protocol {
         match self {
             Protocol::Quorate => b"quorate".to_vec(),
             Protocol::TigerBeetle => b"tigerbeetle".to_vec(),
+            Protocol::Http => b"http/1.1".to_vec(),
         }
     }
 }
@@ -191,7 +194,7 @@ impl Credentials {
     /// Fails in the same cases.
     pub fn load(files: &Files) -> Result<Credentials, Unusable> {
         let trust = Arc::<Trust>::default();
-        trust.set_revoked(revoked(files)?.unwrap_or_default());
+        trust.revoke(revoked(files)?.unwrap_or_default());
         let current = Current::new(files, &trust)?;
         trust.set_authorities(Arc::clone(&current.verifier.authorities));
         Ok(Credentials {
@@ -204,8 +207,8 @@ impl Credentials {
     /// Replaces the credentials for new connections. The new certificate must name the same holder,
     /// and its chain must not have expired at `now`, in seconds since the Unix epoch.
     ///
-    /// A revocation list takes effect at once, even if the other files are refused. If the list is
-    /// missing, the previous one stays in force.
+    /// A revocation list takes effect at once, even if the other files are refused. It only adds to
+    /// the earlier lists, so neither a missing list nor an older one admits a certificate again.
     ///
     /// # Errors
     /// Returns any `CredentialsError`. Nothing but the revocation list has changed then.
@@ -219,7 +222,7 @@ impl Credentials {
     /// Fails in the same cases.
     pub fn reload(&self, files: &Files, now: u64) -> Result<(), Unusable> {
         if let Some(revoked) = revoked(files)? {
-            self.trust.set_revoked(revoked);
+            self.trust.revoke(revoked);
         }
         let new = Current::new(files, &self.trust)?;
         let (name, old) = (&new.certificate.name, self.certificate().name);
@@ -279,6 +282,33 @@ impl Credentials {
     #[must_use]
     pub fn revoked(&self) -> usize {
         self.trust.revoked()
+    }
+
+    /// Adds certificates to the revoked ones.
+    pub fn revoke(&self, more: Revoked) {
+        self.trust.revoke(more);
+    }
+
+    /// Returns all revoked certificates.
+    #[must_use]
+    pub fn revocation_list(&self) -> Revoked {
+        self.trust.revocation_list()
+    }
+
+    /// Returns the configuration of a server that shows this certificate, and asks its clients for none.
+    ///
+    /// # Errors
+    /// Fails if rustls refuses the configuration.
+    pub fn server_for_anybody(&self, protocol: Protocol) -> Result<Arc<ServerConfig>, Fault> {
+        let current = self.current();
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&current.provider))
+            .with_protocol_versions(&[&TLS13])?
+            .with_no_client_auth()
+            .with_cert_resolver(current.identity.clone());
+        config.alpn_protocols = vec![protocol.alpn()];
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok(Arc::new(config))
     }
 
     /// Returns the counters of TLS and plain connections.

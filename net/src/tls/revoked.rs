@@ -10,6 +10,7 @@
 //! Serial numbers are compared by value, and may have any form in which OpenSSL prints them.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::str::FromStr;
 
 use crate::tls::name::Holder;
@@ -37,6 +38,19 @@ impl FromStr for Revoked {
         };
         let rows = lines.map(|(number, line)| row(line).ok_or(BadLine(number)));
         rows.collect::<Result<_, _>>().map(Revoked)
+    }
+}
+
+/// Writes the list in a form that `from_str` reads.
+impl fmt::Display for Revoked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (holder, serial) in &self.0 {
+            // The zero keeps the number from being empty.
+            write!(f, "{holder} 0x0")?;
+            serial.iter().try_for_each(|byte| write!(f, "{byte:02X}"))?;
+            writeln!(f)?;
+        }
+        Ok(())
     }
 }
 
@@ -99,6 +113,13 @@ impl Revoked {
         bytes_with_colons(serial).is_some_and(is_either)
     }
 
+    /// Adds the certificates of another list, and returns whether any of them is new.
+    pub(crate) fn add(&mut self, more: Revoked) -> bool {
+        let before = self.len();
+        self.0.extend(more.0);
+        self.len() > before
+    }
+
     /// Returns the number of certificates on the list.
     #[must_use]
     pub(crate) fn len(&self) -> usize {
@@ -128,6 +149,7 @@ mod tests {
         ] {
             let list: Revoked = format!("node/3 {written}").parse().expect(written);
             assert!(list.holds(Holder::Node(3), serial), "{written}");
+            assert_eq!(list.to_string().parse().as_ref(), Ok(&list));
             assert!(!list.holds(Holder::Node(3), &format!("{serial}:00")));
             assert!(!list.holds(Holder::Node(3), "16"), "{written}");
         }

@@ -92,12 +92,16 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    pub(super) fn set_revoked(&self, new: Revoked) {
+    pub(super) fn revoke(&self, more: Revoked) {
         let mut list = self.revoked.write().unwrap_or_else(PoisonError::into_inner);
-        if *list != new {
-            *list = new;
+        if list.add(more) {
             self.version.fetch_add(1, Ordering::Release);
         }
+    }
+
+    pub(super) fn revocation_list(&self) -> Revoked {
+        let list = self.revoked.read().unwrap_or_else(PoisonError::into_inner);
+        list.clone()
     }
 
     pub(super) fn set_authorities(&self, new: Arc<Authorities>) {

@@ -1,7 +1,9 @@
 //! Verifies bearer tokens, and keeps reloading the token file, the server certificate and the identity provider's keys.
 //!
 //! - Only a request whose token has an unknown key waits for the identity provider.
-//! - A file or a set of keys that cannot be used changes nothing, and is reported until it is mended.
+//! - While the token file cannot be used, every token is refused, because the file may revoke any of them.
+//! - A certificate or a set of keys that cannot be used changes nothing, and is reported until it is mended.
+//! - A token that the node has once read as revoked stays revoked, whatever the file says later.
 
 mod certificate;
 pub mod file;
@@ -9,7 +11,7 @@ pub(crate) mod provider;
 mod purpose;
 mod signatures;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,6 +20,7 @@ use std::{fmt, io};
 
 use engine::Holder;
 use engine::clock::SystemClock;
+use engine::revocations::RevocationFile;
 use net::tls::handshake::Handshake;
 use rustls::ServerConfig;
 
@@ -31,6 +34,9 @@ use self::provider::KeySet;
 use crate::problem::{Problem, UNAUTHORIZED, UNAVAILABLE};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
+/// The number of failed reads in a row from which the token file counts as unusable. A file is incomplete for a moment
+/// while `cp` overwrites it.
+const FAILED_READS_MAX: u8 = 2;
 /// The pause between two fetches of the provider's keys. `FETCH_EARLY` replaces it after a failed fetch, and after a
 /// token that is signed with an unknown key.
 const FETCH_EVERY: Duration = Duration::from_secs(300);
@@ -38,6 +44,8 @@ const FETCH_EARLY: Duration = Duration::from_secs(2);
 const VERIFIED_MAX: usize = 10_000;
 /// The longest time for which a request waits for new keys.
 const KEYS_WAIT_MAX: Duration = Duration::from_secs(4);
+const UNKNOWN_TOKEN: &str =
+    "the token is unknown or revoked; `quorate cert token add` makes a new one";
 pub(crate) const UNKNOWN_KEY: &str = "the token is not signed with a key of the identity provider, or its algorithm is not supported";
 
 type Report = dyn Fn(&[String], bool) + Send + Sync;
@@ -48,6 +56,8 @@ pub struct Tokens {
     transport: Transport,
     report: Box<Report>,
     state: Mutex<State>,
+    /// The file in which the node keeps the hashes of the revoked tokens.
+    remembered: Mutex<Option<RevocationFile>>,
     fetched: Notify,
 }
 
@@ -65,6 +75,7 @@ enum Input {
     File,
     Certificate,
     Keys,
+    Revocations,
 }
 
 #[derive(Default)]
@@ -72,6 +83,9 @@ struct State {
     file: TokenFile,
     /// The text from which `file` was parsed.
     text: String,
+    failed_reads: u8,
+    /// The hashes of the tokens that any version of the file has revoked.
+    revoked: BTreeSet<Digest>,
     certificate: Option<Certificate>,
     keys: Option<Arc<KeySet>>,
     wants_keys: bool,
@@ -106,13 +120,22 @@ impl State {
             "the HTTP API has taken a changed file, which lists {} tokens",
             file.own.len()
         );
+        self.revoked.extend(&file.revoked);
         (self.text, self.file) = (text, file);
+    }
+
+    const fn lacks_file(&self) -> bool {
+        self.failed_reads >= FAILED_READS_MAX
     }
 
     /// Returns the current problems, and whether they make valid requests fail.
     fn troubles(&self) -> (Vec<String>, bool) {
         let lacks_keys = self.keys.is_none() && self.failures.contains_key(&Input::Keys);
         let failures = self.failures.iter().map(|(input, error)| match input {
+            Input::File if self.lacks_file() => {
+                format!("the HTTP API refuses all tokens, because it cannot use {error}")
+            }
+            Input::Revocations => format!("the node cannot remember its revoked tokens: {error}"),
             Input::Keys if lacks_keys => {
                 format!("the HTTP API refuses the provider's tokens, because it cannot use {error}")
             }
@@ -123,7 +146,7 @@ impl State {
         let own = self.certificate.as_ref();
         (
             failures.chain(own.and_then(Certificate::trouble)).collect(),
-            lacks_keys || own.is_some_and(|own| !own.is_valid()),
+            self.lacks_file() || lacks_keys || own.is_some_and(|own| !own.is_valid()),
         )
     }
 }
@@ -159,8 +182,10 @@ impl Tokens {
     /// Fails if that file, or a file of keys that it names, cannot be used.
     pub fn open(path: &Path) -> io::Result<Self> {
         let text = read_text(path, file::BYTES_MAX)?;
+        let file = TokenFile::parse(&text).map_err(|cause| failure(path.display(), cause))?;
         let mut state = State {
-            file: TokenFile::parse(&text).map_err(|cause| failure(path.display(), cause))?,
+            revoked: file.revoked.clone(),
+            file,
             text,
             ..State::default()
         };
@@ -175,6 +200,7 @@ impl Tokens {
             transport: Transport::OfNode,
             report: Box::new(|_, _| {}),
             state: Mutex::new(state),
+            remembered: Mutex::default(),
             fetched: Notify::new(),
         })
     }
@@ -243,9 +269,56 @@ impl Tokens {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Revokes the tokens that the node of this data folder has known as revoked, and keeps all revocations there
+    /// from now on.
+    pub(crate) fn remember_revocations(&self, folder: &Path) -> io::Result<()> {
+        let parse = |text: &str| {
+            text.lines()
+                .map(hex::FromHex::from_hex)
+                .collect::<Result<Vec<Digest>, _>>()
+        };
+        let (file, revoked) =
+            RevocationFile::open(folder, "revoked-tokens", parse).map_err(io::Error::other)?;
+        self.state().revoked.extend(revoked);
+        *self
+            .remembered
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(file);
+        self.remember()
+    }
+
+    /// Writes new revocations to the data folder, if there is one.
+    fn remember(&self) -> io::Result<()> {
+        let mut kept = self
+            .remembered
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let count = self.state().revoked.len();
+        let lines = || {
+            String::from_iter(
+                self.state()
+                    .revoked
+                    .iter()
+                    .map(|hash| hex::encode(hash) + "\n"),
+            )
+        };
+        let written = kept
+            .as_mut()
+            .map_or(Ok(()), |file| file.update(count, lines));
+        written.map_err(io::Error::other)
+    }
+
     /// Returns the holder of a token that is valid now.
     pub(crate) fn holder(&self, token: &str) -> Result<Holder, Problem> {
         let (digest, state) = (file::digest(token), self.state());
+        if state.lacks_file() {
+            return Err(
+                UNAVAILABLE.because("this node cannot use its file of tokens; its log says why")
+            );
+        }
+        if state.revoked.contains(&digest) {
+            return Err(UNAUTHORIZED.because(UNKNOWN_TOKEN));
+        }
         let known = state
             .file
             .own
@@ -266,9 +339,7 @@ impl Tokens {
     fn verify(&self, token: &str, digest: Digest) -> Result<Grant, Problem> {
         let state = self.state();
         if state.file.provider.is_none() || token.starts_with(file::PREFIX) {
-            return Err(UNAUTHORIZED.because(
-                "the token is unknown or revoked; `quorate cert token add` makes a new one",
-            ));
+            return Err(UNAUTHORIZED.because(UNKNOWN_TOKEN));
         }
         let lacks = || {
             UNAVAILABLE.because(
@@ -340,11 +411,17 @@ impl Tokens {
                 .map_err(|cause| failure(self.path.display(), cause))?;
             Ok(file.map(|file| (text, file)))
         });
+        if changed.is_err() {
+            let mut state = self.state();
+            state.failed_reads = state.failed_reads.saturating_add(1);
+        }
         self.take(Input::File, changed, |state, changed| {
+            state.failed_reads = 0;
             if let Some((text, file)) = changed {
                 state.set_file(text, file);
             }
         });
+        self.take(Input::Revocations, self.remember(), |_, ()| {});
         if let Transport::Certificate(folder) = &self.transport {
             let has_valid = self
                 .state()

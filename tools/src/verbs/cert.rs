@@ -34,7 +34,7 @@ Examples:
   quorate cert token add client shop --file tokens.toml
 
 Each holder of a certificate gets its own folder, which is the value for --tls. The folder \
-`authority` can sign new certificates, so never copy it to a node.";
+`authority` can sign new certificates, so a node that other machines can reach refuses to start beside it.";
 
 const NODES_MAX: u32 = engine::config::NODES_MAX as u32;
 const AUTHORITY: &str = "authority";
@@ -98,15 +98,8 @@ pub(crate) enum Action {
         #[arg(long, value_name = "N", default_value_t = 365, value_parser = parse_days)]
         days: u32,
     },
-    /// Revoke all certificates of a holder, so that nodes refuse them and close its connections
-    Revoke {
-        /// Folders of the holders; a folder that no longer exists may be named too
-        #[arg(required = true, value_name = "DIR")]
-        holders: Vec<PathBuf>,
-        /// Folder of the authority [default: `authority` beside each holder's folder]
-        #[arg(long, value_name = "DIR")]
-        authority: Option<PathBuf>,
-    },
+    /// Revoke all certificates and tokens of a holder, so that nodes refuse them and close its connections
+    Revoke(RevokeFlags),
     /// List certificates with their holders and expiry dates, and check that they can be used
     List {
         /// Folder with the certificate of one node or client, or a folder of such folders
@@ -115,6 +108,20 @@ pub(crate) enum Action {
     },
     /// Create and revoke bearer tokens for the HTTP API
     Token(token::Arguments),
+}
+
+/// The flags of `quorate cert revoke`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RevokeFlags {
+    /// Folders of the holders; a folder that no longer exists may be named too
+    #[arg(required = true, value_name = "DIR")]
+    holders: Vec<PathBuf>,
+    /// Folder of the authority [default: `authority` beside each holder's folder]
+    #[arg(long, value_name = "DIR")]
+    authority: Option<PathBuf>,
+    /// File with the tokens of the HTTP API [default: tokens.toml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    http_tokens: Option<PathBuf>,
 }
 
 /// The flags for the output folder and the lifetime of new certificates.
@@ -164,13 +171,13 @@ struct Revocation {
     schema_version: u32,
     revoked: Vec<String>,
     list: String,
+    /// The number of revoked tokens, or `None` without a file of tokens.
+    revoked_tokens: Option<usize>,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let rows = match &arguments.action {
-        Action::Revoke { holders, authority } => {
-            return revoke(holders, authority.as_deref(), output);
-        }
+        Action::Revoke(flags) => return revoke(flags, output),
         Action::New {
             domain,
             cluster,
@@ -314,11 +321,8 @@ fn renew(dir: &Path, authority: Option<&Path>, days: u32) -> Result<Row, Failure
     Ok(row(dir, &renewed))
 }
 
-fn revoke(
-    holders: &[PathBuf],
-    authority: Option<&Path>,
-    output: Output,
-) -> Result<Answer, Failure> {
+fn revoke(flags: &RevokeFlags, output: Output) -> Result<Answer, Failure> {
+    let (holders, authority) = (&flags.holders, flags.authority.as_deref());
     let (mut revoked, mut list) = (Vec::new(), String::new());
     let authority_of = |dir: &Path| authority.map_or(dir.with_file_name(AUTHORITY), Path::to_owned);
     // Look up every holder first, so that a mistyped name revokes nobody.
@@ -333,11 +337,23 @@ fn revoke(
         revoked.extend(his.map_err(|error| authority_failure(&error, dir))?);
         list = authority_dir.join(REVOKED).display().to_string();
     }
+    let usual = Some(Path::new(token::USUAL_FILE)).filter(|usual| usual.exists());
+    let tokens = flags.http_tokens.as_deref().or(usual);
+    let names = BTreeSet::from_iter(revoked.iter().filter_map(|line| line.split(' ').next()));
+    let revoked_tokens = tokens
+        .map(|file| token::revoke_all(file, &names))
+        .transpose()?;
+    let of_tokens = match tokens.map(Path::display).zip(revoked_tokens) {
+        None => "If they have tokens too, repeat this command with --http-tokens FILE.".to_owned(),
+        Some((file, 0)) => format!("They have no tokens in {file}."),
+        Some((file, _)) => format!("Their tokens are revoked too, so copy {file} to every node."),
+    };
     let text = match output {
         Output::Json => to_json(&Revocation {
             schema_version: SCHEMA_VERSION,
             revoked,
             list,
+            revoked_tokens,
         }),
         Output::Text => {
             let lines: String = revoked
@@ -345,7 +361,7 @@ fn revoke(
                 .map(|line| format!("revoked {line}\n"))
                 .collect();
             format!(
-                "{lines}Copy {list} into the --tls folder of every node: within ten seconds it refuses them, and ends their connections. Their tokens stay valid.\n"
+                "{lines}Copy {list} into the --tls folder of every node: within ten seconds it refuses them, and ends their connections.\n{of_tokens}\n"
             )
         }
     };

@@ -19,8 +19,13 @@ pub const ROLES: [&str; 3] = ["client", "auditor", "operator"];
 pub(super) const PREFIX: &str = "quorate_";
 /// The word that replaces the hash of a revoked token in the file.
 const REVOKED: &str = "revoked";
+/// The start of a line that has the hash of a revoked token. It is a comment, because nodes of earlier versions
+/// would refuse a file with an unknown key, and go on accepting the token.
+const REVOKED_HASH: &str = "# revoked: ";
 /// The number of digits of a token's hash that are its id.
 const ID_DIGITS: usize = 8;
+
+const TOO_LONG: &str = "it would be longer than 1 MiB; delete the entries of revoked tokens";
 
 pub(super) type Digest = [u8; 32];
 
@@ -35,6 +40,8 @@ pub(crate) struct Grant {
 pub(crate) struct TokenFile {
     pub(crate) provider: Option<Provider>,
     pub(super) own: BTreeMap<Digest, Grant>,
+    /// The hashes of the revoked tokens.
+    pub(super) revoked: BTreeSet<Digest>,
     /// The holders whose tokens are all refused.
     pub(super) refused: BTreeSet<Holder>,
 }
@@ -146,6 +153,7 @@ impl TokenFile {
             }
         }
         Ok(Self {
+            revoked: revoked_hashes(text),
             provider: written.provider.map(Spanned::into_inner),
             own,
             refused: written
@@ -155,6 +163,13 @@ impl TokenFile {
                 .collect::<Result<_, _>>()?,
         })
     }
+}
+
+fn revoked_hashes(text: &str) -> BTreeSet<Digest> {
+    let hashes = (text.lines()).filter_map(|line| line.trim().strip_prefix(REVOKED_HASH));
+    hashes
+        .filter_map(|hash| hex::FromHex::from_hex(hash).ok())
+        .collect()
 }
 
 /// Adds a new token to the text of a file, and returns the token and its id.
@@ -175,9 +190,7 @@ pub fn add(
     // The hash is written last, so that a truncated copy of the file cannot contain a valid token without its expiry.
     *text += &format!("sha256 = \"{hash}\"\n");
     if text.len() as u64 > BYTES_MAX {
-        return Err(
-            "it would be longer than 1 MiB; delete the entries of revoked tokens".to_owned(),
-        );
+        return Err(TOO_LONG.to_owned());
     }
     TokenFile::parse(text).map(|_| (token, hash[..ID_DIGITS].to_owned()))
 }
@@ -186,7 +199,7 @@ pub fn add(
 /// holder whose tokens are all revoked.
 ///
 /// # Errors
-/// Fails if no token matches, or if the resulting text is not a valid token file, which the nodes would not load.
+/// Fails if the resulting text is not a valid token file, which the nodes would not load.
 pub fn revoke(text: &mut String, holder_or_id: &str) -> Result<usize, String> {
     let hash = holder_or_id
         .trim()
@@ -202,11 +215,15 @@ pub fn revoke(text: &mut String, holder_or_id: &str) -> Result<usize, String> {
                 .starts_with(&holder_or_id.to_lowercase());
         has_id || holder.get_ref() == holder_or_id && sha256.get_ref() != REVOKED
     });
-    if entries.is_empty() {
-        return Err("it has no such token, or only as a revoked one; give a holder such as client/shop, a token, or the first 8 digits of a hash".to_owned());
-    }
     for entry in entries.iter().rev() {
         text.replace_range(entry.sha256.span(), &format!("\"{REVOKED}\""));
+        if !text.ends_with('\n') {
+            text.push('\n');
+        }
+        *text += &format!("{REVOKED_HASH}{}\n", entry.sha256.get_ref());
+    }
+    if text.len() as u64 > BYTES_MAX {
+        return Err(TOO_LONG.to_owned());
     }
     TokenFile::parse(text).map(|_| entries.len())
 }
@@ -223,8 +240,9 @@ proptest::proptest! {
         let (mut text, holder) = (format!("# {comment}"), "client/shop".parse().expect("a holder"));
         let [old, new] = [None, Some(1 << 62)].map(|until| add(&mut text, holder, until).expect("it is valid"));
         assert_eq!(revoke(&mut text, [&old.0, &old.1][at % 2]), Ok(1));
-        let left = TokenFile::parse(&text).expect("it is valid").own;
-        assert!(text.contains(&comment) && left.into_keys().eq([digest(&new.0)]));
+        let file = TokenFile::parse(&text).expect("it is valid");
+        assert!(text.contains(&comment) && file.own.into_keys().eq([digest(&new.0)]));
+        assert!(file.revoked.into_iter().eq([digest(&old.0)]));
         text.insert_str(text.floor_char_boundary(at), &edit);
         crate::fuzz::check_tokens(&text);
     }

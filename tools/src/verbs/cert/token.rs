@@ -1,5 +1,6 @@
 //! `quorate cert token` adds tokens to the file for `quorate start --http-tokens`, and revokes them.
 
+use std::collections::BTreeSet;
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
@@ -24,6 +25,9 @@ Examples:
 
 The file has only the hashes of the tokens. Copy it to every node after each change.";
 
+const NO_SUCH_TOKEN: &str = "it has no such token, or only as a revoked one; give a holder such as client/shop, a token, or the first 8 digits of a hash";
+/// The file of tokens that the commands use by default.
+pub(super) const USUAL_FILE: &str = "tokens.toml";
 const DAY_NS: u64 = 86_400_000_000_000;
 
 /// Flags of `quorate cert token`.
@@ -37,7 +41,7 @@ pub(crate) struct Arguments {
     #[arg(
         long,
         global = true,
-        default_value = "tokens.toml",
+        default_value = USUAL_FILE,
         value_name = "FILE"
     )]
     file: PathBuf,
@@ -85,10 +89,11 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }
         Action::Revoke { holder_or_id } => {
             arguments.file.metadata().map_err(failed)?;
-            let count = edit(&arguments.file, |text| {
-                token_file::revoke(text, holder_or_id)
-            })
-            .map_err(failed)?;
+            let revoke = |text: &mut String| match token_file::revoke(text, holder_or_id)? {
+                0 => Err(NO_SUCH_TOKEN.to_owned()),
+                count => Ok(count),
+            };
+            let count = edit(&arguments.file, revoke).map_err(failed)?;
             (
                 format!(
                     "revoked: {count}\nCopy {path} to every node, which takes it within two seconds. A holder's certificates and its tokens from a provider stay valid.\n"
@@ -102,6 +107,26 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Output::Text => text,
         Output::Json => to_json(&document),
     }))
+}
+
+/// Revokes all tokens of these holders, and returns how many.
+pub(super) fn revoke_all(path: &Path, holders: &BTreeSet<&str>) -> Result<usize, Failure> {
+    let revoke = |text: &mut String| {
+        holders
+            .iter()
+            .map(|holder| token_file::revoke(text, holder))
+            .sum()
+    };
+    let revoked = path.metadata().and_then(|_| edit(path, revoke));
+    revoked.map_err(|error| {
+        let cause =
+            format!("the certificates are revoked, but their holders' tokens are not: {error}");
+        Failure::new(
+            &usage::TOKENS,
+            cause,
+            format!("--http-tokens {}", path.display()),
+        )
+    })
 }
 
 /// Replaces the file atomically. The lock on its folder keeps a concurrent command from undoing a revocation.
