@@ -99,7 +99,7 @@ class Pod:
         tls.check_hostname = False
         connection = (
             http.client.HTTPSConnection(self.ip, port, context=tls)
-            if port == 8400
+            if port == 8400 or path == "/metrics"
             else http.client.HTTPConnection(self.ip, port)
         )
         headers = {"content-type": "application/json"} | (
@@ -170,6 +170,8 @@ def check() -> None:
     assert [pods[0].request(8400, "/v1/accounts", one, accounts)[0] for one in ("", token)] == [401, 200]
     assert '"created"' in pods[1].request(8400, "/v1/transfers", token, payment)[1]
     [scrape] = objects["PodMonitor/bank"]["spec"]["podMetricsEndpoints"]
+    assert scrape["scheme"] == "https"
+    assert Path("secrets", *scrape["tlsConfig"]["ca"]["secret"].values()).exists()
     secret = Path("secrets", *scrape["authorization"]["credentials"].values()).read_text().strip()
     assert [pods[0].request(9640, scrape["path"], one)[0] for one in ("", secret)] == [401, 200]
 

@@ -238,10 +238,9 @@ impl Start<'_> {
         report.log_at_start(&notices);
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, cpu_reservations) = cpus::choose(layout, node, options, dir)?;
-        let incarnation = new_incarnation();
-        let mut channels = Vec::new();
+        let (incarnation, users) = (new_incarnation(), security.checker_of_cores(listen)?);
         let count = gateway.map_or(0, |_| usize::from(layout.cores));
-        channels.resize_with(count, || GatewayChannel::with_pairs(count));
+        let channels = Vec::from_iter((0..count).map(|_| GatewayChannel::with_pairs(count)));
         let awake_ns = polling_ns(layout.cores, options.awake_us, &writer.notices());
         let configs = (0..).zip(cpus).map(|(core, cpu)| {
             let network = network(layout, &folder, listen, core, options, incarnation);
@@ -251,6 +250,7 @@ impl Start<'_> {
                 network,
                 awake_ns,
                 hatch: channels.get(usize::from(core)).cloned(),
+                users: users.clone(),
             };
             (config, build(&folder, (&lookup, &addresses, &report), core))
         });
@@ -325,6 +325,7 @@ fn protect(
     let all = protections::of_node(options, security, has_keys);
     protections::require(dir, &all)?;
     protections::remember(dir, &all)?;
+    security.remember_revocations(dir)?;
     let cold = options.history.as_ref().and_then(|it| it.cold.as_ref());
     let record = StoreRecord::of(dir);
     match (cold, backup) {

@@ -88,6 +88,7 @@ fn config(
         network,
         awake_ns: 200_000,
         hatch: None,
+        users: None,
     }
 }
 

@@ -58,7 +58,8 @@ impl Bank {
     pub(crate) fn start(&mut self, index: usize) {
         self.cluster.options.tigerbeetle = Some(GatewayOptions {
             address: self.gateways[index],
-            anywhere: false,
+            // The gateway then tells its clients apart by their addresses, of which one user has many.
+            anywhere: true,
         });
         self.cluster.start(index as u32 + 1);
     }

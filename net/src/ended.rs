@@ -102,6 +102,7 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
         Refusal::OtherFounding => {
             f.write_str("it belongs to another cluster with the same number; check the addresses")
         }
+        Refusal::OtherUser(_) => write!(f, "{refusal}"),
         Refusal::WrongPort => f.write_str("this port serves only TigerBeetle clients"),
     }
 }

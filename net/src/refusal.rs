@@ -92,6 +92,10 @@ pub enum Refusal {
         "the other end belongs to another cluster with the same number, which was founded separately"
     )]
     OtherFounding,
+    /// (18) The connection has no certificate, and belongs to the local user with this id, who is not
+    /// allowed. The id may be [`Refusal::UNKNOWN_USER`].
+    #[error("{}", other_user(*.0))]
+    OtherUser(u32),
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -115,7 +119,17 @@ fn too_many(detail: u64) -> String {
     }
 }
 
+fn other_user(user: u32) -> String {
+    match user {
+        Refusal::UNKNOWN_USER => "the node admits only users of its machine, and finds no process for this connection; it needs --tls or --trust-network".to_owned(),
+        _ => format!("the node does not admit user {user} of its machine; run this as the node's user, or list {user} in its --tigerbeetle-users"),
+    }
+}
+
 impl Refusal {
+    /// The id in [`Refusal::OtherUser`] for a connection whose user cannot be established. No user has it.
+    pub const UNKNOWN_USER: u32 = u32::MAX;
+
     /// Returns the refusal for a process whose node id another live process already uses.
     #[must_use]
     pub(crate) const fn duplicate(node: u32) -> Refusal {
@@ -134,7 +148,7 @@ impl Refusal {
     }
 
     /// The length of an array that is indexed by `Refusal::code`.
-    pub(crate) const CODES: usize = 18;
+    pub(crate) const CODES: usize = 19;
 
     /// The name of each refusal in counters and reports, indexed by its code. Code 0 is unused.
     pub(crate) const NAMES: [&str; Refusal::CODES] = [
@@ -156,6 +170,7 @@ impl Refusal {
         "not_allowed",
         "tls_needed",
         "other_founding",
+        "other_user",
     ];
 
     /// Encodes the refusal as a GOODBYE frame.
@@ -211,6 +226,7 @@ impl Refusal {
             Refusal::NotAllowed(kind) => (15, kind),
             Refusal::TlsNeeded => (16, 0),
             Refusal::OtherFounding => (17, 0),
+            Refusal::OtherUser(user) => (18, user as u64),
         }
     }
 
@@ -246,6 +262,7 @@ impl Refusal {
             15 => Refusal::NotAllowed(detail),
             16 => Refusal::TlsNeeded,
             17 => Refusal::OtherFounding,
+            18 => Refusal::OtherUser(detail as u32),
             _ => return None,
         })
     }
@@ -274,6 +291,7 @@ mod tests {
             Refusal::NotThatNode(4),
             Refusal::NotAllowed(2),
             Refusal::TlsNeeded,
+            Refusal::OtherUser(1001),
         ] {
             assert_eq!(Refusal::decode(&refusal.encode().head), Ok(refusal));
             // The name in reports must be the variant's name in snake case.

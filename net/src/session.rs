@@ -48,6 +48,7 @@ impl SessionError {
                     | Refusal::WrongPort
                     | Refusal::NotAllowed(_)
                     | Refusal::TlsNeeded
+                    | Refusal::OtherUser(_)
             ),
             SessionError::Unfit(_) | SessionError::WrongKind(_) => true,
             SessionError::Damaged(error) => *error == FrameError::NotAFrame,

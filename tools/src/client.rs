@@ -200,7 +200,7 @@ pub(crate) const fn is_forbidden(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::Session(SessionError::ToldOff(
-            Refusal::NotAllowed(_) | Refusal::TlsNeeded
+            Refusal::NotAllowed(_) | Refusal::TlsNeeded | Refusal::OtherUser(_)
         ))
     )
 }

@@ -75,7 +75,10 @@ impl QueryError {
     fn is_insecure(&self) -> bool {
         match self {
             Self::Connection(ClientError::Session(SessionError::ToldOff(refusal))) => {
-                matches!(refusal, Refusal::TlsNeeded | Refusal::NotAllowed(_))
+                matches!(
+                    refusal,
+                    Refusal::TlsNeeded | Refusal::NotAllowed(_) | Refusal::OtherUser(_)
+                )
             }
             Self::Connection(error) => certificates::fault_of(error).is_some(),
             Self::Report => false,

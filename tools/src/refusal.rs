@@ -14,6 +14,8 @@ use crate::doctor;
 use crate::failure::Failure;
 
 const ENOSPC: i32 = 28;
+const MOVE_AUTHORITY: &str =
+    "move the folder `authority` to a machine that runs no node; a node needs only its own folder";
 
 /// Returns the ways to let a node of this cluster listen beyond the loopback.
 fn port_fix(cluster: u64, nodes: u32) -> Vec<String> {
@@ -21,7 +23,8 @@ fn port_fix(cluster: u64, nodes: u32) -> Vec<String> {
         format!(
             "make certificates once:  quorate cert new --domain bank.example --cluster {cluster} --node-count {nodes} --out tls"
         ),
-        "copy tls/node-N to node N, and start it with  --tls tls/node-N".to_owned(),
+        "copy tls/node-N to node N, and start it with  --tls tls/node-N,  but not with --plain-too"
+            .to_owned(),
         "or, if everybody who can reach the port may move money:  --trust-network".to_owned(),
     ]
 }
@@ -38,7 +41,9 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::ColdKeys { .. } => &cold::COLD_KEY,
         EngineError::ColdStore { .. } => &cold::COLD_UNREACHABLE,
         EngineError::TlsForgotten { .. } => &cluster::TLS_FORGOTTEN,
-        EngineError::CertificateOfAnother { .. } => &cluster::CERTIFICATE,
+        EngineError::CertificateOfAnother { .. } | EngineError::AuthorityOnNode { .. } => {
+            &cluster::CERTIFICATE
+        }
         EngineError::PortOpen { .. } => &usage::PORT_OPEN,
         EngineError::DoorElsewhere { .. } => &usage::GATEWAY_OPEN,
         EngineError::Door { .. } => &cluster::CANNOT_LISTEN,
@@ -82,11 +87,16 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::StateDamaged { .. } => &disk::STATE_DAMAGED,
         EngineError::Panicked { .. } => &internal::INVARIANT_BROKEN,
     };
-    let failure = Failure::new(entry, error.to_string(), location);
+    with_advice(Failure::new(entry, error.to_string(), location), error)
+}
+
+/// Adds the fixes and the flags that belong to one error, and not to all errors with its code.
+fn with_advice(failure: Failure, error: &EngineError) -> Failure {
     match error {
         EngineError::PortOpen { cluster, nodes, .. } => {
             failure.with_fix(port_fix(*cluster, *nodes))
         }
+        EngineError::AuthorityOnNode { .. } => failure.with_fix(vec![MOVE_AUTHORITY.to_owned()]),
         EngineError::Region { source, .. } => failure.with_fix(vec![source.remedy()]),
         EngineError::Config(engine::config::ConfigError::CpusMismatch { .. }) => {
             failure.also_at("--cpus")

@@ -172,14 +172,14 @@ fn a_node_that_also_accepts_plain_connections_stays_on_the_loopback() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let shell = Shell::new(base.path());
     certificates(base.path());
-    // The start is refused before the node opens any port.
+    // The start is refused before the node opens its port.
     for (folder, address, flags) in [
-        ("far", "0.0.0.0:4000", ""),
+        ("far", "192.0.2.1:4000", ""),
         ("near", "127.0.0.1:4000", "--listen [::]:4000"),
     ] {
         crate::operator::format(&base.path().join(folder), "1", "1=127.0.0.1:4000");
         let start = format!("start --data-dir {folder} --nodes 1={address} {flags}");
-        let parts = ["E1007", "with --plain-too", "--trust-network"];
+        let parts = ["E1007", "not with --plain-too", "--trust-network"];
         shell.ends(&format!("{start} --tls tls/node-1 --plain-too"), 2, &parts);
     }
 }
@@ -236,21 +236,60 @@ fn a_stolen_certificate_is_revoked_while_the_nodes_run() {
 }
 
 #[test]
-#[ignore = "known fault: a node does not remember its revocations"]
 fn a_revocation_outlasts_the_loss_of_its_list() {
     let (mut cluster, ref base) = start(Cluster::of(1));
-    let stolen = base.join("stolen");
-    copy(base.join("tls/client-payments"), &stolen);
-    cluster.local().json("cert revoke tls/client-payments");
-    let is_refused = |cluster: &Cluster| {
-        let tls = Tls::open(&stolen).expect("they fit together");
-        LedgerClient::connect_with_tls(CLUSTER, &cluster.addresses(), tls).is_err()
+    let (list, status) = (
+        base.join("tls/node-1/revoked.txt"),
+        "status --tls tls/operator-admin",
+    );
+    cluster.remote().until(status, |is_healthy, _| is_healthy);
+    copy(base.join("tls/operator-admin"), base.join("stolen"));
+    cluster.local().json("cert revoke tls/operator-admin");
+    cluster.local().json("cert renew tls/operator-admin");
+    let remembered = cluster.folder_of(0).join("revoked-certificates");
+    until("the node has read the list", || remembered.exists());
+    for older in [None, Some("client/old 01\n")] {
+        cluster.kill(0);
+        let replaced = older.map_or_else(
+            || std::fs::remove_file(&list),
+            |it| std::fs::write(&list, it),
+        );
+        replaced.expect("it is ours");
+        cluster.start(0, "--tls tls/node-1");
+        cluster.remote().until(status, |is_healthy, _| is_healthy);
+        cluster
+            .remote()
+            .ends("status --tls stolen --output json", 1, &["E4011"]);
+    }
+}
+
+#[test]
+fn a_node_that_others_reach_has_no_authority_and_sends_no_admin_token_in_clear() {
+    let mut cluster = Cluster::of(1).formatted();
+    certificates(cluster.folder());
+    std::fs::write(cluster.path("token"), "sixteen-letters-or-more").expect("a file");
+    let settings = "data_dir = 'node-1'\nadmin_token_file = 'token'\n";
+    let refuses = |more: &str, parts: &[&str]| {
+        std::fs::write(cluster.path("node.toml"), format!("{settings}{more}")).expect("a file");
+        // A check opens no port.
+        let mut check = cluster.local().command("config check --config node.toml");
+        let (code, printed) = crate::processes::outcome(check.env_remove("QUORATE_ADMIN"));
+        let has_parts = parts.iter().all(|part| printed.contains(part));
+        assert!(code != Some(0) && has_parts, "{printed}");
     };
-    until("the node has read the list", || is_refused(&cluster));
-    cluster.kill(0);
-    std::fs::remove_file(base.join("tls/node-1/revoked.txt")).expect("it was written");
-    cluster.start(0, "").says("is running");
-    assert!(is_refused(&cluster));
+    refuses("admin = '0.0.0.0:1'", &["E1060", "could read the token"]);
+    let open = "admin = 'none'\nlisten = '0.0.0.0:1'\ntls =";
+    refuses(
+        &format!("{open} 'tls/node-1'"),
+        &["E4010", "authority/nodes.key"],
+    );
+    copy(cluster.path("tls/node-1"), cluster.path("alone"));
+    copy(
+        cluster.path("tls/authority/clients.key"),
+        cluster.path("alone/clients.key"),
+    );
+    refuses(&format!("{open} 'alone'"), &["E4010", "alone/clients.key"]);
+    cluster.start(0, "--tls alone").says("is running");
 }
 
 #[test]
@@ -349,4 +388,33 @@ fn a_gateway_on_all_addresses_asks_for_tls_except_from_its_own_user_on_the_loopb
         let has_both = |line: &str| parts.iter().all(|part| line.contains(part));
         assert!(log.lines().any(has_both), "{parts:?}: {log}");
     }
+}
+
+#[test]
+fn the_admin_port_takes_its_token_from_another_machine_only_over_tls() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let script = r#"ip link set lo up && ip address add 192.0.2.1/32 dev lo && ip address add 192.0.2.2/32 dev lo || exit
+        "$0" cert new --domain bank.example --cluster 7 --node-count 1
+        "$0" format --data-dir n --cluster 7 --node 1 --nodes 1=127.0.0.1:4000 --segment 4MiB
+        echo sixteen-letters-or-more >token
+        "$0" start --data-dir n --tls tls/node-1 --admin 0.0.0.0:9640 --admin-token-file token --reserve-transfers 0 &
+        "$0" status --addresses 127.0.0.1:4000 --tls tls/operator-admin --until healthy
+        ask() {
+            curl -s -m 10 -o /dev/null -w '%{http_code} ' --noproxy '*' --interface 192.0.2.2 \
+                --cacert tls/node-1/nodes.pem --resolve node-1.bank.example:9640:192.0.2.1 \
+                -H "authorization: Bearer $3" $1://node-1.bank.example:9640/$2
+        }
+        { ask http live; ask http status $(cat token); ask https status; ask https status $(cat token); } >answers
+        "$0" debug profile --admin 192.0.2.1:9640 --admin-token-file token --tls tls/operator-admin --slowest
+        kill $!; wait"#;
+    // The node runs in its own network namespace, so that nothing can actually reach it.
+    let output = run_in_own_network(script, base.path());
+    let Ok(answers) = std::fs::read_to_string(base.path().join("answers")) else {
+        return crate::skipping::skip("namespaces", format!("{output:?}"));
+    };
+    assert_eq!(answers, "200 403 401 200 ", "{output:?}");
+    assert!(
+        base.path().join("quorate-trace.json").exists(),
+        "{output:?}"
+    );
 }

@@ -61,6 +61,14 @@ pub enum EngineError {
         /// The highest id among the cluster's nodes, which is the number of certificates to make.
         nodes: u32,
     },
+    /// The node would listen beyond the loopback, and has the private key of a certificate authority.
+    #[error(
+        "{path} can sign any certificate, so it must not be on a node that other machines can reach"
+    )]
+    AuthorityOnNode {
+        /// The path of the key.
+        path: PathBuf,
+    },
     /// The node's certificate was issued to someone else.
     #[error("{path} is the certificate of {found}; this is node {node} of cluster {cluster}")]
     CertificateOfAnother {

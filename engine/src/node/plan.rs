@@ -60,6 +60,7 @@ impl Plan {
         options.check(&layout)?;
         let listen = addresses.listen(&layout, node)?;
         security.check_port(listen, &layout)?;
+        security.check_authorities(listen)?;
         Ok(Self {
             listen,
             remote: security.remote_regions(&layout)?,

@@ -5,6 +5,8 @@
 //! - Without TLS, a node listens beyond the loopback only if the operator declares the network
 //!   trusted.
 
+mod admission;
+
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -71,27 +73,27 @@ impl Security {
         self
     }
 
-    /// States that the network is trusted: without TLS, the node may listen beyond the loopback.
+    /// States that everybody who can reach the node is trusted. It may then accept connections without
+    /// TLS beyond the loopback, and from all local users unless some are listed.
     #[must_use]
     pub fn trusting_network(mut self, trusts_network: bool) -> Self {
         self.trusts_network = trusts_network;
         self
     }
 
-    /// The gateway accepts a connection without a certificate only from processes of these users,
-    /// on the loopback. This overrides [`GatewayOptions::anywhere`].
+    /// The ports on the loopback accept a connection without credentials from processes of these users,
+    /// and not only from those of root and of this process's user. This overrides [`GatewayOptions::anywhere`].
     #[must_use]
     pub fn with_gateway_users(mut self, users: LocalUsers) -> Self {
         self.gateway_users = Some(users);
         self
     }
 
-    /// The gateway serves only this process's own user and root, as a means of the HTTP API. Unlike
-    /// [`Self::with_gateway_users`], the data folder does not remember this.
+    /// The gateway serves only this process's own user and root, as a means of the HTTP API.
     #[must_use]
     pub fn with_private_gateway(mut self) -> Self {
         self.is_gateway_private = true;
-        self.with_gateway_users(LocalUsers::new(&[]))
+        self
     }
 
     /// Makes the node part of a region, so that payments of its clients may reach other regions.
@@ -152,8 +154,7 @@ impl Security {
     }
 
     /// Returns the rules by which the gateway admits clients. The gateway also accepts plain TCP from
-    /// local users, because TigerBeetle's clients do not support TLS. If no users are listed, a node
-    /// with TLS admits only root and its own user.
+    /// local users, because TigerBeetle's clients do not support TLS.
     ///
     /// # Errors
     /// Returns `DoorElsewhere` if the gateway would listen on a non-loopback address without
@@ -169,9 +170,7 @@ impl Security {
         if cores.is_none() {
             options.check()?;
         }
-        let is_open = cores.is_none() || options.anywhere;
-        let usual = || (!is_open).then(|| LocalUsers::new(&[]));
-        let users = self.gateway_users.clone().or_else(usual);
+        let users = self.users_of_gateway(options);
         let clients = cores.clone().map(|cores| Reception {
             takes_plain: true,
             ..cores
@@ -189,7 +188,7 @@ impl Security {
         address: SocketAddr,
         layout: &Layout,
     ) -> Result<(), EngineError> {
-        if self.tls.is_some() || self.trusts_network || address.ip().is_loopback() {
+        if !self.admits_plain() || self.trusts_network || address.ip().is_loopback() {
             return Ok(());
         }
         Err(EngineError::PortOpen {

@@ -33,6 +33,7 @@ use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
+use crate::network::local_users::UserChecker;
 use crate::runtime::driver::busy_poll::BusyPoll;
 use crate::runtime::driver::contention::Contention;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
@@ -173,6 +174,8 @@ pub struct CoreConfig {
     pub awake_ns: u64,
     /// The channel to this node's gateway, if it has one.
     pub hatch: Option<GatewayChannel>,
+    /// The check of local users, if only some of them may connect without a certificate.
+    pub users: Option<UserChecker>,
 }
 
 /// Listens on an address without `SO_REUSEPORT`, so that a second process on the same port gets an

@@ -16,7 +16,7 @@ mod secure;
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +71,20 @@ pub enum TcpError {
     Poll(#[from] io::Error),
 }
 
+/// An accepted connection, its source address, and the reason why it may not go on without a certificate.
+pub type Verdict = (TcpStream, IpAddr, Option<Refusal>);
+
+/// A check of accepted connections that runs on another thread, and triggers the transport's waker
+/// whenever it has a verdict.
+pub trait Admission: std::fmt::Debug + Send {
+    /// Returns whether another connection may be submitted.
+    fn has_room(&self) -> bool;
+    /// Begins the check of a connection.
+    fn submit(&mut self, stream: TcpStream, from: IpAddr);
+    /// Returns the next connection whose check has ended.
+    fn take(&mut self) -> Option<Verdict>;
+}
+
 /// The transport of one core over TCP sockets and epoll.
 #[derive(Debug)]
 pub struct TcpTransport {
@@ -101,6 +115,7 @@ pub struct TcpTransport {
     is_woken: bool,
     /// The TLS settings, or `None` if the transport does not use TLS.
     security: Option<Security>,
+    admission: Option<Box<dyn Admission>>,
 }
 
 #[derive(Debug)]
@@ -175,7 +190,13 @@ impl TcpTransport {
             is_fresh: false,
             is_woken: false,
             security: None,
+            admission: None,
         })
+    }
+
+    /// Passes every later connection through a check before any of its bytes is read.
+    pub fn admit_by(&mut self, admission: impl Admission + 'static) {
+        self.admission = Some(Box::new(admission));
     }
 
     /// Returns the address on which the transport listens.
@@ -220,8 +241,11 @@ impl TcpTransport {
 
     fn flush_and_rest(&mut self, now: u64) -> Option<u64> {
         self.execute_commands(now);
-        let can_accept = self.is_acceptable && self.retry_at.is_none();
-        if self.is_woken || can_accept || !self.readable.is_empty() || self.endpoint.has_events() {
+        if self.is_woken
+            || self.can_accept()
+            || !self.readable.is_empty()
+            || self.endpoint.has_events()
+        {
             return None;
         }
         let retry_at = self.retry_at.unwrap_or(u64::MAX);
@@ -298,15 +322,23 @@ impl TcpTransport {
         Ok(())
     }
 
+    fn can_accept(&self) -> bool {
+        let has_room = (self.admission.as_ref()).is_none_or(|admission| admission.has_room());
+        self.is_acceptable && self.retry_at.is_none() && has_room
+    }
+
     fn accept(&mut self, now: u64) {
+        while let Some((stream, from, refusal)) = self.admission.as_mut().and_then(|it| it.take()) {
+            self.admit(stream, from, refusal, now);
+        }
         for _ in 0..ACCEPTS_PER_POLL {
+            if !self.can_accept() {
+                return;
+            }
             match self.listener.accept() {
-                Ok((stream, from)) => match self.endpoint.accept(Some(from.ip()), now) {
-                    Ok(id) => self.keep(id, self.accepted(stream), false, now),
-                    // Close without a reason, because a TLS client would not understand a plain
-                    // GOODBYE frame.
-                    Err(_) if self.security.is_some() => {}
-                    Err(refusal) => say(stream, refusal, self.endpoint.context().identity.cluster),
+                Ok((stream, from)) => match &mut self.admission {
+                    Some(admission) => admission.submit(stream, from.ip()),
+                    None => self.admit(stream, from.ip(), None, now),
                 },
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.is_acceptable = false;
@@ -326,6 +358,22 @@ impl TcpTransport {
                     return;
                 }
             }
+        }
+    }
+
+    /// Gives a connection to the endpoint. With a `refusal`, it goes on only if it shows a certificate.
+    fn admit(&mut self, stream: TcpStream, from: IpAddr, refusal: Option<Refusal>, now: u64) {
+        match self.endpoint.accept(Some(from), now) {
+            Ok(id) => {
+                self.keep(id, self.accepted(stream, refusal.is_none()), false, now);
+                if let (Some(refusal), None) = (refusal, &self.security) {
+                    self.endpoint.close(id, refusal);
+                }
+            }
+            // Close without a reason, because a TLS client would not understand a plain GOODBYE
+            // frame.
+            Err(_) if self.security.is_some() => {}
+            Err(refusal) => say(stream, refusal, self.endpoint.context().identity.cluster),
         }
     }
 
@@ -497,7 +545,7 @@ impl AsRawFd for TcpTransport {
 }
 
 impl Transport for TcpTransport {
-    fn remote_address(&self, connection: ConnectionId) -> Option<std::net::IpAddr> {
+    fn remote_address(&self, connection: ConnectionId) -> Option<IpAddr> {
         self.endpoint.remote_address(connection)
     }
 
@@ -522,9 +570,7 @@ impl Transport for TcpTransport {
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_at = None;
         }
-        if self.is_acceptable && self.retry_at.is_none() {
-            self.accept(now);
-        }
+        self.accept(now);
         for id in std::mem::take(&mut self.starved) {
             self.readable.push_back(id);
         }

@@ -4,11 +4,15 @@
 //! - The `Host` header must be an IP address, `localhost` or a configured name. This prevents DNS
 //!   rebinding, in which a foreign web page points its own name at the loopback address to read the
 //!   port. A request that carries the token needs no such check.
+//! - Without a token, the port admits only the node's local users, and a proxy only if host names are
+//!   configured. With a token, another machine needs TLS unless the network is trusted.
+//! - Everybody may ask for `/live` and `/ready`.
 
 use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use engine::local_users::PROXY_HEADERS;
 
 /// The maximum size of a request's head, which is its first line and its headers.
 pub(crate) const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -20,6 +24,17 @@ pub struct Access {
     /// The hash of the token. The hash is kept because its comparison takes constant time.
     token: Option<blake3::Hash>,
     names: Vec<String>,
+}
+
+/// What the connection of a request says about its sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sender {
+    /// The connection speaks neither for nor against the request.
+    Usual,
+    /// A local user who is not allowed.
+    Stranger,
+    /// Another machine, which has not used TLS on a network that is not trusted.
+    InClear,
 }
 
 /// A request that has passed the access checks.
@@ -40,6 +55,18 @@ const MALFORMED: Refusal = (
 const NO_TOKEN: Refusal = (
     "401 Unauthorized",
     "send the token of admin_token_file as Bearer, or as the password",
+);
+const STRANGER: Refusal = (
+    "403 Forbidden",
+    "without admin_token_file, this port admits only root, the node's user and those in tigerbeetle_users",
+);
+const FORWARDED: Refusal = (
+    "403 Forbidden",
+    "a proxy has forwarded this request; give the node admin_token_file, or the proxy's host name in admin_names",
+);
+const IN_CLEAR: Refusal = (
+    "403 Forbidden",
+    "use HTTPS, because others could read the token on its way",
 );
 const METHOD: Refusal = (
     "405 Method Not Allowed",
@@ -91,13 +118,14 @@ impl Access {
             Some(all.find(|one| one.name.eq_ignore_ascii_case(name))?.value)
         };
         let (method, target) = (request.method.unwrap_or(""), request.path.unwrap_or(""));
-        self.check(method, target, header).map(Some)
+        self.check(Sender::Usual, method, target, header).map(Some)
     }
 
     /// Checks a parsed request. `header` takes a header's name in lowercase, and returns that header's
     /// first value.
     pub(crate) fn check<'a>(
         &self,
+        sender: Sender,
         method: &str,
         target: &'a str,
         header: impl Fn(&str) -> Option<&'a [u8]>,
@@ -112,8 +140,13 @@ impl Access {
             return Err(MALFORMED);
         }
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let is_forwarded = PROXY_HEADERS.iter().any(|name| header(name).is_some());
         match self.token {
             _ if matches!(path, "/live" | "/ready") => {}
+            // A browser would ask for the token after a 401.
+            _ if sender == Sender::InClear => return Err(IN_CLEAR),
+            None if sender == Sender::Stranger => return Err(STRANGER),
+            None if is_forwarded && self.names.is_empty() => return Err(FORWARDED),
             Some(token) if field("authorization").and_then(shown) != Some(token) => {
                 return Err(NO_TOKEN);
             }
@@ -202,5 +235,23 @@ fn only_reads_of_those_who_may_are_admitted() {
             .admit(head.as_bytes())
             .map(|request| request.is_some());
         assert_eq!(admitted, expected.map_or(Ok(true), Err), "{head}");
+    }
+}
+
+#[test]
+fn a_stranger_and_a_proxy_need_the_token_and_another_machine_needs_tls() {
+    let (open, closed) = (Access::default(), Access::new(Some("secret"), Vec::new()));
+    let named = Access::new(None, vec!["db1.example".to_owned()]);
+    for (access, sender, given, expected) in [
+        (&open, Sender::Stranger, "", Some(STRANGER)),
+        (&closed, Sender::Stranger, "authorization", None),
+        (&closed, Sender::InClear, "authorization", Some(IN_CLEAR)),
+        (&closed, Sender::InClear, "", Some(IN_CLEAR)),
+        (&open, Sender::Usual, "via", Some(FORWARDED)),
+        (&named, Sender::Usual, "via", None),
+    ] {
+        let header = |name: &str| (name == given).then_some(&b"Bearer secret"[..]);
+        let refusal = |path| access.check(sender, "GET", path, header).err();
+        assert_eq!(["/metrics", "/ready"].map(refusal), [expected, None]);
     }
 }

@@ -7,6 +7,7 @@
 //!   cause, when the process has run out of them.
 //! - Pages and metrics may use 2 % of one processor, and further requests get status 429. `/live`
 //!   and `/ready` are exempt from that limit, and so is `/profile`, of which only one runs at a time.
+//! - The port of a node with TLS speaks HTTP and HTTPS, so that a health probe needs no TLS.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,20 +20,25 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
+use engine::local_users::UserChecker;
+use engine::security::Security;
+use engine::tls::Tls;
 use foundation::token_bucket::TokenBucket;
 use futures_lite::future;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use net::tls::credentials::Protocol;
 use rustix::time::ClockId;
-use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
 
-use crate::access::{HEAD_BYTES_MAX, HEADERS_MAX, Request};
+use crate::access::{HEAD_BYTES_MAX, HEADERS_MAX, Request, Sender};
 use crate::metrics::cpu_ns;
 use crate::routes::{self, Response};
 use crate::service::{State, spawn};
@@ -54,6 +60,9 @@ const RESERVE_LIMIT: Duration = Duration::from_secs(1);
 /// up to `CREDIT_NS` may be spent in advance.
 const PRICE: u64 = 50;
 const CREDIT_NS: u64 = 5 * SECOND;
+
+/// The first byte that a TLS client sends.
+const TLS_HANDSHAKE: u8 = 22;
 
 const CONTENT_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
@@ -78,20 +87,42 @@ impl Budget {
     }
 }
 
+/// The state that all connections of the port share.
+struct Port {
+    state: Arc<State>,
+    budget: Mutex<Budget>,
+    tls: Option<Tls>,
+    trusts_network: bool,
+    /// The check of local users. A port beyond the loopback needs none, because it has a token.
+    users: Option<UserChecker>,
+}
+
 /// Starts the server thread, which runs until the process ends.
-pub(crate) fn start(listener: std::net::TcpListener, state: Arc<State>) -> io::Result<()> {
+pub(crate) fn start(
+    listener: std::net::TcpListener,
+    state: Arc<State>,
+    security: &Security,
+) -> io::Result<()> {
+    let is_local = listener.local_addr()?.ip().is_loopback();
+    let users = security.local_users().filter(|_| is_local);
+    let port = Arc::new(Port {
+        state,
+        budget: Mutex::default(),
+        tls: security.tls().cloned(),
+        trusts_network: security.trusts_network(),
+        users: users.map(UserChecker::start).transpose()?,
+    });
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     listener.set_nonblocking(true)?;
     rustix::net::listen(&listener, BACKLOG)?;
     let listener = runtime.block_on(async { TcpListener::from_std(listener) })?;
-    spawn("admin", move || runtime.block_on(accept(listener, state)))
+    spawn("admin", move || runtime.block_on(accept(listener, port)))
 }
 
-async fn accept(listener: TcpListener, state: Arc<State>) {
-    let budget = Arc::<Mutex<Budget>>::default();
-    let mut open = VecDeque::<JoinHandle<()>>::new();
+async fn accept(listener: TcpListener, port: Arc<Port>) {
+    let mut open = VecDeque::<JoinHandle<_>>::new();
     let mut reserve = None;
     loop {
         for _ in 0..BURST {
@@ -102,7 +133,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
                 drop(reserve.take());
                 let waiting = poll_fn(|context| Poll::Ready(listener.poll_accept(context))).await;
                 if let Poll::Ready(Ok((stream, _))) = waiting {
-                    let _ = timeout(RESERVE_LIMIT, serve(stream, &state, &budget)).await;
+                    let _ = timeout(RESERVE_LIMIT, serve(stream, &port)).await;
                 }
                 reserve = listener.as_fd().try_clone_to_owned().ok();
                 break;
@@ -113,23 +144,47 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
             {
                 oldest.abort();
             }
-            let (state, budget) = (Arc::clone(&state), Arc::clone(&budget));
-            open.push_back(tokio::spawn(
-                async move { serve(stream, &state, &budget).await },
-            ));
+            let port = Arc::clone(&port);
+            open.push_back(tokio::spawn(async move { serve(stream, &port).await }));
         }
         sleep(PAUSE).await;
     }
 }
 
-async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) {
+/// Finds out who is at the other end of a connection, and answers its request.
+async fn serve(stream: TcpStream, port: &Port) -> Option<()> {
+    let mut first = [0];
+    timeout(READ_LIMIT, stream.peek(&mut first))
+        .await
+        .ok()?
+        .ok()?;
+    let sender = match &port.users {
+        Some(users) if users.user_of(&stream).await.is_err() => Sender::Stranger,
+        _ => Sender::Usual,
+    };
+    if let (Some(tls), [TLS_HANDSHAKE]) = (&port.tls, first) {
+        let config = tls.credentials().server_for_anybody(Protocol::Http).ok()?;
+        let secured = timeout(READ_LIMIT, TlsAcceptor::from(config).accept(stream));
+        exchange(secured.await.ok()?.ok()?, sender, port).await;
+        return Some(());
+    }
+    let (from, to) = (
+        stream.peer_addr().ok()?.ip(),
+        stream.local_addr().ok()?.ip(),
+    );
+    let is_safe = port.trusts_network || from == to || to.to_canonical().is_loopback();
+    exchange(stream, if is_safe { sender } else { Sender::InClear }, port).await;
+    Some(())
+}
+
+async fn exchange(stream: impl AsyncRead + AsyncWrite, sender: Sender, port: &Port) {
     let answered = &Notify::new();
     let service = service_fn(move |request| async move {
-        let response = respond(request, state, budget).await;
+        let response = respond(request, sender, &port.state, &port.budget).await;
         answered.notify_one();
         Ok::<_, Infallible>(response)
     });
-    let (reader, writer) = stream.split();
+    let (mut reader, writer) = tokio::io::split(stream);
     let connection = http1::Builder::new()
         .keep_alive(false)
         .half_close(true)
@@ -140,7 +195,7 @@ async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) {
         // `quorate profile` looks for `Content-Length` in this spelling.
         .title_case_headers(true)
         .serve_connection(
-            TokioIo::new(tokio::io::join(Paced(reader, None), writer)),
+            TokioIo::new(tokio::io::join(Paced(&mut reader, None), writer)),
             service,
         );
     // A request that hyper cannot parse is answered too.
@@ -153,7 +208,7 @@ async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) {
     if future::or(is_sent, is_late).await {
         // Drain the input first. Closing with unread bytes would reset the connection, and the client
         // might lose the response.
-        let (mut rest, mut sink) = (stream.take(8 * HEAD_BYTES_MAX as u64), tokio::io::sink());
+        let (mut rest, mut sink) = (reader.take(8 * HEAD_BYTES_MAX as u64), tokio::io::sink());
         let _ = timeout(
             Duration::from_secs(1),
             tokio::io::copy(&mut rest, &mut sink),
@@ -182,6 +237,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for Paced<R> {
 
 async fn respond(
     request: hyper::Request<Incoming>,
+    sender: Sender,
     state: &State,
     budget: &Mutex<Budget>,
 ) -> hyper::Response<String> {
@@ -189,11 +245,11 @@ async fn respond(
     let target = head.uri.to_string();
     let header = |name: &str| Some(head.headers.get(name)?.as_bytes());
     let access = lock(&state.watch).profile.access.clone();
-    let Response { status, kind, body } = match access.check(head.method.as_str(), &target, header)
-    {
-        Ok(request) => answer(&request, state, budget).await,
-        Err((status, why)) => Response::plain(status, why),
-    };
+    let Response { status, kind, body } =
+        match access.check(sender, head.method.as_str(), &target, header) {
+            Ok(request) => answer(&request, state, budget).await,
+            Err((status, why)) => Response::plain(status, why),
+        };
     let response = hyper::Response::builder()
         .status(&status[..3])
         .header("content-type", format!("{kind}; charset=utf-8"))

@@ -10,7 +10,7 @@ use std::{io, thread};
 use engine::clock::SystemClock;
 use engine::monitor::Trouble;
 use engine::monitor::{Monitor, Reloader};
-use engine::tls::Tls;
+use engine::security::Security;
 use log::Level;
 
 use crate::access::Access;
@@ -58,14 +58,14 @@ pub struct Admin(Arc<State>);
 
 impl Admin {
     /// Starts the threads. Call it before the node starts, so that `/live` answers during a long
-    /// recovery. `tls` secures the requests for other nodes' summaries.
+    /// recovery. `security` must be the node's.
     ///
     /// # Errors
     /// Fails if the system has no threads or file descriptors left.
     pub fn start(
         profile: Profile,
         listener: Option<TcpListener>,
-        tls: Option<Tls>,
+        security: &Security,
     ) -> io::Result<Self> {
         events::detach()?;
         let (peers, wishes) = Peers::new();
@@ -76,8 +76,8 @@ impl Admin {
             systemd: Systemd::of_environment(),
         });
         if let Some(listener) = listener {
-            http::start(listener, Arc::clone(&state))?;
-            peers::start(Arc::clone(&state), wishes, tls)?;
+            http::start(listener, Arc::clone(&state), security)?;
+            peers::start(Arc::clone(&state), wishes, security.tls().cloned())?;
         }
         let watched = Arc::clone(&state);
         spawn("watch", move || {

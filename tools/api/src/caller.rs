@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use engine::local_users::{PROXY_HEADERS, Stranger};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use net::tls::handshake::Peer;
 use net::tls::name::Holder;
@@ -11,19 +12,14 @@ use crate::budget::{Budget, Share};
 use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED, UNAVAILABLE};
 use crate::tokens::{Tokens, UNKNOWN_KEY};
 
-/// The headers by which proxies mark the requests that they forward.
-const PROXY_HEADERS: [&str; 5] = [
-    "forwarded",
-    "via",
-    "x-forwarded-for",
-    "x-forwarded-proto",
-    "x-real-ip",
-];
-
 /// The state that the requests of one connection share.
 pub(crate) struct Connection {
     pub(crate) certificate: Option<Mutex<Peer>>,
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The reason why a port without credentials does not admit the connection's user.
+    pub(crate) stranger: Option<Stranger>,
+    /// True if a port without credentials serves the requests that a proxy has forwarded.
+    pub(crate) trusts_proxies: bool,
     pub(crate) connections: Arc<Budget>,
     /// The connection's place in `connections`, which limits the open connections. It is taken only once the sender is
     /// authenticated, so that unauthenticated connections cannot crowd out real clients.
@@ -54,8 +50,7 @@ impl Caller {
         Self {
             connection: Arc::clone(connection),
             authorization,
-            is_forwarded: connection.tokens.is_some()
-                && PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)),
+            is_forwarded: PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)),
             first_holder: OnceLock::new(),
         }
     }
@@ -68,6 +63,16 @@ impl Caller {
     /// credential is revoked or expired by now, or if too many connections are open.
     pub(crate) fn holder(&self) -> Result<Option<Holder>, Problem> {
         let connection = &*self.connection;
+        if let Some(stranger) = connection.stranger {
+            return Err(FORBIDDEN.because(format!(
+                "the connection is refused, because {stranger}; without tokens or TLS, a node admits only root, its own user and those in --tigerbeetle-users"
+            )));
+        }
+        if self.is_forwarded && !self.needs_credential() && !connection.trusts_proxies {
+            return Err(FORBIDDEN.because(
+                "a proxy has forwarded this request, and the node cannot tell who has sent it; give the node --http-tokens, or --http-behind-proxy if the proxy authenticates its clients",
+            ));
+        }
         let check =
             |peer: &Mutex<Peer>| peer.lock().unwrap_or_else(PoisonError::into_inner).check();
         let certified = connection.certificate.as_ref().map(check).transpose();

@@ -1,7 +1,7 @@
 //! Serves the ledger as an HTTP/JSON API.
 //!
 //! ```text
-//! listener   spreads connections over the threads, and checks their certificates
+//! listener   spreads connections over the threads, and checks their certificates or their users
 //! caller     finds out who has sent a request
 //! tokens     verifies bearer tokens, and follows their file and the identity provider's keys
 //! testing    resets a test ledger, and advances its clock
@@ -70,6 +70,7 @@ use std::sync::Arc;
 use std::{io, thread};
 
 use engine::Server;
+use engine::local_users::UserChecker;
 use engine::security::Security;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -108,6 +109,9 @@ impl Api {
     /// Serves the ledger of `server` on as many threads as the server has cores. `security` must be the server's. In a
     /// region, the server needs a gateway that this process may use without a certificate.
     ///
+    /// Without TLS, the API admits only the [local users](Security::local_users), and no request that a proxy has
+    /// forwarded.
+    ///
     /// # Errors
     /// Fails if the API [may not listen](Self::may_listen) there, or if a thread cannot be started.
     pub fn start(listener: TcpListener, server: &Server, security: &Security) -> io::Result<Self> {
@@ -124,6 +128,30 @@ impl Api {
         security: &Security,
         tokens: Option<Tokens>,
     ) -> io::Result<Self> {
+        (tokens.iter()).try_for_each(|tokens| tokens.remember_revocations(server.folder()))?;
+        Self::serve_node(listener, server, security, tokens, false)
+    }
+
+    /// Acts as [`Self::start`], and also serves the requests that a proxy has forwarded. That proxy must authenticate
+    /// its clients, because whoever passes it may do everything.
+    ///
+    /// # Errors
+    /// Fails like [`Self::start`].
+    pub fn start_behind_proxy(
+        listener: TcpListener,
+        server: &Server,
+        security: &Security,
+    ) -> io::Result<Self> {
+        Self::serve_node(listener, server, security, None, true)
+    }
+
+    fn serve_node(
+        listener: TcpListener,
+        server: &Server,
+        security: &Security,
+        tokens: Option<Tokens>,
+        trusts_proxies: bool,
+    ) -> io::Result<Self> {
         let (clients, has_tokens) = (Clients::new(server, security)?, tokens.is_some());
         let service = |stop| {
             Service::Node(Arc::new(Handler::new(
@@ -133,7 +161,14 @@ impl Api {
                 has_tokens,
             )))
         };
-        Self::serve(listener, server.layout().cores, security, tokens, service)
+        Self::serve(
+            listener,
+            server.layout().cores,
+            security,
+            tokens,
+            trusts_proxies,
+            service,
+        )
     }
 
     fn serve(
@@ -141,6 +176,7 @@ impl Api {
         cores: u16,
         security: &Security,
         tokens: Option<Tokens>,
+        trusts_proxies: bool,
         service: impl FnOnce(Stop) -> Service,
     ) -> io::Result<Self> {
         if !Self::may_listen(listener.local_addr()?, security)
@@ -149,11 +185,15 @@ impl Api {
             let cause = "without TLS, the HTTP API listens only on the loopback";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, cause));
         }
+        let has_credentials = tokens.is_some() || security.tls().is_some();
+        let users = security.local_users().filter(|_| !has_credentials);
         let (stopper, stop, work) = Stopper::new();
         let port = Arc::new(Port {
             service: service(stop.clone()),
             tls: security.tls().cloned(),
             tokens: tokens.map(Arc::new),
+            users: users.map(UserChecker::start).transpose()?,
+            trusts_proxies,
             connections: Budget::new(CONNECTIONS_MAX, "too many connections are open"),
             stop: stop.clone(),
         });

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use engine::local_users::{Stranger, UserChecker};
 use engine::tls::Tls;
 use futures_lite::FutureExt;
 use hyper::HeaderMap;
@@ -60,6 +61,9 @@ pub(crate) struct Port {
     pub(crate) service: Service,
     pub(crate) tls: Option<Tls>,
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The check of local users, which a port without TLS and tokens has.
+    pub(crate) users: Option<UserChecker>,
+    pub(crate) trusts_proxies: bool,
     pub(crate) connections: Arc<Budget>,
     pub(crate) stop: Stop,
 }
@@ -108,6 +112,11 @@ pub(crate) async fn receive(
         let Ok(stream) = TcpStream::from_std(stream) else {
             continue;
         };
+        // This is awaited here, so that a burst of connections waits in the kernel, and none replaces another.
+        let stranger = match &port.users {
+            Some(users) => users.user_of(&stream).await.err(),
+            None => None,
+        };
         arrivals.retain(|arrival| !arrival.is_closed());
         if arrivals.len() == ARRIVALS_MAX {
             arrivals.pop_front();
@@ -116,7 +125,7 @@ pub(crate) async fn receive(
         arrivals.push_back(arrival);
         let (port, work) = (Arc::clone(&port), work.clone());
         tokio::spawn(async move {
-            port.run(stream, evicted).await;
+            port.run(stream, stranger, evicted).await;
             drop(work);
         });
         // Without TLS the task admits the connection at once, before a later one can replace it.
@@ -126,7 +135,12 @@ pub(crate) async fn receive(
 
 impl Port {
     /// Serves a connection until it ends, or until a newer one replaces it before it was admitted.
-    async fn run(&self, stream: TcpStream, mut evicted: oneshot::Receiver<()>) -> Option<()> {
+    async fn run(
+        &self,
+        stream: TcpStream,
+        stranger: Option<Stranger>,
+        mut evicted: oneshot::Receiver<()>,
+    ) -> Option<()> {
         stream.set_nodelay(true).ok()?;
         // The kernel then closes a connection whose reply is not read, which frees the reply's memory.
         (SockRef::from(&stream).set_tcp_user_timeout(Some(IDLE_TIME))).ok()?;
@@ -137,6 +151,8 @@ impl Port {
         let connection = Arc::new(Connection {
             certificate: peer.map(Mutex::new),
             tokens: self.tokens.clone(),
+            stranger,
+            trusts_proxies: self.trusts_proxies,
             connections: Arc::clone(&self.connections),
             share: Default::default(),
             admitted: Default::default(),

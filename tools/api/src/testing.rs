@@ -60,7 +60,8 @@ impl TestApi {
         });
         let service = |_| Service::Test(Arc::clone(&testing));
         Ok(Self {
-            _api: Api::serve(listener, 1, &Security::default(), tokens, service)?,
+            // A test may put its own proxy before this ledger, which has no real money.
+            _api: Api::serve(listener, 1, &Security::default(), tokens, true, service)?,
             testing,
         })
     }

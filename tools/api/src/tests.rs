@@ -102,6 +102,8 @@ fn serve(ledger: &TestLedger) -> (SocketAddr, tokio::sync::oneshot::Sender<()>, 
         service: Service::Node(Arc::new(handler)),
         tls: None,
         tokens: None,
+        users: None,
+        trusts_proxies: false,
         connections: Budget::new(CONNECTIONS_MAX, "too many connections are open"),
         stop: stop.clone(),
     });

@@ -5,8 +5,11 @@ global:
 rule_files: [quorate.rules.yml]
 scrape_configs:
   - job_name: quorate
-    # Beyond the loopback:
+    # With admin_token_file, which Prometheus needs unless tigerbeetle_users lists its user:
     # authorization: { credentials_file: /etc/prometheus/quorate.token }
+    # Beyond the loopback, with a copy of a node's nodes.pem:
+    # scheme: https
+    # tls_config: { ca_file: /etc/prometheus/nodes.pem, server_name: localhost }
     static_configs:
       - targets: ["127.0.0.1:9641", "127.0.0.1:9642", "127.0.0.1:9643"]
         labels: { cluster: "7" }

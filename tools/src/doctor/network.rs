@@ -275,7 +275,7 @@ fn judge_peer(peer: SocketAddr, visit: &PeerProbe) -> Check {
                     &cluster::WRONG_CLUSTER
                 }
                 ClientError::Session(SessionError::ToldOff(
-                    Refusal::TlsNeeded | Refusal::NotAllowed(_),
+                    Refusal::TlsNeeded | Refusal::NotAllowed(_) | Refusal::OtherUser(_),
                 )) => &cluster::CERTIFICATE_REFUSED,
                 ClientError::Io(_) if certificates::fault_of(error).is_some() => {
                     &cluster::CERTIFICATE_REFUSED

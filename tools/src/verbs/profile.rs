@@ -9,10 +9,14 @@ use admin::profiler::{SAMPLES_PER_SECOND, SECONDS_MAX, flame_graph, pprof};
 use admin::words::{count, printable};
 use clap::Args;
 use engine::addresses::place::Place;
+use engine::tls::Tls;
+use net::tls::credentials::Protocol;
+use net::tls::stream::Wire;
 use serde_json::{Value, json};
 
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::{cluster, usage};
+use crate::certificates;
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::out_file::OutFile;
@@ -24,7 +28,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate debug profile
   quorate debug profile --config node.toml --duration 30s --out busy.folded
-  quorate debug profile --admin 10.0.0.1:9640 --admin-token-file token --slowest
+  quorate debug profile --admin 10.0.0.1:9640 --admin-token-file token --tls tls/operator-admin --slowest
 
 The node samples itself, so neither perf nor root is needed. A file whose name ends in .svg gets a \
 flame graph for a browser, and one that ends in .pprof or .pb.gz gets the format of pprof. Any \
@@ -48,6 +52,10 @@ pub(crate) struct Arguments {
     /// File with the token of the admin port [default: from the settings file]
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
+
+    /// Use HTTPS, and verify the node with the authority in this folder, which `quorate cert` creates
+    #[arg(long, value_name = "DIR")]
+    tls: Option<PathBuf>,
 
     /// Settings file of a node on this machine [default: without --admin, the file that `quorate start` reads]
     #[arg(long, value_name = "FILE")]
@@ -141,6 +149,7 @@ fn trace(port: &Port) -> Result<Fetched, Failure> {
 struct Port {
     address: Place,
     token: Option<String>,
+    tls: Option<Tls>,
 }
 
 impl Port {
@@ -171,14 +180,32 @@ impl Port {
         Ok(Self {
             address: arguments.admin.clone().unwrap_or(address.into()),
             token: token_file.as_deref().map(read_token).transpose()?,
+            tls: arguments
+                .tls
+                .as_deref()
+                .map(certificates::open_valid)
+                .transpose()?,
         })
     }
 
     /// Returns the body of the answer for a path. `takes` is the time that the node needs to produce
     /// it.
     fn get(&self, path: &str, takes: Duration) -> Result<String, Failure> {
+        // A port that wants HTTPS says so to any request, and the token must not be sent to find that out.
+        if self.token.is_some() && self.tls.is_none() {
+            let answer = self.exchange("/icon.svg", None, Duration::ZERO);
+            if answer.is_ok_and(|answer| {
+                answer.split(' ').nth(1) == Some("403") && answer.contains("HTTPS")
+            }) {
+                let fix = vec![
+                    "give a folder of certificates, as in  --tls tls/operator-admin".to_owned(),
+                ];
+                let cause = "the admin port takes its token from other machines only over HTTPS";
+                return Err(Failure::new(&usage::ADMIN_TOKEN, cause, "--admin").with_fix(fix));
+            }
+        }
         let answer = self
-            .exchange(path, takes)
+            .exchange(path, self.token.as_deref(), takes)
             .map_err(|error| self.failure(&error.to_string()))?;
         let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
         let is_whole = head
@@ -197,18 +224,19 @@ impl Port {
         }
     }
 
-    fn exchange(&self, path: &str, takes: Duration) -> io::Result<String> {
+    fn exchange(&self, path: &str, token: Option<&str>, takes: Duration) -> io::Result<String> {
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
         for address in self.address.resolve()? {
             connected =
                 connected.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
         }
-        let mut stream = connected?;
+        let stream = connected?;
         stream.set_read_timeout(Some(takes + TIMEOUT))?;
-        let token = self
-            .token
-            .iter()
-            .map(|token| format!("Authorization: Bearer {token}\r\n"));
+        let mut stream = match &self.tls {
+            Some(tls) => Wire::dialled(stream, tls.credentials(), Protocol::Http)?,
+            None => Wire::plain(stream),
+        };
+        let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
         stream.write_all(
             format!("GET {path} HTTP/1.0\r\n{}\r\n", String::from_iter(token)).as_bytes(),
         )?;

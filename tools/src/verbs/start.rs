@@ -221,9 +221,8 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "tigerbeetle")]
     pub(crate) tigerbeetle_anywhere: bool,
 
-    /// Ids of the users whose processes may use --tigerbeetle on the loopback without a
-    /// certificate, besides root and the node's own user; 0 allows no further user [default: 0
-    /// with --tls, otherwise every user]
+    /// Ids of the users whose processes may use the node's ports on the loopback without a
+    /// certificate or a token, besides root and the node's own user [default: no further user]
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = crate::relay::parse_user, conflicts_with = "tigerbeetle_anywhere")]
     pub(crate) tigerbeetle_users: Vec<u32>,
 
@@ -243,8 +242,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', value_parser = parse_node, env = "QUORATE_NODES")]
     pub(crate) nodes: Vec<Node>,
 
-    /// Use TLS with the certificates in this folder, which `quorate cert` creates; without TLS,
-    /// anybody who can connect can use the node
+    /// Use TLS with the certificates in this folder, which `quorate cert` creates
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
     pub(crate) tls: Option<PathBuf>,
 
@@ -289,7 +287,7 @@ pub(crate) struct Arguments {
     )]
     pub(crate) peering: Option<Place>,
 
-    /// Allow connections without TLS beyond the loopback
+    /// Admit everybody who can reach the node without TLS
     #[arg(long)]
     pub(crate) trust_network: bool,
 
@@ -413,6 +411,7 @@ pub(crate) fn check(arguments: &Arguments) -> Result<Layout, Failure> {
         let (builder, _, security) = builder(arguments, Server::builder(dir))?;
         let (admin, api) = (operation.address()?, http::address(arguments, &security)?);
         operation.profile(admin)?;
+        operation::check_transport(admin, &security)?;
         arguments.tokens.open()?;
         let provider = arguments.key_provider().map(keys::provider).transpose()?;
         let layout = builder.check(provider, &Vec::from_iter(admin.into_iter().chain(api)));
@@ -448,7 +447,7 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         )
     })?;
     let (builder, options, security) = builder(arguments, server)?;
-    let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
+    let operated = reload::Operated::start(arguments, &options, &security)?;
     let (admin, api) = (operated.admin.clone(), http::address(arguments, &security)?);
     let tokens = http::tokens(arguments, admin.clone())?;
     protections::remember(arguments)?;
@@ -461,7 +460,7 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         .monitor(move || operated.monitor())
         .start()
         .map_err(refuse)?;
-    let start_api = |listener| Api::start_with_tokens(listener, &server, &security, tokens);
+    let start_api = |listener| http::start(arguments, listener, &server, &security, tokens);
     let mut running_api = running_api.lock().unwrap_or_else(PoisonError::into_inner);
     *running_api = listener.map(start_api).transpose().map_err(no_api)?;
     drop(running_api);

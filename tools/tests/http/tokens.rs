@@ -103,7 +103,7 @@ fn a_token_has_its_roles_rights_beside_certificates_until_it_is_revoked() {
 }
 
 #[test]
-fn strangers_keep_nobody_out_and_a_broken_file_is_reported_and_changes_nothing() {
+fn strangers_keep_nobody_out_and_a_broken_file_admits_nobody() {
     let mut cluster = Cluster::of(1).with_http().formatted();
     let shop = headers_of(&cluster, "client shop");
     cluster.start(0, "--http-tokens tokens.toml --http-behind-proxy");
@@ -135,15 +135,64 @@ fn strangers_keep_nobody_out_and_a_broken_file_is_reported_and_changes_nothing()
 
     let listed = std::fs::read_to_string(cluster.path("tokens.toml")).expect("it is ours");
     let refusing = format!("refused = ['client/shop']\n{listed}");
-    for (text, is_broken, status) in [("\n[[token]", true, 200), (&refusing, false, 401)] {
+    for (text, is_broken, status) in [("\n[[token]", true, 503), (&refusing, false, 401)] {
         std::fs::write(cluster.path("tokens.toml"), text).expect("it is ours");
         cluster.remote().status_when(|status| {
             trouble(status, "api_credentials", "tokens.toml: line 2").is_some() == is_broken
         });
-        assert_eq!(read(&mut admitted), status);
+        until("the file is in force", || {
+            read(&mut Http::of(&cluster, 0)) == status
+        });
     }
     cluster.kill(0);
     cluster.start(0, "").says("with --http-tokens before");
+}
+
+#[test]
+fn revoking_a_holder_revokes_its_tokens_and_no_older_file_brings_them_back() {
+    let mut cluster = with_certificates();
+    let [old, shop] = ["client old", "client shop"].map(|holder| headers_of(&cluster, holder));
+    let earlier = std::fs::read(cluster.path("tokens.toml")).expect("it is ours");
+    let statuses = |cluster: &Cluster| {
+        [&old, &shop].map(|headers| {
+            Http::of(cluster, 0)
+                .request("GET /v1/accounts", headers, "")
+                .0
+        })
+    };
+    cluster.start(0, "--http-tokens tokens.toml");
+    assert_eq!(statuses(&cluster), [200, 200]);
+    let revoked = cluster.local().json("cert revoke tls/client-old");
+    assert_eq!(revoked["revoked_tokens"], 1);
+    let remembered = cluster.folder_of(0).join("revoked-tokens");
+    until("the node has read the file", || remembered.exists());
+    assert_eq!(statuses(&cluster), [401, 200]);
+
+    let mut log = cluster.log(0);
+    std::fs::write(cluster.path("tokens.toml"), earlier).expect("it is ours");
+    log.says("which lists 2 tokens");
+    assert_eq!(statuses(&cluster), [401, 200]);
+    cluster.start_all("--http-tokens tokens.toml");
+    assert_eq!(statuses(&cluster), [401, 200]);
+}
+
+#[test]
+fn without_tokens_a_proxy_is_served_only_if_the_operator_has_said_so() {
+    let mut cluster = Cluster::of(1).with_http().formatted();
+    for (flags, expected) in [
+        ("", 403),
+        ("--trust-network", 403),
+        ("--http-behind-proxy", 200),
+    ] {
+        cluster.start_all(flags);
+        let status = |headers| {
+            Http::of(&cluster, 0)
+                .request("GET /v1/accounts", headers, "")
+                .0
+        };
+        let all = ["", "X-Forwarded-For: 192.0.2.1\r\n", "Via: 1.1 proxy\r\n"];
+        assert_eq!(all.map(status), [200, expected, expected], "{flags}");
+    }
 }
 
 #[test]

@@ -1,18 +1,22 @@
-//! Tests the restriction to listed local users at the gateway and at the proxy, and the proxy's
+//! Tests the restriction to listed local users at a node's ports and at the proxy, and the proxy's
 //! name lookups.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
+use bench::options::Io;
 use engine::local_users::LocalUsers;
 use net::frame::Codec;
 use net::pool::Pool;
-use net::session::Session;
+use net::refusal::Refusal;
+use net::session::{Session, SessionError};
 use socket2::{Domain, Socket, Type};
 
 use super::*;
 use crate::caller::Caller;
+use crate::cluster::{Cluster, usual_driver};
+use crate::http::client::Http;
 use crate::processes::{KillOnDrop, signal, until};
 use crate::skipping::skip;
 
@@ -24,6 +28,7 @@ fn connect_as(user: u32, address: SocketAddr) -> Option<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
     std::os::unix::fs::fchown(&socket, Some(user), None).ok()?;
     socket.connect(&address.into()).expect("the port is open");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a socket");
     Some(socket.into())
 }
 
@@ -36,26 +41,104 @@ fn a_gateway_with_tls_refuses_other_users_by_default() {
     is_refused_as_another_user(&mut caller, bank.gateway());
 }
 
-#[test]
-#[ignore = "known fault: the main port of a node without TLS admits every local user"]
-fn a_main_port_without_tls_admits_no_other_user() {
-    let cluster = crate::cluster::Cluster::of(1).started();
-    cluster.remote().await_health();
-    let Some(mut stream) = connect_as(OTHER, cluster.addresses()[0]) else {
-        return skip("root", "only root can give a socket to another user");
-    };
+/// Greets the first node's main port, and returns the refusal if the node does not welcome the client.
+fn refusal_at_main_port(cluster: &Cluster, mut stream: TcpStream) -> Option<Refusal> {
     let (number, pool) = (cluster.layout().cluster, Pool::new(Session::POOL_BYTES));
     let mut session = Session::new(number, Codec::None, pool, Default::default());
-    stream
-        .write_all(session.outbound.next_chunk())
-        .expect("room");
-    while session.next_frame().is_ok() {
-        assert!(session.welcome().is_none(), "the other user is admitted");
-        match stream.read(session.inbound.space().expect("room")) {
-            Ok(0) | Err(_) => break,
-            Ok(count) => session.inbound.filled(count, 0),
+    let hello = session.outbound.next_chunk();
+    stream.write_all(hello).expect("room");
+    loop {
+        match session.next_frame().map(drop) {
+            Err(SessionError::ToldOff(refusal)) => return Some(refusal),
+            other => other.expect("a valid answer"),
+        }
+        if session.welcome().is_some() {
+            return None;
+        }
+        let count = stream.read(session.inbound.space().expect("room"));
+        let count = count.expect("the node answers");
+        assert!(
+            count > 0,
+            "the node has closed the connection without a reason"
+        );
+        session.inbound.filled(count, 0);
+    }
+}
+
+#[test]
+fn a_main_port_without_tls_admits_no_other_user() {
+    for io in [Io::Threads, usual_driver()] {
+        let mut cluster = Cluster::of(1).io(io).started();
+        cluster.remote().await_health();
+        let Some(stream) = connect_as(OTHER, cluster.address(0)) else {
+            return skip("root", "only root can give a socket to another user");
+        };
+        let refusal = refusal_at_main_port(&cluster, stream);
+        assert_eq!(refusal, Some(Refusal::OtherUser(OTHER)));
+        cluster.log(0).says("does not admit user 40002");
+        cluster.kill(0);
+    }
+}
+
+/// Returns whether the main port, the gateway, the HTTP API and the admin port serve a user.
+fn ports_that_serve(cluster: &Cluster, user: u32) -> Option<[bool; 4]> {
+    let ports = cluster.ports[0];
+    let main = refusal_at_main_port(cluster, connect_as(user, cluster.address(0))?);
+    let mut caller = Caller::connect(ports.gateway, 1);
+    (caller.envelope.cluster, caller.stream) = (CLUSTER.into(), connect_as(user, ports.gateway)?);
+    let register = caller.bytes_of(0, net::tigerbeetle::operation::REGISTER, &[0; 256]);
+    caller.send(&register);
+    let mut http = Http(BufReader::new(connect_as(user, ports.http)?));
+    let admin = |path: &str| {
+        let (mut stream, mut answer) = (connect_as(user, ports.admin)?, String::new());
+        let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+        stream.write_all(request.as_bytes()).expect("it is open");
+        stream.read_to_string(&mut answer).expect("an answer");
+        Some(answer.contains("200 OK"))
+    };
+    assert!(admin("/live")?, "a health check needs no rights");
+    Some([
+        main.is_none(),
+        caller.receive().is_some(),
+        http.request("GET /v1/accounts", "", "").0 == 200,
+        admin("/status")?,
+    ])
+}
+
+#[test]
+fn every_port_without_credentials_serves_the_same_users() {
+    let mut cluster = Cluster::of(1).with_gateways().with_http().formatted();
+    for (flags, served) in [
+        ("", [false, false]),
+        ("--trust-network", [true, true]),
+        ("--tigerbeetle-users 40001", [true, false]),
+        ("--tigerbeetle-users 40001 --trust-network", [true, false]),
+    ] {
+        cluster.start_all(&format!("--admin {} {flags}", cluster.ports[0].admin));
+        cluster.remote().await_health();
+        for (user, is_served) in [ALLOWED, OTHER].into_iter().zip(served) {
+            let Some(found) = ports_that_serve(&cluster, user) else {
+                return skip("root", "only root can give a socket to another user");
+            };
+            assert_eq!(found, [is_served; 4], "user {user} with {flags:?}");
         }
     }
+}
+
+#[test]
+fn a_node_that_also_accepts_plain_connections_demands_tls_of_other_users() {
+    let mut cluster = Cluster::of(1).formatted();
+    let new = format!("cert new --domain bank.example --cluster {CLUSTER} --node-count 1");
+    cluster.local().text(&new);
+    cluster.start(0, "--tls tls/node-1 --plain-too");
+    cluster.remote().await_health();
+    let Some(stream) = connect_as(OTHER, cluster.address(0)) else {
+        return skip("root", "only root can give a socket to another user");
+    };
+    assert_eq!(
+        refusal_at_main_port(&cluster, stream),
+        Some(Refusal::TlsNeeded)
+    );
 }
 
 fn is_refused_as_another_user(caller: &mut Caller, gateway: SocketAddr) {

@@ -40,6 +40,23 @@ fn a_port_beyond_the_loopback_needs_tls_or_a_trusted_network() {
 }
 
 #[test]
+fn a_trusted_network_opens_the_loopback_ports_unless_users_are_listed() {
+    let (own, listed) = (LocalUsers::new(&[]), LocalUsers::new(&[33]));
+    let trusting = Security::default().trusting_network(true);
+    assert_eq!(Security::default().local_users().as_ref(), Some(&own));
+    assert_eq!(trusting.local_users(), None);
+    let private = trusting
+        .with_gateway_users(listed.clone())
+        .with_private_gateway();
+    let gateway = GatewayOptions {
+        address: address("127.0.0.1:3000"),
+        anywhere: false,
+    };
+    assert_eq!(private.local_users(), Some(listed));
+    assert_eq!(private.users_of_gateway(&gateway), Some(own));
+}
+
+#[test]
 fn a_gateway_that_was_opened_to_all_is_reported_unless_the_network_is_trusted() {
     let gateway = GatewayOptions {
         address: address("10.0.0.1:3000"),

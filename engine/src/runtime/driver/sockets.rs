@@ -55,10 +55,13 @@ impl Sockets {
             },
             TcpError::Poll(source) => EngineError::Start { core, source },
         })?;
-        let tcp = match reception {
+        let mut tcp = match reception {
             Some(reception) => tcp.secured(reception, allows),
             None => tcp,
         };
+        if let Some(users) = &config.users {
+            tcp.admit_by(users.queue(tcp.waker()));
+        }
         Ok(Self {
             tcp: Rc::new(RefCell::new(tcp)),
             core_end: None,

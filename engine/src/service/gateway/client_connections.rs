@@ -142,8 +142,11 @@ impl ClientConnections {
             ..reception
         });
         if let Some(stranger) = stranger.filter(|_| reception.is_none()) {
-            let text = format!("client at {address}: {}", refused::of_stranger(stranger));
-            (self.counters).say(Severity::Warning, "client refused", 0, text);
+            // A health check closes its connection without sending anything.
+            if stranger != Stranger::Closed || matches!(stream.peek(&mut [0]), Ok(1..)) {
+                let text = format!("client at {address}: {}", refused::of_stranger(stranger));
+                (self.counters).say(Severity::Warning, "client refused", 0, text);
+            }
             return Ok(());
         }
         let free = self.slots.iter().position(Option::is_none);

@@ -54,9 +54,12 @@ impl TcpTransport {
         self
     }
 
-    pub(super) fn accepted(&self, stream: TcpStream) -> Wire<TcpStream> {
-        let reception = self.security.as_ref().map(|security| &security.reception);
-        Wire::accepted(stream, reception, Protocol::Quorate)
+    pub(super) fn accepted(&self, stream: TcpStream, may_be_plain: bool) -> Wire<TcpStream> {
+        let reception = self.security.as_ref().map(|security| Reception {
+            takes_plain: security.reception.takes_plain && may_be_plain,
+            ..security.reception.clone()
+        });
+        Wire::accepted(stream, reception.as_ref(), Protocol::Quorate)
     }
 
     pub(super) fn dialled(

@@ -12,6 +12,14 @@ spec:
     - port: admin
       path: /metrics
       interval: 15s
+      {{- with .Values.secrets.nodeTls }}
+      scheme: https
+      tlsConfig:
+        # Every certificate that `quorate cert` issues to a node has this name.
+        serverName: localhost
+        ca:
+          secret: { name: {{ printf "%s-%s" . (include "quorate.nodes" $ | splitList " " | compact | first) | quote }}, key: nodes.pem }
+      {{- end }}
       authorization:
         credentials: { name: {{ quote .Values.secrets.admin }}, key: token }
       # The alerts and the dashboard expect these labels.

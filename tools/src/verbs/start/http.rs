@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use admin::service::Admin;
 use api::{Api, Tokens};
 use clap::Args;
-use engine::Options;
 use engine::gateway::GatewayOptions;
 use engine::security::Security;
+use engine::{Options, Server};
 
 use super::Arguments;
 use crate::catalogue::{cluster, usage};
@@ -26,8 +26,8 @@ pub(crate) struct TokenFlags {
     #[arg(long, value_name = "DIR", requires = "http_tokens")]
     http_tls: Option<PathBuf>,
 
-    /// Serve the HTTP API without TLS, because a proxy ends TLS and the network behind it is trusted
-    #[arg(long, requires = "http_tokens", conflicts_with = "http_tls")]
+    /// Serve the HTTP API without TLS to a proxy that ends TLS, or that replaces tokens on the loopback
+    #[arg(long, requires = "http", conflicts_with = "http_tls")]
     http_behind_proxy: bool,
 }
 
@@ -56,6 +56,9 @@ impl TokenFlags {
     /// Fails unless the API may listen at this address.
     pub(crate) fn check(&self, address: SocketAddr, security: &Security) -> Result<(), Failure> {
         let cause = match self.http_tokens {
+            None if self.http_behind_proxy && security.tls().is_some() => {
+                "with --tls, the API serves a proxy without TLS only if it has --http-tokens"
+            }
             _ if Api::may_listen(address, security) => return Ok(()),
             Some(_) if self.http_tls.is_some() || self.http_behind_proxy => return Ok(()),
             Some(_) => {
@@ -77,6 +80,22 @@ pub(super) fn tokens(arguments: &Arguments, admin: Admin) -> Result<Option<Token
     Ok(tokens.map(|tokens| {
         tokens.reporting(move |causes, is_failure| admin.report_api(causes, is_failure))
     }))
+}
+
+/// Starts the API of a running node.
+pub(super) fn start(
+    arguments: &Arguments,
+    listener: TcpListener,
+    server: &Server,
+    security: &Security,
+    tokens: Option<Tokens>,
+) -> std::io::Result<Api> {
+    match tokens {
+        None if arguments.tokens.http_behind_proxy => {
+            Api::start_behind_proxy(listener, server, security)
+        }
+        tokens => Api::start_with_tokens(listener, server, security, tokens),
+    }
 }
 
 /// Returns the address of the API, if it is turned on and may listen there.

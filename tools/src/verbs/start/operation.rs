@@ -15,6 +15,7 @@ use clap::{Args, ValueEnum};
 use engine::addresses::place::Place;
 use engine::config::{ConfigError, Options};
 use engine::folder::Folder;
+use engine::security::Security;
 use log::{Level, LevelFilter};
 
 use super::Arguments;
@@ -200,13 +201,19 @@ impl Operation {
 
     /// Binds the admin port. If the default port cannot be bound, the node starts without it. If
     /// the operator chose the port, the failure is an error.
-    pub(super) fn listen(&self, address: SocketAddr) -> Result<Option<TcpListener>, Failure> {
+    pub(super) fn listen(
+        &self,
+        address: SocketAddr,
+        security: &Security,
+    ) -> Result<Option<TcpListener>, Failure> {
+        let is_secured = security.tls().is_some() && !address.ip().is_loopback();
+        let scheme = if is_secured { "https" } else { "http" };
         match TcpListener::bind(address) {
             Ok(listener) => {
                 events::say(
                     Level::Info,
                     "admin.listening",
-                    format!("the console is at http://{address}/"),
+                    format!("the console is at {scheme}://{address}/"),
                 );
                 Ok(Some(listener))
             }
@@ -268,6 +275,24 @@ impl Operation {
             not_taken: None,
         })
     }
+}
+
+/// Fails if the token of an admin port at `address` would cross an untrusted network in clear.
+pub(super) fn check_transport(
+    address: Option<SocketAddr>,
+    security: &Security,
+) -> Result<(), Failure> {
+    let is_safe = security.tls().is_some() || security.trusts_network();
+    let Some(address) = address.filter(|address| !is_safe && !address.ip().is_loopback()) else {
+        return Ok(());
+    };
+    let cause = "other machines can reach this address, and could read the token on its way";
+    let fix = vec![
+        "give the node --tls, and the admin port speaks HTTPS with its certificate".to_owned(),
+        format!("or listen on the loopback:  --admin {USUAL_ADMIN}"),
+        "or, if everybody who can reach the node may move money:  --trust-network".to_owned(),
+    ];
+    Err(Failure::new(&usage::ADMIN_TOKEN, cause, format!("--admin {address}")).with_fix(fix))
 }
 
 fn cannot_listen(error: &std::io::Error, host: &Place) -> Failure {

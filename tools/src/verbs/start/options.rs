@@ -3,14 +3,13 @@
 use engine::addresses::Addresses;
 use engine::archive::{ArchiveOptions, ColdOptions};
 use engine::config::Options;
-use engine::folder::Folder;
 use engine::gateway::GatewayOptions;
 use engine::local_users::LocalUsers;
 use engine::region::Region;
 use engine::security::Security;
 
 use super::Arguments;
-use crate::catalogue::{cluster, usage};
+use crate::catalogue::cluster;
 use crate::certificates;
 use crate::choices::Io;
 use crate::failure::Failure;
@@ -63,7 +62,6 @@ pub(super) fn gateway(arguments: &Arguments) -> Result<Option<GatewayOptions>, F
 /// Returns the security settings for connections, with the certificates and the map of regions
 /// loaded.
 pub(super) fn security(arguments: &Arguments) -> Result<Security, Failure> {
-    check_plain_too(arguments)?;
     let security = Security::default()
         .taking_plain(arguments.plain_too)
         .trusting_network(arguments.trust_network);
@@ -79,37 +77,6 @@ pub(super) fn security(arguments: &Arguments) -> Result<Security, Failure> {
         None => security,
         Some(region) => security.in_region(region),
     })
-}
-
-/// Refuses `--plain-too` beyond the loopback unless the network is trusted, because such a node admits everybody, as
-/// one without `--tls` does.
-fn check_plain_too(arguments: &Arguments) -> Result<(), Failure> {
-    if !arguments.plain_too || arguments.trust_network {
-        return Ok(());
-    }
-    let own = match &arguments.listen {
-        Some(listen) => listen.clone(),
-        // The first contact is the node's own address.
-        None => Folder::contacts(&arguments.data_dir, addresses(arguments), None)
-            .map_err(|error| refusal::of_engine(&error, &arguments.data_dir.display().to_string()))?
-            .1
-            .remove(0),
-    };
-    if own
-        .resolve()
-        .is_ok_and(|all| all.iter().all(|address| address.ip().is_loopback()))
-    {
-        return Ok(());
-    }
-    let cause =
-        format!("with --plain-too, whoever reaches {own} could read the ledger and move money");
-    Err(
-        Failure::new(&usage::PORT_OPEN, cause, "--plain-too").with_fix(vec![
-            "if all nodes and clients have certificates, leave --plain-too out".to_owned(),
-            "or, until then, if everybody who can reach the port may move money:  --trust-network"
-                .to_owned(),
-        ]),
-    )
 }
 
 /// Adds the keys for encryption at rest to `security`, if `--keys` is given.

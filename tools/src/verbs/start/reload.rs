@@ -11,7 +11,7 @@ use admin::events;
 use admin::service::Admin;
 use engine::config::Options;
 use engine::monitor::{Monitor, Reloader};
-use engine::tls::Tls;
+use engine::security::Security;
 use log::Level;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -51,7 +51,7 @@ impl Operated {
     pub(super) fn start(
         arguments: &Arguments,
         options: &Options,
-        tls: Option<Tls>,
+        security: &Security,
     ) -> Result<Self, Failure> {
         let failed = |error: std::io::Error| {
             Failure::new(&environment::OPEN_FILES, error.to_string(), "quorate start")
@@ -60,16 +60,17 @@ impl Operated {
         let (operation, settings) = (&arguments.operation, arguments.operation.settings.clone());
         let address = operation.address()?;
         let profile = operation.profile(address)?;
+        operation::check_transport(address, security)?;
         if settings.file.is_some() {
             let given: Vec<String> = settings.given.iter().map(Setting::described).collect();
             events::say(Level::Info, "config.read", given.join("; "));
         }
         let listener = address
-            .map(|address| operation.listen(address))
+            .map(|address| operation.listen(address, security))
             .transpose()?
             .flatten();
         let operated = Self {
-            admin: Admin::start(profile, listener, tls).map_err(failed)?,
+            admin: Admin::start(profile, listener, security).map_err(failed)?,
             address,
             in_force: Arc::new(Mutex::new(InForce {
                 settings,
