@@ -47,7 +47,7 @@ fn a_start_without_a_protection_that_the_node_has_had_is_refused() {
     let mut cluster = Cluster::of(1).formatted();
     fs::write(cluster.path("token"), "sixteen-letters-or-more").expect("a file");
     let ports = format!(
-        "--admin {} --tigerbeetle {}",
+        "--admin {} --tigerbeetle {} --trust-network",
         free_address(1),
         free_address(1)
     );

@@ -8,6 +8,7 @@
 
 mod ending;
 mod folder;
+mod remembered;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use net::tls::stream::Reception;
 
 use crate::config::clock::SystemClock;
 use crate::config::miniature;
+use crate::network::revocations::RevocationFile;
 use crate::network::tls::folder::Folder;
 pub use crate::network::tls::folder::{
     AUTHORITIES_BYTES_MAX, LIST_BYTES_MAX, PEM_BYTES_MAX, certificate_in, certificate_path,
@@ -84,6 +86,8 @@ struct Watched {
     credentials: Arc<Credentials>,
     /// The reason why the files now in the folder could not be loaded, if any.
     trouble: Mutex<Option<String>>,
+    /// The file in which a node keeps its revocations.
+    remembered: Mutex<Option<RevocationFile>>,
     /// Dropping this sender ends the watcher thread.
     _alive: Sender<()>,
 }
@@ -108,6 +112,7 @@ impl Tls {
             dir: dir.to_owned(),
             credentials: Arc::new(credentials),
             trouble: Mutex::default(),
+            remembered: Mutex::default(),
             _alive: alive,
         });
         let weak = Arc::downgrade(&watched);
@@ -169,7 +174,8 @@ fn watch(watched: &Weak<Watched>, end: &Receiver<()>, mut folder: Folder, mut in
         }
         folder.look_again();
         let trouble = watched.reload(&folder, &mut in_force, now).err();
-        watched.report(trouble, &mut seen);
+        let unwritten = watched.remember().err().map(|error| error.to_string());
+        watched.report(trouble.or(unwritten), &mut seen);
     }
 }
 

@@ -45,7 +45,8 @@ pub struct Forgotten {
 #[must_use]
 pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Protection; 5] {
     let cold = options.history.as_ref().and_then(|it| it.cold.as_ref());
-    let is_gateway_open = security.tls().is_none() && !security.is_gateway_private;
+    let is_gateway_open =
+        security.trusts_network() && security.tls().is_none() && !security.is_gateway_private;
     [
         Protection {
             flag: "--tigerbeetle-users",

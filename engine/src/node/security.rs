@@ -359,7 +359,7 @@ impl SecurityReport {
             found.push(Trouble::warning(kinds::OPEN_PORT, text, fix));
         }
         found.extend(self.security.keys.iter().flat_map(FolderKeys::troubles));
-        found.extend(self.backup.as_ref().and_then(BackupAge::clear_objects));
+        found.extend(self.backup.iter().flat_map(BackupAge::store_troubles));
         if let Some(region) = &self.security.region {
             of_certificate(region.tls(), "its region's certificate", &mut found);
             found.extend(region.troubles());

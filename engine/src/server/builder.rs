@@ -26,10 +26,13 @@ use crate::server::{Server, ServerStopper};
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::{Gateway, with_sessions};
 use crate::service::region::peering_port::PeeringPort;
-use crate::service::restore_points::{FinalRestorePoint, Periods, RestorePoints, encrypting};
+use crate::service::restore_points::{
+    FinalRestorePoint, Periods, RestorePoints, encrypting, store_checks,
+};
 use crate::service::{node_services, spill};
 use crate::storage::folder::{Folder, FormatOptions};
 use crate::storage::keys::{KeysError, Provider};
+use crate::storage::single_start;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
 
@@ -252,9 +255,10 @@ impl ServerBuilder {
 
     /// Runs the node and its services until they are stopped or fail permanently.
     fn run(mut self, started: impl Fn(&Node)) -> Result<(), EngineError> {
-        self.open_folder()?;
+        let is_new = single_start::is_new(&self.open_folder()?);
         self.node = self.node.with_cold_keys()?.with_changed_cores()?;
         let folder = self.open_folder()?;
+        self.node.losses = single_start::unused(&folder, is_new, self.node.losses.clone())?;
         rebuilding::tidy(&self.node.dir);
         let (origin, accounts) = (folder.origin(), self.memory.accounts.clone());
         let new_ledger = std::mem::take(&mut self.memory).ledgers(&folder, &self.node.options);
@@ -327,6 +331,9 @@ impl ServerBuilder {
             };
             services.push(rebuilding.start().map_err(failed)?);
             services.extend(encrypting::start(restore_points, &self.node.dir).map_err(failed)?);
+            let previous = self.node.old_history.previous_store.as_deref();
+            let checks = store_checks::start(restore_points, &self.node.dir, previous);
+            services.extend(checks.map_err(failed)?);
         }
         if let Some(region) = region {
             let port = PeeringPort::open(region, layout, id, founding.clone(), tls.clone())?;

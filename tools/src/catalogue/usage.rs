@@ -44,8 +44,8 @@ entries! {
         fix: ["make one:  (umask 077; head -c 24 /dev/urandom | base64 > admin.token),  and give --admin-token-file admin.token",
               "or listen on the loopback:  --admin 127.0.0.1:9640"],
         explanation: "The admin port is read-only and shows no accounts, but it does show addresses, settings, load and log \
-            lines. It therefore requires a token on any address other than the loopback. The port has no TLS, so use a \
-            tunnel or a reverse proxy on a network that you do not trust." }
+            lines. It therefore requires a token on any address other than the loopback. Other machines send the token \
+            over HTTPS, for which the node needs --tls, unless its network is declared trusted." }
     NO_CLUSTER_NAMED { code: "E1090", title: "the command does not know which cluster to ask", exit: Usage,
         fix: ["give the address of any node:  --addresses 10.0.0.1:4000",
               "or give a node's settings file, as a user who may read its data folder:  --config node.toml"],

@@ -110,8 +110,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "SIZE")]
     pub(crate) log_max: Option<ByteSize>,
 
-    /// Take a snapshot of a group whenever its log has grown by this size; 0 disables snapshots, so
-    /// the log is never truncated [default: 4GiB]
+    /// Take a snapshot of a group whenever its log has grown by this size; with 0, the log is
+    /// truncated only to erase an attachment [default: 4GiB]
     #[arg(long, value_name = "SIZE")]
     pub(crate) snapshot_after: Option<ByteSize>,
 
@@ -167,9 +167,8 @@ pub(crate) struct Arguments {
     pub(crate) cold_compression: Compression,
 
     /// Retention of segments in the object store: keep (forever), expire:DAYS, or lock:DAYS, which
-    /// also forbids deleting them earlier. A bucket with object lock enforces the lock in
-    /// compliance mode; in other stores only Quorate respects it, and `quorate backup verify` shows
-    /// which case applies. Other units work too, as in expire:12h
+    /// also forbids deleting them earlier, and needs an S3 bucket with object lock. Other units work
+    /// too, as in expire:12h
     #[arg(long, requires = "cold", value_name = "CLASS", default_value = "keep", value_parser = stay)]
     pub(crate) cold_retention: Retention,
 
