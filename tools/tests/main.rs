@@ -41,7 +41,6 @@ mod inspecting;
 mod interrupted;
 mod keys;
 mod kill;
-mod known_faults;
 mod last_copies;
 mod limits;
 mod log_lines;
