@@ -138,8 +138,7 @@ pub(super) fn recover<D: Device, M: StateMachine>(
         let mut replica = finish(setup, slot, group, recovering, wal, repairs, now)?;
         (replica.is_void, replica.files) = (files.lacks_chapters(), files);
         adoption.record(&mut replica);
-        let has_fault = faults.iter().any(|fault| fault.name.group == group.0);
-        if accepted.covers(group) && has_fault && !replica.is_void {
+        if accepted.covers(group) && has_unusable_files(&replica, &faults) {
             set_aside_strays(&mut replica.files, archive)?;
         }
         replicas.push(replica);
@@ -297,6 +296,11 @@ impl<M: StateMachine> Incomplete<M> {
         files.adopt_incomplete(self.manifest);
         Ok(unapplied)
     }
+}
+
+/// Returns whether a replica has damaged files, and does not merely wait for the chapters of its snapshot.
+fn has_unusable_files<M>(replica: &Replica<M>, faults: &[Fault]) -> bool {
+    !replica.is_void && (faults.iter()).any(|fault| fault.name.group == replica.group.0)
 }
 
 /// Moves a group's unused files out of the archive after an operator has accepted its loss of data. The
