@@ -185,7 +185,10 @@ impl BackupAge {
             &known.clear_previous,
             &known.missing_locks,
         ];
-        all.into_iter().flatten().cloned().collect()
+        let mut troubles = Vec::from_iter(all.into_iter().flatten().cloned());
+        // `quorate status` shows only a node's first trouble of each kind, and a warning must hide no failure.
+        troubles.sort_by_key(|trouble| !trouble.is_failure);
+        troubles
     }
 
     pub(crate) fn set_clear_objects(&self, trouble: Option<Trouble>) {
