@@ -9,6 +9,7 @@ mod rotation;
 mod signals;
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use engine::GroupId;
@@ -159,6 +160,17 @@ fn a_log_that_cannot_be_copied_is_reported_until_a_later_start_encrypts_it() {
         assert!(!std::mem::take(&mut is_first) || is_clear);
         if is_clear {
             bank.fails(check, &["its encryption is incomplete"]);
+            // The node confirms its log by writing the new inode number into the file of watermarks.
+            let marks = "n/core-000/marks";
+            let inode = bank
+                .path()
+                .join(marks)
+                .metadata()
+                .expect("it is there")
+                .ino();
+            until("the log is confirmed", || {
+                bank.read(marks)[16..24] == inode.to_le_bytes()
+            });
         }
         !is_clear
     });

@@ -127,18 +127,21 @@ fn a_node_goes_without_its_backup_only_on_purpose() {
 
 #[test]
 fn a_lock_that_the_store_cannot_enforce_is_refused_or_a_failure() {
-    let mut cluster = Cluster::of(1).started();
-    create_accounts(&mut cluster.client(1));
-    cluster.kill(0);
+    let mut cluster = Cluster::of(1).formatted();
     let lock = "--cold-retention lock:1";
     let start = format!("start --data-dir node-1 --cold @store {lock}");
     cluster.local().refused(&start, &["E6001", "expire:TIME"]);
 
     let flags = format!("{} {lock}", bucket_without_locks());
     cluster.start_as(with_credentials(), 0, &flags);
-    cluster.remote().status_when(|status| {
-        trouble(status, "store_fails", "has no object lock")
-            .is_some_and(|it| it["is_failure"] == true)
+    // The mock also fails other requests, and `quorate status` shows only one trouble of each kind.
+    until("the node reports the missing lock", || {
+        trouble(
+            &cluster.status(0)["beside"],
+            "store_fails",
+            "has no object lock",
+        )
+        .is_some_and(|it| it["is_failure"] == true)
     });
 }
 
