@@ -62,7 +62,8 @@ entries! {
             needs clients.pem, with another authority, so that nobody who may request a client's certificate can become a node." }
     CERTIFICATE_REFUSED { code: "E4011", title: "the connection cannot be secured", exit: Failed,
         fix: ["quorate cert list DIR  shows whether a certificate has expired",
-            "the node's log names the reason why it refused a certificate"],
+            "the node's log names the reason why it refused a certificate",
+            "a node without TLS admits only root, its own user and those in its --tigerbeetle-users"],
         explanation: "Connections use mutual TLS: each end checks the domain, cluster, authority, validity period and role \
             of the other's certificate. Either one end refused the other, or only one of them uses TLS. A node gives an \
             unauthenticated client few details, but writes the full reason to its own log." }
