@@ -105,9 +105,10 @@ impl Build for EchoBuild {
         let disk = self.dir.map(|dir| {
             let mut device: Box<dyn Device> = match self.io {
                 Io::Glommio => {
-                    let socket = wake.socket().expect("descriptors are left");
-                    assert!(socket.is_some(), "the ring driver sleeps on a socket");
-                    Box::new(UringDevice::open(&dir, SEGMENT_BYTES, socket).expect("a ring"))
+                    let ring = UringDevice::open(&dir, SEGMENT_BYTES, Some(wake.function()));
+                    let ring = ring.expect("a ring");
+                    wake.watch(&ring).expect("the core has an epoll");
+                    Box::new(ring)
                 }
                 Io::Threads => {
                     let function = Some(wake.function());

@@ -620,13 +620,10 @@ fn a_wake_up_that_a_poll_has_consumed_still_forbids_the_next_sleep() {
     let mut nodes = Nodes::start(1, |_| ());
     let transport = &mut nodes.transports[0];
     transport.poll(&mut Vec::new());
-    let (mut sender, receiver) = std::os::unix::net::UnixStream::pair().expect("descriptors");
-    for end in [&sender, &receiver] {
-        end.set_nonblocking(true).expect("it is a socket");
-    }
-    transport.wake_on(receiver).expect("it can be polled");
-    // The loop sends more wake-ups than the socket's buffer holds, so the transport must drain it.
-    for round in 0..2_000 {
+    let (mut sender, mut receiver) = std::os::unix::net::UnixStream::pair().expect("descriptors");
+    let watcher = transport.watcher().expect("descriptors");
+    watcher.watch(&receiver).expect("it can be polled");
+    for round in 0..20 {
         transport.poll(&mut Vec::new());
         assert!(transport.rest().is_some());
         let woken = match round % 2 {
@@ -637,6 +634,11 @@ fn a_wake_up_that_a_poll_has_consumed_still_forbids_the_next_sleep() {
         transport.poll(&mut Vec::new());
         assert_eq!(transport.rest(), None);
     }
+    // Input that its owner has already taken costs no further turn.
+    sender.write_all(&[1]).expect("there is room");
+    std::io::Read::read_exact(&mut receiver, &mut [0; 11]).expect("nobody else has read");
+    transport.poll(&mut Vec::new());
+    assert!(transport.rest().is_some());
 }
 
 #[test]

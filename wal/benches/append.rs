@@ -12,10 +12,11 @@
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use tempfile::TempDir;
 use wal::device::file::FileDevice;
@@ -45,12 +46,22 @@ fn cpu_ns() -> u64 {
         .unwrap_or(0)
 }
 
-struct Sleeper(OwnedFd);
+/// The descriptor that becomes readable when an operation completes.
+enum Sleeper {
+    Ring(OwnedFd),
+    Socket(OwnedFd),
+}
 
 impl Sleeper {
     fn sleep(&self) {
-        let mut bytes = [0_u8; 256];
-        rustix::net::recv(&self.0, &mut bytes[..], RecvFlags::empty()).expect("the device speaks");
+        match self {
+            // The only possible error is an interruption, with which the kernel posts a completion.
+            Self::Ring(ring) => _ = poll(&mut [PollFd::new(ring, PollFlags::IN)], None),
+            Self::Socket(socket) => {
+                rustix::net::recv(socket, &mut [0_u8; 256][..], RecvFlags::empty())
+                    .expect("the device speaks");
+            }
+        }
     }
 }
 
@@ -62,15 +73,13 @@ fn sockets() -> (OwnedFd, Sleeper) {
         None,
     )
     .expect("a socket pair");
-    (theirs, Sleeper(ours))
+    (theirs, Sleeper::Socket(ours))
 }
 
 fn uring(path: &Path) -> Option<(UringDevice, Sleeper)> {
-    let (notify, sleeper) = sockets();
-    Some((
-        UringDevice::open(path, SEGMENT_BYTES, Some(notify)).ok()?,
-        sleeper,
-    ))
+    let device = UringDevice::open(path, SEGMENT_BYTES, None).ok()?;
+    let ring = device.as_fd().try_clone_to_owned().ok()?;
+    Some((device, Sleeper::Ring(ring)))
 }
 
 fn threads(path: &Path) -> Option<(FileDevice, Sleeper)> {

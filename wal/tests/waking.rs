@@ -1,10 +1,11 @@
 //! Tests that a thread that waits for a completion is woken, whether the operation succeeded or
 //! failed.
 
-use std::os::fd::OwnedFd;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
+use rustix::event::{EventfdFlags, Timespec, epoll, eventfd};
 use tempfile::TempDir;
 use wal::device::file::FileDevice;
 use wal::device::uring::UringDevice;
@@ -13,25 +14,49 @@ use wal::{Device, DeviceError};
 
 use crate::support::{SEGMENT_BYTES, UringDisk};
 
-fn sockets() -> (OwnedFd, OwnedFd) {
-    rustix::net::socketpair(
-        AddressFamily::UNIX,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )
-    .expect("a socket pair")
+/// The edge-triggered epoll in which a device's owner sleeps, as a core does.
+struct Owner(OwnedFd);
+
+impl Owner {
+    /// Also returns the function with which other threads wake the owner.
+    fn new() -> (Self, Arc<dyn Fn() + Send + Sync>) {
+        let owner = Self(epoll::create(epoll::CreateFlags::CLOEXEC).expect("an epoll"));
+        let counter = eventfd(0, EventfdFlags::CLOEXEC).expect("an eventfd");
+        owner.watch(&counter);
+        let waker = move || {
+            rustix::io::write(&counter, &1_u64.to_ne_bytes()).expect("the counter has room");
+        };
+        (owner, Arc::new(waker))
+    }
+
+    fn watch(&self, source: impl AsFd) {
+        let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
+        epoll::add(&self.0, source, epoll::EventData::new_u64(0), flags).expect("it can be polled");
+    }
+
+    fn is_woken_within(&self, seconds: i64) -> bool {
+        let timeout = Timespec {
+            tv_sec: seconds,
+            tv_nsec: 0,
+        };
+        loop {
+            let mut events = [MaybeUninit::uninit(); 2];
+            match epoll::wait(&self.0, &mut events, Some(&timeout)) {
+                // The kernel interrupts the thread in order to post a completion.
+                Err(rustix::io::Errno::INTR) => {}
+                result => return !result.expect("polling works").0.is_empty(),
+            }
+        }
+    }
+
+    fn sleep(&self) {
+        assert!(self.is_woken_within(15), "the device wakes its owner");
+    }
 }
 
-/// Blocks until a byte arrives. The test hangs here if the device fails to wake its owner.
-fn sleep(socket: &OwnedFd) {
-    let mut byte = [0_u8; 1];
-    rustix::net::recv(socket, &mut byte[..], RecvFlags::empty()).expect("the device speaks");
-}
-
-fn every_completion_wakes<D: Device>(mut device: D, socket: &OwnedFd) {
+fn every_completion_wakes<D: Device>(mut device: D, owner: &Owner) {
     device.create(0, 0);
-    sleep(socket);
+    owner.sleep();
     let mut completions = Vec::new();
     device.poll(0, &mut completions);
     assert!(matches!(
@@ -56,10 +81,9 @@ fn every_completion_wakes<D: Device>(mut device: D, socket: &OwnedFd) {
             };
             begun.expect("nothing is in flight");
             device.submit(0);
-            sleep(socket);
-            while completions.is_empty() {
-                device.poll(0, &mut completions);
-            }
+            owner.sleep();
+            device.poll(0, &mut completions);
+            assert!(!owner.is_woken_within(0), "a completion wakes once");
             let (Completion::Written(operation, result) | Completion::Read(operation, result)) =
                 completions.pop().expect("one completion")
             else {
@@ -70,18 +94,15 @@ fn every_completion_wakes<D: Device>(mut device: D, socket: &OwnedFd) {
         }
     }
     device.create(0, 9);
-    sleep(socket);
+    owner.sleep();
 }
 
 #[test]
 fn threads() {
     let folder = TempDir::new().expect("a temporary folder");
-    let (ours, theirs) = sockets();
-    let waker = Arc::new(move || {
-        rustix::net::send(&theirs, &[1], SendFlags::empty()).expect("somebody listens");
-    });
+    let (owner, waker) = Owner::new();
     let device = FileDevice::open(folder.path(), SEGMENT_BYTES, 2, Some(waker));
-    every_completion_wakes(device.expect("the device opens"), &ours);
+    every_completion_wakes(device.expect("the device opens"), &owner);
 }
 
 #[test]
@@ -90,9 +111,11 @@ fn uring() {
         return;
     }
     let folder = TempDir::new().expect("a temporary folder");
-    let (ours, theirs) = sockets();
-    let device = UringDevice::open(folder.path(), SEGMENT_BYTES, Some(theirs));
-    every_completion_wakes(device.expect("the device opens"), &ours);
+    let (owner, waker) = Owner::new();
+    let device = UringDevice::open(folder.path(), SEGMENT_BYTES, Some(waker));
+    let device = device.expect("the device opens");
+    owner.watch(&device);
+    every_completion_wakes(device, &owner);
 }
 
 #[test]
@@ -101,9 +124,8 @@ fn a_device_may_be_dropped_with_operations_in_flight() {
         return;
     }
     let folder = TempDir::new().expect("a temporary folder");
-    let (ours, theirs) = sockets();
     let mut device =
-        UringDevice::open(folder.path(), SEGMENT_BYTES, Some(theirs)).expect("the device opens");
+        UringDevice::open(folder.path(), SEGMENT_BYTES, None).expect("the device opens");
     device.create_now(0).expect("there is space");
     for (token, buffer) in device.allocate(8, 4096).into_iter().enumerate() {
         let operation = Operation {
@@ -117,7 +139,6 @@ fn a_device_may_be_dropped_with_operations_in_flight() {
     }
     device.submit(0);
     drop(device);
-    sleep(&ours);
     let again = UringDevice::open(folder.path(), SEGMENT_BYTES, None).err();
     assert_eq!(again, None::<DeviceError>);
 }

@@ -3,14 +3,14 @@
 //!
 //! - `quorate` waits on the log's io_uring, as the bare device does.
 //! - `quorate-woken` waits like a core in production, which must also wait for other events. After an
-//!   event it busy-polls briefly, yielding its processor between polls, and then sleeps on its
-//!   notification socket.
+//!   event it busy-polls briefly, yielding its processor between polls, and then sleeps until
+//!   the ring's descriptor is readable.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType};
+use rustix::event::{PollFd, PollFlags, poll};
 use wal::device::uring::UringDevice;
 use wal::{Identity, Kind, Lsn, Options, Record, Wal};
 
@@ -48,13 +48,9 @@ pub(crate) struct Ours {
 
 impl Ours {
     pub(crate) fn open(folder: &Path, work: &Work, is_woken: bool) -> Self {
-        let flags = SocketFlags::CLOEXEC;
-        let pair = || {
-            rustix::net::socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None)
-                .expect("a socket pair")
-        };
-        let (sleeper, notify) = is_woken.then(pair).unzip();
-        let device = UringDevice::open(folder, SEGMENT_BYTES, notify).expect("a ring");
+        let device = UringDevice::open(folder, SEGMENT_BYTES, None).expect("a ring");
+        let ring = device.as_fd();
+        let sleeper = is_woken.then(|| ring.try_clone_to_owned().expect("a descriptor"));
         let options = Options {
             segments_max: 32,
             preallocate_segments: 14,
@@ -167,11 +163,8 @@ impl System for Ours {
                 match &self.sleeper {
                     None => self.wal.wait(),
                     Some(_) if looks_again(&watch, &mut awake_until_ns) => {}
-                    Some(sleeper) => {
-                        let mut bytes = [0_u8; 256];
-                        rustix::net::recv(sleeper, &mut bytes[..], RecvFlags::empty())
-                            .expect("the device speaks");
-                    }
+                    // The only possible error is an interruption, with which the kernel posts a completion.
+                    Some(ring) => _ = poll(&mut [PollFd::new(ring, PollFlags::IN)], None),
                 }
             }
         }

@@ -121,10 +121,10 @@ pub(crate) fn identity(layout: &Layout, node: NodeId, core: u16) -> Identity {
     }
 }
 
-/// Opens the io_uring device of a log, which wakes the core through its wake socket.
+/// Opens the io_uring device of a log, whose ring wakes the core through the core's epoll.
 ///
 /// # Errors
-/// Returns the errors of `UringDevice::open`.
+/// Returns the errors of `UringDevice::open` and `Wake::watch`.
 pub(crate) fn ring(
     path: &Path,
     segment_bytes: u64,
@@ -134,7 +134,9 @@ pub(crate) fn ring(
     let failed = |error: io::Error| {
         DeviceError::from_errno(Action::Open, None, error.raw_os_error().unwrap_or(EIO))
     };
-    UringDevice::open(path, segment_bytes, wake.socket().map_err(failed)?)
+    let device = UringDevice::open(path, segment_bytes, Some(wake.function()))?;
+    wake.watch(&device).map_err(failed)?;
+    Ok(device)
 }
 
 /// Opens the thread-based device of a log, which wakes the core through a callback.

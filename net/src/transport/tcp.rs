@@ -17,12 +17,13 @@ mod secure;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mio::net::{TcpListener, TcpStream, UnixStream};
-use mio::{Events, Interest, Poll, Token, Waker};
+use mio::net::{TcpListener, TcpStream};
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Registry, Token, Waker};
 use socket2::{SockRef, TcpKeepalive};
 use thiserror::Error;
 
@@ -85,6 +86,19 @@ pub trait Admission: std::fmt::Debug + Send {
     fn take(&mut self) -> Option<Verdict>;
 }
 
+/// Adds descriptors other than sockets to the epoll of a transport.
+#[derive(Debug)]
+pub struct Watcher(Registry);
+
+impl Watcher {
+    /// Makes new input on `source` act like a trigger of the transport's waker, until `source` is
+    /// closed. The transport does not read the input.
+    pub fn watch(&self, source: impl AsFd) -> io::Result<()> {
+        let descriptor = source.as_fd().as_raw_fd();
+        (self.0).register(&mut SourceFd(&descriptor), WAKER, Interest::READABLE)
+    }
+}
+
 /// The transport of one core over TCP sockets and epoll.
 #[derive(Debug)]
 pub struct TcpTransport {
@@ -93,7 +107,6 @@ pub struct TcpTransport {
     poll: Poll,
     polled: Events,
     waker: Arc<Waker>,
-    wake_socket: Option<UnixStream>,
     listener: TcpListener,
     local_addr: SocketAddr,
     /// The sockets, indexed by the slot of their connection.
@@ -178,7 +191,6 @@ impl TcpTransport {
             poll,
             polled: Events::with_capacity(EVENTS),
             waker,
-            wake_socket: None,
             listener,
             local_addr,
             sockets: Vec::new(),
@@ -209,10 +221,9 @@ impl TcpTransport {
         self.waker.clone()
     }
 
-    /// Makes every byte that arrives on this non-blocking socket act like a trigger of the waker.
-    pub fn wake_on(&mut self, socket: std::os::unix::net::UnixStream) -> io::Result<()> {
-        let socket = self.wake_socket.insert(UnixStream::from_std(socket));
-        (self.poll.registry()).register(socket, WAKER, Interest::READABLE)
+    /// Returns a handle with which other descriptors are added to the transport's epoll.
+    pub fn watcher(&self) -> io::Result<Watcher> {
+        self.poll.registry().try_clone().map(Watcher)
     }
 
     /// Flushes, and then sleeps until a socket is ready, the waker is triggered, a timer is due, or
@@ -293,12 +304,7 @@ impl TcpTransport {
         for event in &self.polled {
             match event.token() {
                 LISTENER => self.is_acceptable = true,
-                WAKER => {
-                    self.is_woken = true;
-                    // Drain the wake-up socket. If it filled up, it would accept no more bytes, and so
-                    // cause no more events.
-                    _ = (self.wake_socket.as_mut()).map(|socket| socket.read(&mut [0; 512]));
-                }
+                WAKER => self.is_woken = true,
                 Token(id) => {
                     let id = ConnectionId(id as u64);
                     let Some(socket) = socket_of(&mut self.sockets, id) else {

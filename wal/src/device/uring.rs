@@ -7,19 +7,16 @@
 //!
 //! - A buffer that the kernel uses stays in `flight` until its completion was seen. Dropping the
 //!   device waits for all completions.
-//! - Each operation is linked (`IOSQE_IO_HARDLINK`) to a send of one byte on the notify socket. The
-//!   send happens after the completion is posted, even if the operation failed, so a thread that
-//!   waits on the socket always wakes up.
+//! - The device's descriptor is readable while a completion waits for [`Device::poll`], even if the
+//!   operation failed. The device's owner can therefore sleep in epoll.
 //! - If the kernel refuses to register files or buffers, they are used unregistered, and [`Traits`]
 //!   reports this.
 
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::path::Path;
-use std::sync::Arc;
 
-use io_uring::squeue::{self, Flags};
-use io_uring::{IoUring, opcode, types};
+use io_uring::{IoUring, squeue, types};
 
 use crate::block::buffer::Buffer;
 use crate::cipher::log::LogKeys;
@@ -31,16 +28,11 @@ use crate::marks::MarkStore;
 
 /// The maximum number of operations in flight.
 const FLIGHT_MAX: usize = 32;
-/// The size of the submission queue. Each operation takes one entry for itself and one for its
-/// notification.
-const RING_ENTRIES: u32 = 2 * FLIGHT_MAX as u32;
 /// The maximum number of registered files, including the lock file. Further segment files are
 /// accessed by descriptor.
 const FILES_MAX: u32 = 1024;
 /// The index of the lock file among the registered files. The file of slot `n` has index `n + 1`.
 const LOCK: u32 = 0;
-const NOTIFICATION: u64 = u64::MAX;
-static NOTIFY_BYTE: u8 = 1;
 
 struct InFlight {
     operation: Operation,
@@ -52,7 +44,6 @@ pub struct UringDevice {
     ring: IoUring,
     folder: Folder,
     filler: Filler,
-    notify: Option<Arc<OwnedFd>>,
     flight: Vec<Option<InFlight>>,
     free: Vec<usize>,
     begun: usize,
@@ -72,7 +63,7 @@ fn barred(error: &io::Error) -> DeviceError {
 /// Creates a ring with default flags. Completions then interrupt the thread, so a thread that spins
 /// sees them as early as one that sleeps.
 fn new_ring() -> Result<IoUring, DeviceError> {
-    IoUring::new(RING_ENTRIES).map_err(|error| barred(&error))
+    IoUring::new(FLIGHT_MAX as u32).map_err(|error| barred(&error))
 }
 
 /// Registers the lock file and empty table entries for segment files, and returns the size of the
@@ -103,9 +94,8 @@ impl UringDevice {
         self
     }
 
-    /// Opens or creates the folder for segments of this size. `notify` is one end of a socket pair.
-    /// The device sends one byte on it after each completion, so that the reader can sleep until
-    /// then.
+    /// Opens or creates the folder for segments of this size. A background thread calls `waker`
+    /// whenever it has created a segment. Reads and writes make the device's descriptor readable.
     ///
     /// # Errors
     /// Returns [`DeviceError::Barred`] if io_uring is not allowed. Also fails if the folder cannot
@@ -113,20 +103,10 @@ impl UringDevice {
     pub fn open(
         path: &Path,
         segment_bytes: u64,
-        notify: Option<OwnedFd>,
+        waker: Option<Waker>,
     ) -> Result<Self, DeviceError> {
         let ring = new_ring()?;
         let folder = Folder::open(path, segment_bytes, true)?;
-        let notify = notify.map(Arc::new);
-        let waker = notify.as_ref().map(|socket| {
-            let socket = Arc::clone(socket);
-            let wake: Waker = Arc::new(move || {
-                // If the socket is full, it has unread bytes, so its reader wakes up anyway.
-                let flags = rustix::net::SendFlags::DONTWAIT | rustix::net::SendFlags::NOSIGNAL;
-                let _ = rustix::net::send(&*socket, &[NOTIFY_BYTE], flags);
-            });
-            wake
-        });
         let filler = Filler::start(folder.maker(), waker);
         let filler = filler.map_err(|error| DeviceError::from_io(Action::Open, None, &error))?;
         // If the process is killed, the ring keeps the lock file open until its writes have ended.
@@ -137,7 +117,6 @@ impl UringDevice {
             ring,
             folder,
             filler,
-            notify,
             flight: (0..FLIGHT_MAX).map(|_| None).collect(),
             free: (0..FLIGHT_MAX).rev().collect(),
             begun: 0,
@@ -179,34 +158,17 @@ impl UringDevice {
         let Some(key) = self.free.pop() else {
             return Err(operation);
         };
-        let mut entry = self
+        let entry = self
             .entry(descriptor, &mut operation, is_write)
             .user_data(key as u64);
-        let notification = self.notify.as_ref().map(|socket| {
-            opcode::Send::new(types::Fd(socket.as_raw_fd()), &raw const NOTIFY_BYTE, 1)
-                .flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
-                .build()
-                .user_data(NOTIFICATION)
-        });
-        if notification.is_some() {
-            entry = entry.flags(Flags::IO_HARDLINK);
-        }
         self.flight[key] = Some(InFlight {
             operation,
             is_write,
         });
-        let mut queue = self.ring.submission();
         // SAFETY: the buffer is kept in `flight`, unmoved in memory and untouched, until its
-        // completion was seen; the file and the socket live as long as the ring; the byte sent is
-        // static.
-        let pushed = unsafe {
-            queue.push(&entry).and_then(|()| {
-                notification
-                    .as_ref()
-                    .map_or(Ok(()), |notification| queue.push(notification))
-            })
-        };
-        pushed.expect("the ring has two entries for each operation that may be in flight");
+        // completion was seen; the file lives as long as the ring.
+        let pushed = unsafe { self.ring.submission().push(&entry) };
+        pushed.expect("the ring has an entry for each operation that may be in flight");
         self.begun += 1;
         Ok(())
     }
@@ -313,6 +275,13 @@ mod io_uring_file {
 
     file!(types::Fixed);
     file!(types::Fd);
+}
+
+impl AsFd for UringDevice {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        // SAFETY: the ring owns the descriptor, and closes it only when the device is dropped.
+        unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) }
+    }
 }
 
 impl Source for UringDevice {
@@ -444,10 +413,7 @@ impl Device for UringDevice {
     fn poll(&mut self, now_ns: u64, completions: &mut Vec<Completion>) {
         self.submit(now_ns);
         while let Some((key, result)) = self.next_entry() {
-            if key != NOTIFICATION {
-                let completion = self.finish(key, result);
-                completions.push(completion);
-            }
+            completions.push(self.finish(key, result));
         }
         while let Some((slot, made)) = self.filler.next_made() {
             let opened = made.and_then(|()| self.folder.open_slot(slot).map(|_| ()));
@@ -473,9 +439,7 @@ impl Drop for UringDevice {
                 }
             }
             while let Some((key, result)) = self.next_entry() {
-                if key != NOTIFICATION {
-                    let _ = self.finish(key, result);
-                }
+                let _ = self.finish(key, result);
             }
         }
         // No write is in flight, so the folder may release its lock before the ring's teardown.

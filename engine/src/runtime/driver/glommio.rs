@@ -55,10 +55,10 @@ pub(crate) fn run<B: Build>(
     executor.run(async {
         let start = |source| EngineError::Start { core, source };
         let ring = |source| EngineError::Ring { core, source };
-        let (wake, wakes) = Wake::pair().map_err(start)?;
         let mut sockets = Sockets::open(listener, &config, build.reception())?;
+        let wake = sockets.wake().map_err(start)?;
         sockets.open_channel(&config, &wake);
-        let mut sleep = Sleep::new(sockets.clone(), wakes).map_err(ring)?;
+        let mut sleep = Sleep::new(sockets.clone()).map_err(ring)?;
         let mut busy_poll = BusyPoll::new(config.awake_ns);
         let io = CoreIo {
             core,

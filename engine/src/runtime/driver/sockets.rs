@@ -8,10 +8,8 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use mio::Waker;
 use net::counters::Counters;
 use net::ended::Ended;
 use net::placement::NodeCore;
@@ -88,15 +86,9 @@ impl Sockets {
         core_end.is_none_or(|core_end| core_end.borrow().may_sleep())
     }
 
-    /// Returns a handle that interrupts `wait` from any thread.
-    pub(super) fn waker(&self) -> Arc<Waker> {
-        self.tcp.borrow().waker()
-    }
-
-    /// Makes new bytes on this socket interrupt `wait` too.
-    #[cfg(feature = "glommio")]
-    pub(super) fn wake_on(&self, socket: std::os::fd::OwnedFd) -> io::Result<()> {
-        self.tcp.borrow_mut().wake_on(socket.into())
+    /// Returns a handle that interrupts `wait` from any thread, or from the kernel.
+    pub(super) fn wake(&self) -> io::Result<Wake> {
+        Wake::of(&self.tcp.borrow())
     }
 
     /// Sleeps until an event arrives or the timeout passes.

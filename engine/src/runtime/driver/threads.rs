@@ -6,7 +6,6 @@
 //!   transport has events that the shard itself has caused.
 
 use std::net::TcpListener;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -35,11 +34,8 @@ pub(crate) fn run<B: Build>(
     }
     let mut sockets = Sockets::open(listener, &config, build.reception())?;
     let mut busy_poll = BusyPoll::new(config.awake_ns);
-    let waker = sockets.waker();
-    let wake = Wake::new(Arc::new(move || {
-        // An error means that the counter in the kernel is full: then the core wakes in any case.
-        let _ = waker.wake();
-    }));
+    let start = |source| EngineError::Start { core, source };
+    let wake = sockets.wake().map_err(start)?;
     sockets.open_channel(&config, &wake);
     let mut shard = build.build(CoreIo {
         core,
@@ -50,9 +46,7 @@ pub(crate) fn run<B: Build>(
     while let Some(until) = run_turns(&mut shard, &mut busy_poll, &mut contention, stop, core)? {
         let timeout =
             (until != NEVER).then(|| Duration::from_nanos(until.since(SystemClock.now())));
-        sockets
-            .wait(timeout)
-            .map_err(|source| EngineError::Start { core, source })?;
+        sockets.wait(timeout).map_err(start)?;
     }
     sockets.shut_down();
     Ok(())

@@ -1,55 +1,39 @@
-//! Wakes a core from other threads and from the kernel, by one byte on a socket.
+//! Wakes a core from other threads and from the kernel, through the epoll in which the core sleeps.
 //!
-//! - Waking never blocks and never fails: if the socket is full, a wake-up is already pending.
+//! - Waking never blocks and never fails.
 
 use std::fmt;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixStream;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use rustix::net::{SendFlags, send};
+use net::transport::tcp::{TcpTransport, Watcher};
 
 /// Wakes one core from any thread, or from the kernel.
 #[derive(Clone)]
 pub struct Wake {
     pull: Arc<dyn Fn() + Send + Sync>,
-    socket: Option<Arc<OwnedFd>>,
+    watcher: Option<Arc<Watcher>>,
 }
 
 impl Wake {
-    /// Creates a handle that wakes the core by calling `pull`.
+    /// Creates a handle that wakes a thread by calling `pull`, and cannot watch descriptors.
     pub(crate) fn new(pull: Arc<dyn Fn() + Send + Sync>) -> Self {
-        Self { pull, socket: None }
+        Self {
+            pull,
+            watcher: None,
+        }
     }
 
-    /// Creates a handle that wakes the core through a socket pair. Also returns the non-blocking
-    /// end on which the core sleeps.
-    ///
-    /// # Errors
-    /// Fails if the process has no file descriptors left.
-    #[cfg_attr(
-        not(feature = "glommio"),
-        allow(dead_code, reason = "only that driver needs it")
-    )]
-    pub(crate) fn pair() -> io::Result<(Self, OwnedFd)> {
-        let (ours, theirs) = UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
-        theirs.set_nonblocking(true)?;
-        let socket = Arc::new(OwnedFd::from(ours));
-        let end = Arc::clone(&socket);
-        let pull = Arc::new(move || {
-            // Errors are harmless: a full socket already wakes its reader, and a closed one has no
-            // reader.
-            let _ = send(&*end, &[1], SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
-        });
-        Ok((
-            Self {
-                pull,
-                socket: Some(socket),
-            },
-            theirs.into(),
-        ))
+    /// Creates a handle for the core that sleeps in this transport's epoll. Fails if the process has no
+    /// file descriptors left.
+    pub(super) fn of(transport: &TcpTransport) -> io::Result<Self> {
+        let waker = transport.waker();
+        Ok(Self {
+            // An error means that the counter in the kernel is full, so the core wakes in any case.
+            pull: Arc::new(move || drop(waker.wake())),
+            watcher: Some(Arc::new(transport.watcher()?)),
+        })
     }
 
     /// Wakes the core. At least one turn begins after this call.
@@ -64,23 +48,19 @@ impl Wake {
         Arc::clone(&self.pull)
     }
 
-    /// Returns a socket that wakes the core whenever a byte is sent on it, for an io_uring that
-    /// completes I/O in the kernel. Returns `None` if the driver does not sleep on a socket.
+    /// Wakes the core whenever `source` has new input, as an io_uring has when the kernel completes
+    /// its I/O.
     ///
     /// # Errors
-    /// Fails if the process has no file descriptors left.
-    pub fn socket(&self) -> io::Result<Option<OwnedFd>> {
-        self.socket
-            .as_ref()
-            .map(|socket| socket.as_fd().try_clone_to_owned())
-            .transpose()
+    /// Fails if the descriptor cannot be added to the core's epoll.
+    pub fn watch(&self, source: impl AsFd) -> io::Result<()> {
+        let watcher = self.watcher.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        watcher.watch(source)
     }
 }
 
 impl fmt::Debug for Wake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Wake")
-            .field("socket", &self.socket)
-            .finish_non_exhaustive()
+        f.debug_struct("Wake").finish_non_exhaustive()
     }
 }

@@ -7,7 +7,7 @@
 //!   resolution of epoll's timeout.
 
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -35,9 +35,7 @@ pub(super) struct Sleep {
 }
 
 impl Sleep {
-    /// `wakes` is the socket on which the disk and other threads wake the core.
-    pub(super) fn new(sockets: Sockets, wakes: OwnedFd) -> io::Result<Self> {
-        sockets.wake_on(wakes)?;
+    pub(super) fn new(sockets: Sockets) -> io::Result<Self> {
         let (sender, receiver) = UnixStream::pair()?;
         receiver.set_nonblocking(true)?;
         Ok(Self {
