@@ -15,6 +15,7 @@ pub(crate) mod catch_up;
 pub(crate) mod clock_exchange;
 pub(crate) mod cluster;
 pub(crate) mod cluster_time;
+pub(crate) mod commit_updates;
 pub(crate) mod directory;
 pub(crate) mod distances;
 pub mod encryption;
@@ -41,6 +42,7 @@ use raft::liveness::{Grace, Liveness};
 
 use crate::limits;
 use crate::metrics::notice::Notice;
+use crate::peers::commit_updates::CommitUpdates;
 use crate::peers::round_trip::RoundTrip;
 use crate::peers::stalls::Stalls;
 
@@ -103,6 +105,7 @@ pub(crate) struct Peer {
     pub building: bool,
     /// A scratch buffer that is reused to encode each packet.
     pub packet: Vec<u8>,
+    pub(crate) commit_updates: CommitUpdates,
     outbox: VecDeque<Outgoing>,
     outbox_bytes: usize,
     sequence: u64,
@@ -150,6 +153,7 @@ impl Peers {
                 builder: EnvelopeBuilder::default(),
                 building: false,
                 packet: Vec::new(),
+                commit_updates: CommitUpdates::default(),
                 outbox: VecDeque::new(),
                 outbox_bytes: 0,
                 sequence: 0,
@@ -306,9 +310,7 @@ impl Peer {
             (self.level, self.echo) = (LEVEL_MIN, 0);
         }
         self.incarnation = incarnation;
-        self.outbox.clear();
-        self.outbox_bytes = 0;
-        self.building = false;
+        self.discard_unsent();
     }
 
     /// Returns whether the peer is connected and has sent something within an election timeout.
@@ -342,6 +344,11 @@ impl Peer {
     /// Records that the connection was closed, and discards the queued envelopes.
     pub(crate) fn closed(&mut self) {
         self.connection = None;
+        self.discard_unsent();
+    }
+
+    fn discard_unsent(&mut self) {
+        self.commit_updates = CommitUpdates::default();
         self.outbox.clear();
         self.outbox_bytes = 0;
         self.building = false;

@@ -202,11 +202,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         NextTurn::Wait(Some(later.map_or(wake, |later| later.min(wake))))
     }
 
-    /// Sends the turn's replies, and only then runs the queued reads, so that they delay no reply.
-    /// Returns `None` if the node must stop.
+    /// Sends the turn's replies, and only then the due commit updates and the queued reads, so that they
+    /// delay no reply. Returns `None` if the node must stop.
     fn reply(&mut self, began: Time, clock: &impl Clock) -> Option<NextRun> {
         let (shared, io, clients) = (&mut self.shared, &mut self.io, &mut self.clients);
         send_replies(&mut shared.turn, io)?;
+        replication::send_due_commit_updates(shared, &mut io.transport, clock);
         if clients.reads.is_idle() {
             return Some(NextRun::Wait(None));
         }
@@ -223,7 +224,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return None;
         }
         let wake = turn.next_deadline(clock);
-        if wake <= now {
+        if wake <= now || turn.has_due_commit_updates(now) {
             return None;
         }
         if self.io.wal.scrubs() {

@@ -24,6 +24,7 @@ use wal::Lsn;
 use crate::clock::Clock;
 use crate::group::entry::Entry;
 use crate::metrics::notice::Notices;
+use crate::peers::commit_updates;
 use crate::turn::fresh_reads::FreshReads;
 use crate::turn::persist::{Persisted, WriteQueue};
 use crate::turn::pulse::Pulses;
@@ -38,6 +39,8 @@ pub struct Turn {
     pub(crate) write_queue: WriteQueue,
     /// The Raft messages that wait to be sent, each with its receiver and the group's slot.
     pub(crate) outbound: Vec<(NodeId, u32, Message)>,
+    /// The earliest time at which a peer's delayed commit updates get an envelope of their own.
+    pub(crate) commit_updates_due: Option<Time>,
     /// The replies that wait to be sent to clients.
     pub(crate) replies: Replies,
     pub(crate) timers: Timers,
@@ -99,6 +102,7 @@ impl Turn {
     ) -> Self {
         Self {
             outbound: Vec::new(),
+            commit_updates_due: None,
             timers: Timers::new(groups),
             pulses: Pulses::new(groups),
             fresh_reads: BTreeMap::new(),
@@ -140,11 +144,18 @@ impl Turn {
             && self.replies.is_clear()
     }
 
-    /// Returns the time of the next timed event, which is a Raft timer, the heartbeat, or a
-    /// proposal that a state machine has scheduled.
+    pub(crate) fn has_due_commit_updates(&self, now: Time) -> bool {
+        self.commit_updates_due.is_some_and(|due| due <= now)
+    }
+
+    /// Returns the time of the next timed event, which is a Raft timer, the heartbeat, the latest
+    /// time for delayed commit updates, or a proposal that a state machine has scheduled.
     pub(crate) fn next_deadline(&mut self, clock: &impl Clock) -> Time {
-        let heartbeat = self.next_heartbeat;
-        let wake = (self.timers.earliest()).map_or(heartbeat, |at| at.min(heartbeat));
+        // The updates may wait twice their delay, because a sleep of less than a millisecond costs
+        // the driver more system calls than they do.
+        let updates = (self.commit_updates_due).map(|due| due.plus(commit_updates::DELAY_NS));
+        let timers = self.timers.earliest().into_iter().chain(updates);
+        let wake = timers.fold(self.next_heartbeat, Time::min);
         self.next_pulse(clock).map_or(wake, |pulse| pulse.min(wake))
     }
 }

@@ -164,7 +164,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.splits
                     .receive(shared, node, connection, &head, bulk, now);
             }
-            LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head),
+            LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head, now),
             // The peer repeats its request, and must first learn of the splits that its groups may have lost.
             STANDINGS
                 if shared.turn.awaits_other_cores || !self.splits.has_reported_to(connection) => {}

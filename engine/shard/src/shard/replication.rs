@@ -8,10 +8,12 @@ use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 use wal::{Device, OwnedRecord, Wal};
 
+use crate::clock::Clock;
 use crate::group::entry::Entry;
 use crate::io::Io;
 use crate::limits;
 use crate::peers::catch_up::{Behind, CatchUp, Waiting};
+use crate::peers::commit_updates::is_commit_update;
 use crate::peers::packet;
 use crate::shard::background::Background;
 use crate::shard::shared_state::SharedState;
@@ -92,6 +94,14 @@ impl Replication {
             let Some(message) = self.catch_up.line_up(to, slot, message) else {
                 continue;
             };
+            if is_commit_update(&message) {
+                peer.commit_updates.delay(replica.group, message, now);
+                continue;
+            }
+            if let Some(update) = peer.commit_updates.take_before(replica.group, &message) {
+                shared.metrics.counts.messages_out += 1;
+                pack_append(peer, replica.group, &[], &update, &[], now);
+            }
             shared.metrics.counts.messages_out += 1;
             match pack_message(peer, replica, &[], &message, now) {
                 Packed::Done => {}
@@ -100,16 +110,7 @@ impl Replication {
         }
         outbound.append(&mut shared.turn.outbound);
         shared.turn.outbound = outbound;
-        for peer in shared.cluster.peers.iter_mut() {
-            shared.metrics.counts.envelopes_out += u64::from(peer.building);
-            peer.close_envelope(now);
-            if !peer.send(&mut io.transport) {
-                shared.metrics.counts.deaf_peers += 1;
-                if let Some(connection) = peer.connection {
-                    io.transport.close(connection);
-                }
-            }
-        }
+        send_envelopes(shared, &mut io.transport, now);
     }
 
     /// Starts a log read for the entries of an append, or returns the message to Raft if no read
@@ -226,4 +227,50 @@ impl Replication {
         let next = next.map(|message| (waiting.to, waiting.slot, message));
         shared.turn.outbound.splice(..0, next);
     }
+}
+
+/// Sends the commit updates for which no envelope has come in time.
+pub(super) fn send_due_commit_updates(
+    shared: &mut SharedState<impl StateMachine>,
+    transport: &mut impl Transport,
+    clock: &impl Clock,
+) {
+    let now = shared.turn.commit_updates_due.map(|_| clock.now());
+    let Some(now) = now.filter(|now| shared.turn.has_due_commit_updates(*now)) else {
+        return;
+    };
+    for peer in shared.cluster.peers.iter_mut() {
+        if peer.commit_updates.due().is_some_and(|due| due <= now) {
+            peer.ensure_begun(now);
+        }
+    }
+    send_envelopes(shared, transport, now);
+    transport.flush();
+}
+
+/// Adds the delayed commit updates to the envelopes under construction, and sends these.
+fn send_envelopes(
+    shared: &mut SharedState<impl StateMachine>,
+    transport: &mut impl Transport,
+    now: Time,
+) {
+    let counts = &mut shared.metrics.counts;
+    for peer in shared.cluster.peers.iter_mut() {
+        while peer.building
+            && let Some((group, update)) = peer.commit_updates.pop()
+        {
+            counts.messages_out += 1;
+            pack_append(peer, group, &[], &update, &[], now);
+        }
+        counts.envelopes_out += u64::from(peer.building);
+        peer.close_envelope(now);
+        if !peer.send(transport) {
+            counts.deaf_peers += 1;
+            if let Some(connection) = peer.connection {
+                transport.close(connection);
+            }
+        }
+    }
+    let peers = shared.cluster.peers.iter();
+    shared.turn.commit_updates_due = peers.filter_map(|peer| peer.commit_updates.due()).min();
 }

@@ -6,6 +6,7 @@ use net::request::Status;
 use wal::device::memory::Crash;
 
 use crate::tally::ADD;
+use crate::wire::DELAY_NS;
 use crate::world::{ELECTION_NS, SECOND, World};
 
 /// Returns a cluster of three nodes with one payload, in which node 1 leads.
@@ -31,6 +32,23 @@ fn a_quorum_answers_while_nobody_leads_and_a_minority_does_not() {
     assert_eq!(world.leader(0), None);
     world.kill(2, Crash::Everything);
     assert_eq!(read(&mut world, 3, Freshness::Quorum), None);
+}
+
+#[test]
+fn a_read_on_a_follower_does_not_wait_for_a_delayed_commit_update() {
+    let quorum = Demand::Fresh(Freshness::Quorum).encode(0);
+    for (group, is_acknowledged) in [(0, true), (quorum, true), (quorum, false)] {
+        let mut world = settled();
+        let id = world.request(1, 0, ADD, b"y", false);
+        match is_acknowledged {
+            true => drop(world.await_reply(SECOND, id)),
+            // The read finds the entry in the logs before it is committed.
+            false => world.run_for(DELAY_NS / 2),
+        }
+        let began = world.now();
+        assert_eq!(world.look(3, group, false), Some((Status::Ok, 2)));
+        assert!(world.now() - began <= 8 * DELAY_NS, "group field {group}");
+    }
 }
 
 #[test]

@@ -144,6 +144,23 @@ fn requests_of_many_sessions_share_a_write() {
 }
 
 #[test]
+fn the_next_append_carries_the_commit_index_and_the_last_one_follows_alone() {
+    let mut world = World::new(3, 1);
+    world.run_for(3 * SECOND);
+    assert_eq!(world.leader(0), Some(1));
+    let before = world.shard(1).counts();
+    for number in 0..50 {
+        world.add(0, &[number]);
+    }
+    let after = world.shard(1).counts();
+    assert_eq!(after.messages_out - before.messages_out, 2 * 50);
+    let applied = |world: &World| [2, 3].map(|node| world.payloads(node, 0).len());
+    assert_eq!(applied(&world), [49; 2], "the client's reply came first");
+    world.run_for(SECOND / 400);
+    assert_eq!(applied(&world), [50; 2]);
+}
+
+#[test]
 fn a_follower_refuses_and_names_the_leader() {
     let mut world = World::new(3, 1);
     let leader = world.elect();

@@ -171,13 +171,21 @@ fn query_voters(
 }
 
 /// Replies to a peer's quorum read with the group's last log index and membership on this node.
+/// The read then waits for the commit of that index, so a leader announces it without delay.
 pub(crate) fn reply_with_log_end(
-    shared: &SharedState<impl StateMachine>,
+    shared: &mut SharedState<impl StateMachine>,
     transport: &mut dyn Transport,
     connection: ConnectionId,
     head: &FetchHead,
+    now: Time,
 ) {
     let replica = shared.groups.replica(GroupId(head.number));
+    if let Some(leader) = replica.filter(|replica| replica.raft.role() == Role::Leader)
+        && let Some(peer) = shared.cluster.peers.by_connection(connection)
+    {
+        let (commit, last) = (leader.raft.commit(), leader.raft.last_index());
+        peer.commit_updates.hurry(leader.group, commit, last, now);
+    }
     let answer = replica.and_then(|replica| replica.raft.read_answer());
     let content = answer.map(|answer| {
         let mut members = Vec::new();
