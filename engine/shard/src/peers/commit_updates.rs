@@ -14,6 +14,9 @@ use raft::message::{Append, Body, Message};
 
 /// The time for which a commit update waits for an envelope, in nanoseconds.
 pub(crate) const DELAY_NS: u64 = 1_000_000;
+/// The bytes of newly committed entries above which their update is not delayed. The followers then
+/// apply them while the leader does, and are free to acknowledge the next append.
+pub(crate) const COMMITTED_BYTES_MAX: usize = 256 * 1024;
 
 /// The commit updates that wait for the next envelope on the current connection to one peer.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use crate::group::entry::Entry;
 use crate::io::Io;
 use crate::limits;
 use crate::peers::catch_up::{Behind, CatchUp, Waiting};
-use crate::peers::commit_updates::is_commit_update;
+use crate::peers::commit_updates::{COMMITTED_BYTES_MAX, is_commit_update};
 use crate::peers::packet;
 use crate::shard::background::Background;
 use crate::shard::shared_state::SharedState;
@@ -94,7 +94,7 @@ impl Replication {
             let Some(message) = self.catch_up.line_up(to, slot, message) else {
                 continue;
             };
-            if is_commit_update(&message) {
+            if is_commit_update(&message) && !apply::backlog_exceeds(replica, COMMITTED_BYTES_MAX) {
                 peer.commit_updates.delay(replica.group, message, now);
                 continue;
             }

@@ -147,13 +147,19 @@ pub(crate) fn apply_entries<M: StateMachine>(
 /// Entries are stored many times faster than they are applied. Without the delay, the follower
 /// would fill its memory, and could become a voter or the leader seconds before it can serve.
 pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
+    backlog_exceeds(replica, limits::UNAPPLIED_BYTES_MAX)
+}
+
+/// Returns whether the committed entries that the replica is ready to apply count for more than
+/// `bytes_max`.
+pub(crate) fn backlog_exceeds<M>(replica: &Replica<M>, bytes_max: usize) -> bool {
     let indexes = replica.applied.0 + 1..=replica.commit.0;
     let mut entries = indexes.map_while(|index| replica.window.get(Index(index)));
     let mut bytes = 0;
     replica.is_ready
         && entries.any(|entry| {
             bytes += entry.plain_bytes().max(ENTRY_BYTES_MIN);
-            bytes > limits::UNAPPLIED_BYTES_MAX
+            bytes > bytes_max
         })
 }
 

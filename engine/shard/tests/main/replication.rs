@@ -161,6 +161,14 @@ fn the_next_append_carries_the_commit_index_and_the_last_one_follows_alone() {
 }
 
 #[test]
+fn followers_apply_a_large_batch_while_the_leader_does() {
+    let mut world = World::new(3, 1);
+    world.run_for(3 * SECOND);
+    world.add(0, &vec![7; 300 * 1024]);
+    assert_eq!([1, 2, 3].map(|node| world.payloads(node, 0).len()), [1; 3]);
+}
+
+#[test]
 fn a_follower_refuses_and_names_the_leader() {
     let mut world = World::new(3, 1);
     let leader = world.elect();
