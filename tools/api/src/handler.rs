@@ -1,6 +1,7 @@
 //! Takes one request from its bytes to its response.
 
 mod adorning;
+mod sent_write;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,11 +19,11 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use ledger::instruction::operation::{AMEND_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 use net::tls::name::Holder;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use transaction::mutants::{Mutant, is_planted};
 
 use self::adorning::{List, send};
+use self::sent_write::SentWrite;
 use crate::budget::{Budget, Destination, Share};
 use crate::caller::Caller;
 use crate::changes;
@@ -292,34 +293,18 @@ impl Handler {
         let share = budget.take_for(admitted.holder, memory + trees, Some(destinations))?;
         let json = Reply::new(share).expecting(text_bytes)?;
         drop(list.share);
-        let client = async {
-            match durability {
-                Some(durability) => self.clients.durable(durability).await,
-                None if is_remote => self.clients.remote().await,
-                None => Ok(self.clients.plain(Class::Write)),
+        let client = match durability {
+            Some(durability) => {
+                Box::pin(admitted.in_time(self.clients.durable(durability))).await?
             }
+            None if is_remote => Box::pin(admitted.in_time(self.clients.remote())).await?,
+            None => self.clients.plain(Class::Write),
         };
-        let client: LedgerClient = timeout_at(admitted.deadline, client)
-            .await
-            .map_err(late)??;
         let client = client.acting_for(caller_of(admitted.holder));
-        let mut reply = send(&client, admitted.route.operation, &events, &details)?;
+        let pending = send(&client, admitted.route.operation, &events, &details)?;
         drop(details);
-        let ((sender, answer), deadline) = (oneshot::channel(), admitted.deadline);
-        tokio::spawn(async move {
-            if let Ok(result) = timeout_at(deadline, &mut reply).await {
-                return drop(sender.send((result, json)));
-            }
-            drop(sender);
-            // A write cannot be cancelled, so its memory stays reserved even if the client stops
-            // waiting.
-            if !reply.is_repetition() {
-                drop(reply.await);
-            }
-        });
-        let (result, json) =
-            (answer.await).map_err(|_| outcome_unknown("the cluster has not answered in time"))?;
-        let results = result.map_err(failed_write)?;
+        let mut sent = SentWrite::new(pending, json, admitted.deadline);
+        let (results, json) = sent.results().await?;
         let mut text = Vec::with_capacity(6 * results.len() + 3);
         encode::results(&mut text, event, statuses, &events, &results);
         match options.is_plain() {
