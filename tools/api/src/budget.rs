@@ -133,8 +133,8 @@ impl Share {
             return Err(BUSY.because(format!("{}; repeat the request later", budget.refusal)));
         }
         taken.by_all += more;
-        taken.by_party.extend(self.party.zip(own));
-        (taken.by_destinations).extend(self.destinations.clone().zip(alike));
+        add_to(&mut taken.by_party, self.party.as_ref(), more);
+        add_to(&mut taken.by_destinations, self.destinations.as_ref(), more);
         self.amount += more;
         #[cfg(test)]
         TAKEN_FROM_ALL.fetch_add(more, std::sync::atomic::Ordering::SeqCst);
@@ -148,9 +148,19 @@ impl Drop for Share {
     }
 }
 
+fn add_to<K: Ord + Clone>(sums: &mut BTreeMap<K, usize>, key: Option<&K>, amount: usize) {
+    let Some(key) = key else { return };
+    match sums.get_mut(key) {
+        Some(sum) => *sum += amount,
+        None => _ = sums.insert(key.clone(), amount),
+    }
+}
+
 fn give_back<K: Ord>(sums: &mut BTreeMap<K, usize>, key: Option<&K>, amount: usize) {
-    if let Some((key, sum)) = key.and_then(|key| sums.remove_entry(key)) {
-        sums.extend((sum > amount).then_some((key, sum - amount)));
+    let Some(key) = key else { return };
+    match sums.get_mut(key) {
+        Some(sum) if *sum > amount => *sum -= amount,
+        _ => _ = sums.remove(key),
     }
 }
 

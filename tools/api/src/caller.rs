@@ -50,7 +50,7 @@ impl Caller {
         Self {
             connection: Arc::clone(connection),
             authorization,
-            is_forwarded: PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)),
+            is_forwarded: (headers.keys()).any(|name| PROXY_HEADERS.contains(&name.as_str())),
             first_holder: OnceLock::new(),
         }
     }
@@ -106,7 +106,7 @@ impl Caller {
     pub(crate) async fn holder_with_new_keys(&self) -> Result<Option<Holder>, Problem> {
         match (self.holder(), &self.connection.tokens) {
             (Err(problem), Some(tokens)) if problem.detail == UNKNOWN_KEY => {
-                let has_present_keys = tokens.await_keys().await;
+                let has_present_keys = Box::pin(tokens.await_keys()).await;
                 self.holder().map_err(|problem| match problem.detail == UNKNOWN_KEY && !has_present_keys {
                     // The token may be valid, and another node may have its key.
                     true => UNAVAILABLE.because("this node does not know the token's key, and cannot fetch the identity provider's keys; its log says why"),

@@ -151,8 +151,9 @@ fn expected(field: &Field) -> String {
 
 fn of_text(field: &Field, text: &str) -> Option<u128> {
     let (low, high) = field.bounds();
-    let is_decimal =
-        || text.len() <= high.ilog10() as usize + 1 && text.bytes().all(|one| one.is_ascii_digit());
+    // Leading zeros may pad a number only to the length of the field's largest value.
+    let is_overlong =
+        || text.len() > 1 && text.starts_with('0') && text.len() > high.ilog10() as usize + 1;
     match (field.kind, text) {
         (FieldKind::Switch(bit), "true") => Some(bit.into()),
         (FieldKind::Switch(_), "false") => Some(0),
@@ -161,11 +162,28 @@ fn of_text(field: &Field, text: &str) -> Option<u128> {
         (FieldKind::Choice(names), _) => {
             Some(names.iter().position(|name| *name == text)? as u128 + 1)
         }
-        _ if is_decimal() => text.parse().ok().filter(|one| (low..=high).contains(one)),
+        _ if let Some(number) = decimal(text) => {
+            Some(number).filter(|one| (low..=high).contains(one) && !is_overlong())
+        }
         _ if text.starts_with('@') && field.is_id() => notation::id_of_name(text),
         (FieldKind::Number, _) if field.bytes == 16 => tables::numbers::uuid(text),
         _ => None,
     }
+}
+
+/// Parses a text that has only digits. It takes them in parts that fit into 64 bits, because checked arithmetic
+/// with 128 bits is slow.
+fn decimal(text: &str) -> Option<u128> {
+    let mut number = 0_u128;
+    for digits in text.as_bytes().chunks(u64::MAX.ilog10() as usize) {
+        let (mut part, mut scale) = (0_u64, 1_u64);
+        for digit in digits {
+            part = 10 * part + u64::from(char::from(*digit).to_digit(10)?);
+            scale *= 10;
+        }
+        number = number.checked_mul(scale.into())?.checked_add(part.into())?;
+    }
+    (!text.is_empty()).then_some(number)
 }
 
 /// The elements of a body.

@@ -1,9 +1,13 @@
 //! Takes one request from its bytes to its response.
+//!
+//! A request's future is as large as its largest step, and it is copied several times before it runs. The large
+//! steps that most requests skip are therefore boxed.
 
 mod adorning;
 mod sent_write;
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +23,7 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use ledger::instruction::operation::{AMEND_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 use net::tls::name::Holder;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use transaction::mutants::{Mutant, is_planted};
 
 use self::adorning::{List, send};
@@ -71,8 +75,10 @@ pub(crate) struct Admitted {
     pub(crate) deadline: Instant,
 }
 
+/// Returns the first header with this name, which must be in lower case.
 pub(crate) fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
-    let value = request.headers.get(name)?;
+    // A request has few headers, so a scan costs less than parsing and hashing the name.
+    let (_, value) = (request.headers.iter()).find(|(one, _)| one.as_str() == name)?;
     Some(value.to_str().unwrap_or_default())
 }
 
@@ -112,18 +118,19 @@ impl Handler {
         caller: Caller,
         request: hyper::Request<Incoming>,
     ) -> Response {
-        let ((request, mut body), stop) = (request.into_parts(), self.stop.clone());
-        let given_up = async {
-            stop.clone().after(REQUEST_GRACE).await;
-            Err(stopped(&request))
+        let (request, mut body) = request.into_parts();
+        let served = {
+            let mut timing = Timing::begin(&request, &self.front_ends);
+            let served = pin!(Arc::clone(&self).serve(&caller, &request, &mut body, &mut timing));
+            let given_up = async {
+                self.stop.after_in_connection(REQUEST_GRACE).await;
+                Err(stopped(&request))
+            };
+            served.or(given_up).await
         };
-        let mut timing = Timing::begin(&request, &self.front_ends);
-        let served = Arc::clone(&self).serve(&caller, &request, &mut body, &mut timing);
-        let served = served.or(given_up).await;
-        drop(timing);
         let mut response = match served {
             Ok(response) => response,
-            Err(problem) => refuse(problem, &request, &mut body).await,
+            Err(problem) => Box::pin(refuse(problem, &request, &mut body)).await,
         };
         if response.status() == BUSY.status {
             self.front_ends.count_busy();
@@ -132,7 +139,7 @@ impl Handler {
         let is_revoked = response.status() == UNAUTHORIZED.status;
         // A load balancer chooses a node for each connection, so only a new one can reach a node that works.
         let may_be_balanced = caller.needs_credential() && response.status().is_server_error();
-        if stop.has_begun() || is_revoked || may_be_balanced {
+        if self.stop.has_begun() || is_revoked || may_be_balanced {
             (response.headers_mut()).insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -184,11 +191,13 @@ impl Handler {
                     .receive(caller, &self.writes, request, body)
                     .await?;
                 timing.has_body();
-                return self.serve_resource(admitted, *resource, text).await;
+                return Box::pin(self.serve_resource(admitted, *resource, text)).await;
             }
-            _ => List::default(),
+            _ => {
+                timing.has_body();
+                List::default()
+            }
         };
-        timing.has_body();
         self.execute(caller, request, admitted, list).await
     }
 
@@ -204,7 +213,10 @@ impl Handler {
         let request_timeout = timeout_of(&admitted.parameters.options);
         match &route.form {
             Form::Write(event, statuses) if route.operation == AMEND_ACCOUNTS => {
-                blocking(move || self.amend(&admitted, event, statuses, list)).await
+                Box::pin(blocking(move || {
+                    self.amend(&admitted, event, statuses, list)
+                }))
+                .await
             }
             Form::Write(event, statuses) => self.write(&admitted, event, statuses, list).await,
             Form::Lookup(key, row) => {
@@ -228,7 +240,7 @@ impl Handler {
             }
             Form::Group(record) => {
                 let share = self.group_reads.take(holder, 1)?;
-                blocking(move || self.read_group(&admitted, record, share)).await
+                Box::pin(blocking(move || self.read_group(&admitted, record, share))).await
             }
             Form::Refusals(_) | Form::Marked | Form::Totals { .. } => {
                 let thread = self.group_reads.take(holder, 1)?;
@@ -237,17 +249,20 @@ impl Handler {
                 let read = move |client: &mut _| {
                     rules::read(client, route, &admitted.parameters.record, now)
                 };
-                blocking(move || {
+                Box::pin(blocking(move || {
                     reply.push(&self.clients.with_groups(holder, request_timeout, read)?)?;
                     drop(thread);
                     reply.finish()
-                })
+                }))
                 .await
             }
-            Form::Resource(resource) => self.serve_resource(admitted, *resource, Vec::new()).await,
+            Form::Resource(resource) => {
+                Box::pin(self.serve_resource(admitted, *resource, Vec::new())).await
+            }
             Form::Changes => {
                 let share = self.change_readers.take(holder, 1)?;
-                changes::serve(self, caller.clone(), request, admitted.parameters, share).await
+                let (caller, parameters) = (caller.clone(), admitted.parameters);
+                Box::pin(changes::serve(self, caller, request, parameters, share)).await
             }
         }
     }
@@ -309,7 +324,7 @@ impl Handler {
         encode::results(&mut text, event, statuses, &events, &results);
         match options.is_plain() {
             true => Ok(json.finish_with(text)),
-            false => self.adorn_results(admitted, events, text, json).await,
+            false => Box::pin(self.adorn_results(admitted, events, text, json)).await,
         }
     }
 
@@ -400,14 +415,9 @@ impl Handler {
         share.grow_to(memory_for(count))?;
         if admitted.parameters.options.by_value_date != 0 {
             share.grow_to(VALUE_DATES_BYTES)?;
-            admitted
-                .in_time(adorning::by_value_date(
-                    &client,
-                    admitted,
-                    &mut found,
-                    self.clients.clock.wall(),
-                ))
-                .await?;
+            let now = self.clients.clock.wall();
+            let dated = Box::pin(adorning::by_value_date(&client, admitted, &mut found, now));
+            admitted.in_time(dated).await?;
         }
         if let Form::Get(key, _) = route.form
             && found.is_empty()
@@ -431,11 +441,11 @@ impl Handler {
             Ok((text, cursor, share))
         };
         let (text, cursor, share) = match count > INLINE_ROWS_MAX {
-            true => blocking(encode).await?,
+            true => Box::pin(blocking(encode)).await?,
             false => encode()?,
         };
         let mut response = match is_hold || !admitted.parameters.options.is_plain() {
-            true => self.adorn_rows(admitted, client, row, text, share).await?,
+            true => Box::pin(self.adorn_rows(admitted, client, row, text, share)).await?,
             false => Reply::new(share).finish_with(text),
         };
         if let Some(Ok(cursor)) = cursor.map(HeaderValue::try_from) {
@@ -531,9 +541,13 @@ impl Admitted {
             }
             Ok(())
         };
-        let seconds = ARRIVAL_TIME.as_secs();
-        let late = |_| BODY_LATE.because(format!("send the body within {seconds} s"));
-        timeout(ARRIVAL_TIME, read).await.map_err(late)??;
+        // A body that has arrived with its head needs no timer.
+        let late = async {
+            sleep(ARRIVAL_TIME).await;
+            let seconds = ARRIVAL_TIME.as_secs();
+            Err(BODY_LATE.because(format!("send the body within {seconds} s")))
+        };
+        read.or(late).await?;
         // The token or certificate may have expired or been revoked while the body arrived.
         caller.holder()?;
         if text.starts_with(&[0x1f, 0x8b]) {
@@ -692,4 +706,13 @@ pub(crate) fn refuse_web_pages(request: &Parts, needs_credential: bool) -> Resul
             quoted(host)
         ))),
     }
+}
+
+#[test]
+fn the_future_of_a_request_stays_small() {
+    fn bytes_of<A, B, C, F>(_: impl Fn(A, B, C) -> F) -> usize {
+        size_of::<F>()
+    }
+    let bytes = bytes_of(Handler::answer);
+    assert!(bytes <= 4 << 10, "it has {bytes} bytes; box the new step");
 }

@@ -1,7 +1,9 @@
 //! Stops the API without cutting off a request in progress, for which a proxy would report an error of
 //! its own.
 
+use std::future::poll_fn;
 use std::sync::{Mutex, PoisonError, mpsc};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -55,6 +57,17 @@ impl Stop {
     pub(crate) async fn after(mut self, grace: Duration) {
         // An error means that the API was dropped, which ends all tasks.
         let _ = self.0.wait_for(|has_begun| *has_begun).await;
+        tokio::time::sleep(grace).await;
+    }
+
+    /// Acts as [`Self::after`] in the task of a connection. That task waits for the stop already, so its
+    /// requests need not register to be woken.
+    pub(crate) async fn after_in_connection(&self, grace: Duration) {
+        let has_begun = |_: &mut Context<'_>| match self.has_begun() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        };
+        poll_fn(has_begun).await;
         tokio::time::sleep(grace).await;
     }
 }

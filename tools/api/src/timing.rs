@@ -4,6 +4,7 @@ use engine::clock::SystemClock;
 use engine::monitor::front_ends::{FrontEnds, RequestKind, Stages, TimedRequest, trace_id};
 use hyper::http::request::Parts;
 
+use crate::handler::header;
 use crate::routes::{Form, Route};
 
 /// The times of a request in progress. They are recorded when this is dropped, so a request counts even if
@@ -44,8 +45,7 @@ impl Drop for Timing<'_> {
             _ => RequestKind::HttpRead,
         };
         let mut timed = TimedRequest::new(kind, route.operation, self.stages, SystemClock.now());
-        timed.trace = (self.request.headers.get("traceparent"))
-            .and_then(|header| trace_id(header.to_str().ok()?));
+        timed.trace = header(self.request, "traceparent").and_then(trace_id);
         self.front_ends.record(timed);
     }
 }

@@ -41,8 +41,10 @@ pub(super) struct Filled(Arc<Slot>, Option<Waker>);
 
 impl Drop for Filled {
     fn drop(&mut self) {
-        let signal = self.0.signal();
-        if std::mem::take(&mut *signal.has_sleepers()) {
+        // A thread creates the signal before it looks for the result, so without one nobody blocks.
+        if let Some(signal) = self.0.signal.get()
+            && std::mem::take(&mut *signal.has_sleepers())
+        {
             signal.filled.notify_all();
         }
         self.1.take().into_iter().for_each(Waker::wake);

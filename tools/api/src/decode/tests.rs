@@ -26,6 +26,21 @@ fn numbers_strings_uuids_and_flags_are_read() {
 }
 
 #[test]
+fn numbers_of_every_length_are_read_up_to_the_largest() {
+    let id = &NEW_TRANSFER.fields[0];
+    let largest = u128::MAX.to_string();
+    for length in 0..=largest.len() + 1 {
+        for digits in [&largest, &"9".repeat(40)] {
+            let text = &digits[..length.min(digits.len())];
+            assert_eq!(of_text(id, text), text.parse().ok(), "{text}");
+        }
+    }
+    assert_eq!(of_text(id, "340282366920938463463374607431768211456"), None);
+    assert_eq!(of_text(id, &format!("{:039}", 7)), Some(7));
+    assert_eq!(of_text(id, &format!("{:040}", 7)), None);
+}
+
+#[test]
 fn a_refusal_names_the_place_the_value_and_the_fix() {
     for (members, expected) in [
         (r#""amount": 12.5"#, "/1/amount: `12.5` is invalid"),

@@ -246,7 +246,7 @@ async fn run<T: Send + 'static>(
         _ = is_abandoned.await;
         Err(unavailable("the client has gone"))
     };
-    blocking(|| Handle::current().block_on(abandoned.or(work))).await
+    Box::pin(blocking(|| Handle::current().block_on(abandoned.or(work)))).await
 }
 
 /// Returns whether adorning these rows of JSON would delay payments.
@@ -284,14 +284,9 @@ impl Handler {
             .has_decimals()
             .then_some(&*self.scales);
         if scales.is_some() || !parsed.extras.is_empty() {
-            admitted
-                .in_time(extras::amounts(
-                    &self.reader(admitted)?,
-                    scales,
-                    of,
-                    &mut parsed,
-                ))
-                .await?;
+            let reader = self.reader(admitted)?;
+            let amounts = Box::pin(extras::amounts(&reader, scales, of, &mut parsed));
+            admitted.in_time(amounts).await?;
         }
         plausible::check_list(of, &parsed.records)?;
         let attachments = details.iter().map(|one| one.attachment.capacity());
