@@ -35,6 +35,7 @@ use crate::runtime::core::{Cores, Stopper};
 use crate::runtime::cpus::{self, reservations::CpuReservations};
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
+use crate::runtime::local_cores::{CORES_PER_CLIENT, LocalCores};
 use crate::runtime::{descriptors, memory};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{Gateway, GatewaySetup};
@@ -78,6 +79,7 @@ impl Node {
             location: String::new(),
             stale_reads_ms: None,
             front_ends: Default::default(),
+            local_cores: None,
             clock: Default::default(),
         }
     }
@@ -116,6 +118,7 @@ impl Node {
             counters: Arc::default(),
             backup: None,
             stale_reads_ms: None,
+            local_cores: None,
             writer,
         };
         start.begin(|folder, _, core| build(folder, core))
@@ -197,6 +200,7 @@ struct Start<'a> {
     counters: Arc<Counters>,
     backup: Option<BackupAge>,
     stale_reads_ms: Option<u32>,
+    local_cores: Option<LocalCores>,
     writer: NoticeWriter,
 }
 
@@ -239,8 +243,7 @@ impl Start<'_> {
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, cpu_reservations) = cpus::choose(layout, node, options, dir)?;
         let (incarnation, users) = (new_incarnation(), security.checker_of_cores(listen)?);
-        let count = gateway.map_or(0, |_| usize::from(layout.cores));
-        let channels = Vec::from_iter((0..count).map(|_| GatewayChannel::with_pairs(count)));
+        let channels = new_channels(layout.cores, gateway.is_some(), self.local_cores.is_some());
         let awake_ns = polling_ns(layout.cores, options.awake_us, &writer.notices());
         let configs = (0..).zip(cpus).map(|(core, cpu)| {
             let network = network(layout, &folder, listen, core, options, incarnation);
@@ -255,7 +258,8 @@ impl Start<'_> {
             (config, build(&folder, (&lookup, &addresses, &report), core))
         });
         let cores = Cores::start(options.io, configs.collect())?;
-        let gateway = options.tigerbeetle.as_ref().map(|gateway| {
+        (self.local_cores).inspect(|local| local.offer(node, &channels));
+        let gateway = gateway.map(|gateway| {
             let setup = GatewaySetup {
                 security: plan.of_gateway,
                 remote: plan.remote,
@@ -276,6 +280,16 @@ impl Start<'_> {
             expected_store: None,
             expected_founding: ExpectedFounding::default(),
         })
+    }
+}
+
+/// Returns each core's channel, with queues for the gateway's threads and then for a server's ledger
+/// clients. A node with neither has no channels.
+fn new_channels(cores: u16, has_gateway: bool, is_of_server: bool) -> Vec<GatewayChannel> {
+    let clients = u16::from(is_of_server) * cores.div_ceil(CORES_PER_CLIENT);
+    match usize::from(u16::from(has_gateway) * cores + clients) {
+        0 => Vec::new(),
+        pairs => Vec::from_iter((0..cores).map(|_| GatewayChannel::with_pairs(pairs))),
     }
 }
 

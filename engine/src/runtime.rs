@@ -4,4 +4,5 @@ pub mod core;
 pub(crate) mod cpus;
 pub(crate) mod descriptors;
 pub mod driver;
+pub(crate) mod local_cores;
 pub(crate) mod memory;

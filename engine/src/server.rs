@@ -25,9 +25,11 @@ use crate::config::clock::{NodeClock, SystemClock};
 use crate::config::error::EngineError;
 use crate::network::tls::Tls;
 use crate::runtime::core::Stopper;
+use crate::runtime::driver::wake::Wake;
+use crate::runtime::local_cores::LocalCores;
 pub use crate::server::builder::ServerBuilder;
 pub use crate::server::test_ledger::TestLedger;
-use crate::service::ledger_client::{LedgerClient, LedgerClientError};
+use crate::service::ledger_client::{LedgerClient, LedgerClientError, PolledWorker};
 use crate::service::restore_points::FinalRestorePoint;
 use crate::telemetry::front_ends::FrontEnds;
 
@@ -58,6 +60,7 @@ pub struct Server {
     gateway: Option<SocketAddr>,
     tls: Option<Tls>,
     front_ends: FrontEnds,
+    local_cores: LocalCores,
     clock: NodeClock,
     stopper: ServerStopper,
     thread: Option<JoinHandle<Result<(), EngineError>>>,
@@ -105,6 +108,22 @@ impl Server {
     /// Returns `Thread` if the client's thread cannot be started.
     pub fn client(&self) -> Result<LedgerClient, LedgerClientError> {
         LedgerClient::discovered(self.discovery(self.tls.clone()))
+    }
+
+    /// Returns a client like [`Self::client`] that has no thread. Its calls proceed only while an event loop
+    /// runs its worker, and `wake` is called from any thread when the worker needs a turn.
+    ///
+    /// The first such clients, one for every [`CORES_PER_CLIENT`](crate::ledger_client::CORES_PER_CLIENT)
+    /// cores, reach this server's cores through memory. Further ones use TCP.
+    ///
+    /// # Errors
+    /// Returns `Thread` if the operating system refuses a poll.
+    pub fn polled_client(
+        &self,
+        wake: impl Fn() + Send + Sync + 'static,
+    ) -> Result<(LedgerClient, PolledWorker), LedgerClientError> {
+        let (discovery, local) = (self.discovery(self.tls.clone()), self.local_cores.clone());
+        LedgerClient::polled(discovery, local, Wake::new(Arc::new(wake)))
     }
 
     fn discovery(&self, tls: Option<Tls>) -> Discovery {

@@ -20,6 +20,7 @@ use crate::node::monitor::Monitor;
 use crate::node::security::Security;
 use crate::node::{Node, Start};
 use crate::runtime::driver::slice;
+use crate::runtime::local_cores::LocalCores;
 use crate::service::gateway::counters::Counters;
 use crate::storage::folder::Folder;
 use crate::storage::founding;
@@ -53,6 +54,8 @@ pub struct NodeBuilder {
     /// The request latencies at the gateway and the HTTP API. Like the HTTP API itself, they outlast a
     /// restart of the node.
     pub(crate) front_ends: FrontEnds,
+    /// The place at which a server's node offers channels to its cores.
+    pub(crate) local_cores: Option<LocalCores>,
     pub(crate) clock: NodeClock,
 }
 
@@ -144,7 +147,7 @@ impl NodeBuilder {
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let (notices, splits) = (writer.notices(), NodeSplits::default());
-        let layout = Folder::peek(dir, options.cluster)?;
+        let (layout, newest_time) = (Folder::peek(dir, options.cluster)?, Arc::default());
         let archive_threads = archive_threads(layout.cores)?;
         let (keys, reception) = (security.keys().cloned(), security.reception());
         protect_private_keys(&security);
@@ -157,7 +160,6 @@ impl NodeBuilder {
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
         let counters = Counters::of_node(&all.front_ends, node_founding.expected());
-        let newest_time = Arc::default();
         monitor.inspect(|monitor| monitor.shows(&all.front_ends));
         let start = Start {
             dir,
@@ -167,6 +169,7 @@ impl NodeBuilder {
             counters: Arc::clone(&counters),
             backup: all.backup.clone(),
             stale_reads_ms: all.stale_reads_ms,
+            local_cores: all.local_cores,
             writer,
         };
         let mut node = start.begin(|folder, (lookup, addresses, report), core| Host {

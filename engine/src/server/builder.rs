@@ -218,7 +218,8 @@ impl ServerBuilder {
     /// # Errors
     /// Returns the errors of [`format`](crate::format) and [`NodeBuilder::start`], and an error if
     /// the peering port cannot be opened.
-    pub fn start(self) -> Result<Server, EngineError> {
+    pub fn start(mut self) -> Result<Server, EngineError> {
+        let local_cores = self.node.local_cores.insert(Default::default()).clone();
         let (stopper, tls) = (self.stopper(), self.node.security.tls().cloned());
         let (front_ends, (started, first_start)) = (self.node.front_ends.clone(), mpsc::channel());
         let (clock, folder) = (self.node.clock.clone(), self.node.dir.clone());
@@ -247,6 +248,7 @@ impl ServerBuilder {
             gateway,
             tls,
             front_ends,
+            local_cores,
             stopper,
             clock,
             thread: Some(thread),

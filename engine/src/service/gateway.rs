@@ -123,7 +123,7 @@ impl Gateway {
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let (mut polls, mut wakers) = (Vec::new(), Vec::new());
-        for _ in 0..channels.first().map_or(1, GatewayChannel::pairs) {
+        for _ in 0..layout.cores {
             let poll = Poll::new().map_err(failed)?;
             wakers.push(Arc::new(
                 Waker::new(poll.registry(), serve::WAKER).map_err(failed)?,

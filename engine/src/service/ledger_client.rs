@@ -30,6 +30,7 @@ mod details;
 pub mod dispatcher;
 mod gateways;
 mod layout_check;
+mod polled;
 mod sessionless;
 mod signatures;
 mod silent_groups;
@@ -59,10 +60,12 @@ use crate::client::search::TIMEOUT;
 use crate::config::Layout;
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
+pub use crate::runtime::local_cores::CORES_PER_CLIENT;
 use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::ledger_client::call::QueuedCall;
 pub use crate::service::ledger_client::details::PendingDetails;
+pub use crate::service::ledger_client::polled::PolledWorker;
 pub use crate::service::ledger_client::slot::Pending;
 use crate::service::ledger_client::worker::{Route, Worker};
 
@@ -188,14 +191,19 @@ impl LedgerClient {
     /// Returns `Thread` if the worker thread cannot be started.
     pub fn discovered(discovery: Discovery) -> Result<Self, LedgerClientError> {
         let worker = Worker::start(&discovery, Route::Leaders);
-        let worker = Arc::new(worker.map_err(LedgerClientError::Thread)?);
-        Ok(Self {
+        let worker = worker.map_err(LedgerClientError::Thread)?;
+        Ok(Self::with_worker(worker, discovery))
+    }
+
+    fn with_worker(worker: Worker, discovery: Discovery) -> Self {
+        let worker = Arc::new(worker);
+        Self {
             reader: Arc::clone(&worker),
             worker,
             cluster: Some(Arc::new(discovery)),
             caller: None,
             read_option: 0,
-        })
+        }
     }
 
     /// Returns a client that shares these connections and acts for `caller`, whose rights then

@@ -2,6 +2,9 @@
 //!
 //! A client combines its waiting calls into one batch, and sends its batches in order. Reads that may
 //! be slow therefore have clients of their own, so that they delay no other calls.
+//!
+//! The clients for plain writes run in the threads that serve the connections, and reach this node's
+//! cores through memory. The others have threads, because joining a large read would delay payments.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,6 +14,7 @@ use std::time::Duration;
 
 use engine::clock::{NodeClock, SystemClock};
 use engine::gateway::route::group_of;
+use engine::ledger_client::CORES_PER_CLIENT;
 use engine::ledger_client::choices::DemandError;
 use engine::monitor::front_ends::FrontEnds;
 use engine::region::Region;
@@ -22,19 +26,17 @@ use engine::{
 };
 use net::demand::Demand;
 use net::request::Status;
+use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 use crate::budget::{Destination, Destinations};
+use crate::client_task;
 use crate::problem::{FORBIDDEN, IMPOSSIBLE, Problem, UNAVAILABLE};
 
 /// The staleness bounds, in milliseconds, for which a separate client is kept. A request's bound is
 /// rounded down to one of them.
 const STALENESS_STEPS: [u32; 4] = [10, 100, 1_000, 10_000];
-
-/// The number of cores per client for plain writes and for lookups. A client for every core would
-/// use too many of the cluster's sessions.
-const CORES_PER_CLIENT: u16 = 4;
 
 /// The classes of calls. Each has its own clients, so one class never waits for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +116,12 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 impl Clients {
-    pub(crate) fn new(server: &Server, security: &Security) -> io::Result<Self> {
+    /// Creates the clients. `runtimes` has the runtime of the API's thread for each core.
+    pub(crate) fn new(
+        server: &Server,
+        security: &Security,
+        runtimes: &[Handle],
+    ) -> io::Result<Self> {
         let region = security.region().cloned().map(|region| {
             let lacks = || io::Error::other("in a region, the HTTP API needs the node's gateway");
             let mut gateway = server.gateway_address().ok_or_else(lacks)?;
@@ -129,14 +136,15 @@ impl Clients {
             let all = (0..count).map(|_| server.client().map_err(io::Error::other));
             all.collect::<io::Result<Vec<_>>>()
         };
-        let busy = server.layout().cores.div_ceil(CORES_PER_CLIENT);
+        let writers = (runtimes.iter().step_by(CORES_PER_CLIENT.into()))
+            .map(|runtime| client_task::spawn(server, runtime));
         Ok(Self {
             layout: server.layout().clone(),
             clock: server.clock(),
             tls: security.tls().cloned(),
             plain: [
-                clients(busy)?,
-                clients(busy)?,
+                writers.collect::<io::Result<_>>()?,
+                clients(server.layout().cores.div_ceil(CORES_PER_CLIENT))?,
                 clients(1)?,
                 clients(1)?,
                 clients(1)?,

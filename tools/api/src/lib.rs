@@ -20,6 +20,7 @@
 //! page       the page for browsing the books
 //! rules      amendments of accounts, and the explanations of refusals
 //! clients    the ledger clients that join requests into batches
+//! client_task  runs the client for writes within a thread that serves connections
 //! openapi    the description, generated from the two tables below
 //! routes     the table of paths and their operations
 //! records    the table of the ledger's records and their fields
@@ -36,6 +37,7 @@ pub mod books;
 mod budget;
 mod caller;
 mod changes;
+mod client_task;
 mod clients;
 mod decode;
 mod details;
@@ -152,14 +154,11 @@ impl Api {
         tokens: Option<Tokens>,
         trusts_proxies: bool,
     ) -> io::Result<Self> {
-        let (clients, has_tokens) = (Clients::new(server, security)?, tokens.is_some());
-        let service = |stop| {
-            Service::Node(Arc::new(Handler::new(
-                clients,
-                server.front_ends(),
-                stop,
-                has_tokens,
-            )))
+        let has_tokens = tokens.is_some();
+        let service = |stop, runtimes: &[Handle]| {
+            let clients = Clients::new(server, security, runtimes)?;
+            let handler = Handler::new(clients, server.front_ends(), stop, has_tokens);
+            Ok(Service::Node(Arc::new(handler)))
         };
         Self::serve(
             listener,
@@ -177,7 +176,7 @@ impl Api {
         security: &Security,
         tokens: Option<Tokens>,
         trusts_proxies: bool,
-        service: impl FnOnce(Stop) -> Service,
+        service: impl FnOnce(Stop, &[Handle]) -> io::Result<Service>,
     ) -> io::Result<Self> {
         if !Self::may_listen(listener.local_addr()?, security)
             && !tokens.as_ref().is_some_and(Tokens::may_cross_network)
@@ -188,8 +187,14 @@ impl Api {
         let has_credentials = tokens.is_some() || security.tls().is_some();
         let users = security.local_users().filter(|_| !has_credentials);
         let (stopper, stop, work) = Stopper::new();
+        let mut api = Self {
+            stops: Vec::new(),
+            stopper,
+        };
+        let runtimes = (0..cores).map(|number| api.spawn(number));
+        let runtimes = runtimes.collect::<io::Result<Vec<_>>>()?;
         let port = Arc::new(Port {
-            service: service(stop.clone()),
+            service: service(stop.clone(), &runtimes)?,
             tls: security.tls().cloned(),
             tokens: tokens.map(Arc::new),
             users: users.map(UserChecker::start).transpose()?,
@@ -197,18 +202,13 @@ impl Api {
             connections: Budget::new(CONNECTIONS_MAX, "too many connections are open"),
             stop: stop.clone(),
         });
-        let mut api = Self {
-            stops: Vec::new(),
-            stopper,
-        };
-        let (mut threads, mut first) = (Vec::new(), None);
-        for number in 0..cores {
-            let (runtime, (thread, streams)) = (api.spawn(number)?, mpsc::channel(1));
+        let mut threads = Vec::new();
+        for runtime in &runtimes {
+            let (thread, streams) = mpsc::channel(1);
             runtime.spawn(listener::receive(streams, Arc::clone(&port), work.clone()));
             threads.push(thread);
-            first.get_or_insert(runtime);
         }
-        let runtime = first.expect("a server has a core");
+        let runtime = runtimes.first().expect("a server has a core");
         let _within = runtime.enter();
         port.tokens.iter().for_each(Tokens::follow);
         listener.set_nonblocking(true)?;

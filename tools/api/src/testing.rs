@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use serde_json::{Value, json};
 use tables::notation;
+use tokio::runtime::Handle;
 
 use crate::caller::Caller;
 use crate::clients::{Clients, blocking};
@@ -34,7 +35,7 @@ pub struct TestApi {
 pub(crate) struct Testing {
     url: String,
     has_tokens: bool,
-    /// The present ledger, or `None` after the end.
+    /// The present ledger, or `None` before the start and after the end.
     current: Mutex<Option<Current>>,
 }
 
@@ -56,9 +57,12 @@ impl TestApi {
         let testing = Arc::new(Testing {
             url: format!("{scheme}://{}", listener.local_addr()?),
             has_tokens,
-            current: Mutex::new(Some(Current::start(has_tokens)?)),
+            current: Mutex::new(None),
         });
-        let service = |_| Service::Test(Arc::clone(&testing));
+        let service = |_, runtimes: &[Handle]| {
+            *testing.current() = Some(Current::start(has_tokens, runtimes)?);
+            Ok(Service::Test(Arc::clone(&testing)))
+        };
         Ok(Self {
             // A test may put its own proxy before this ledger, which has no real money.
             _api: Api::serve(listener, 1, &Security::default(), tokens, true, service)?,
@@ -84,9 +88,9 @@ impl Drop for TestApi {
 }
 
 impl Current {
-    fn start(has_tokens: bool) -> io::Result<Self> {
+    fn start(has_tokens: bool, runtimes: &[Handle]) -> io::Result<Self> {
         let (ledger, (stopper, stop, _)) = (TestLedger::start()?, Stopper::new());
-        let clients = Clients::new(ledger.server(), &Security::default())?;
+        let clients = Clients::new(ledger.server(), &Security::default(), runtimes)?;
         let handler = Arc::new(Handler::new(
             clients,
             ledger.server().front_ends(),
@@ -206,7 +210,8 @@ impl Testing {
         match (request.method.as_str(), request.uri.path(), &query[..]) {
             ("GET", "/test", []) => {}
             ("POST", "/test/reset", []) => {
-                std::mem::replace(current, Current::start(self.has_tokens).map_err(failed)?)
+                let new = Current::start(self.has_tokens, &[Handle::current()]);
+                std::mem::replace(current, new.map_err(failed)?)
                     .stopper
                     .stop()
             }

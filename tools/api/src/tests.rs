@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use engine::TestLedger;
 use engine::security::Security;
 
+use crate::Api;
 use crate::budget::Budget;
 use crate::clients::Clients;
 use crate::handler::Handler;
@@ -44,7 +45,7 @@ fn check_routes(rows: usize, body_bytes: usize) {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let ledger = TestLedger::start().expect("it starts");
     books::fill(ledger.server(), rows);
-    let (address, _runtime, _stopper) = serve(&ledger);
+    let (address, _runtime, _api) = serve(&ledger);
     let (costly, mut faults) = (requests::costly_bodies(rows, body_bytes), Vec::new());
     for route in ROUTES {
         let mut check = |target: &str, header: &str, body: &str, objects: Option<usize>| {
@@ -94,9 +95,15 @@ fn fault(route: &Route, reply: &[u8], peaks: &meter::Peaks, rows: Option<usize>)
 }
 
 /// Serves the API on metered threads.
-fn serve(ledger: &TestLedger) -> (SocketAddr, tokio::sync::oneshot::Sender<()>, Stopper) {
+fn serve(ledger: &TestLedger) -> (SocketAddr, tokio::sync::oneshot::Sender<()>, Api) {
     let (server, (stopper, stop, work)) = (ledger.server(), Stopper::new());
-    let clients = Clients::new(server, &Security::default()).expect("they connect");
+    let mut api = Api {
+        stops: Vec::new(),
+        stopper,
+    };
+    // The ledger clients limit their own memory, so none of them runs on a metered thread.
+    let unmetered = api.spawn(0).expect("it starts");
+    let clients = Clients::new(server, &Security::default(), &[unmetered]).expect("they connect");
     let handler = Handler::new(clients, server.front_ends(), stop.clone(), false);
     let port = Arc::new(Port {
         service: Service::Node(Arc::new(handler)),
@@ -126,7 +133,7 @@ fn serve(ledger: &TestLedger) -> (SocketAddr, tokio::sync::oneshot::Sender<()>, 
             _ = ended.await;
         });
     });
-    (address, running, stopper)
+    (address, running, api)
 }
 
 /// Sends a request, and returns the response. It leaves a stream after `rows` events.

@@ -3,6 +3,7 @@
 //! - The channel has a pair of queues for each thread of the gateway, so these
 //!   threads share no queue. To the core, each queue pair looks like a client connection that opens once
 //!   and never closes.
+//! - Further pairs serve the ledger clients within a server, which use them as a gateway's thread does.
 //! - Request bodies are shared, never copied. Their checksums travel with them, so the log still
 //!   detects corruption in memory.
 //! - Each direction preserves order. A receiver checks its queue and marks itself asleep under one
@@ -33,8 +34,8 @@ const LOOK_BYTES: usize = 8 << 20;
 /// The maximum number of requests that one poll takes from a gateway thread.
 const POLL_REQUESTS_MAX: usize = 1024;
 
-/// The two-way channel between one core and the gateway. If the node has a gateway, each core has one
-/// channel. Clones share the same queues.
+/// The two-way channel between one core and the gateway. Each core has one if its node has a gateway or
+/// belongs to a server. Clones share the same queues.
 #[derive(Clone, Debug)]
 pub struct GatewayChannel {
     pairs: Arc<[QueuePair]>,
@@ -54,6 +55,8 @@ impl Default for GatewayChannel {
 struct QueuePair {
     requests: Direction<Frame>,
     answers: Direction<Outgoing>,
+    /// True once the core has ended.
+    is_closed: AtomicBool,
 }
 
 struct Direction<T> {
@@ -132,7 +135,7 @@ impl<T> Direction<T> {
 
 /// The gateway's end.
 impl GatewayChannel {
-    /// Creates the channel to a gateway with this many threads.
+    /// Creates a channel with this many pairs of queues.
     pub(crate) fn with_pairs(count: usize) -> Self {
         let pairs = (0..count).map(|_| QueuePair::default()).collect();
         Self { pairs, own: 0 }
@@ -168,6 +171,11 @@ impl GatewayChannel {
     /// Passes all queued answers to `to`.
     pub(crate) fn hear(&self, to: impl FnMut(Outgoing)) {
         self.pair().answers.take(|_| true, to);
+    }
+
+    /// Returns true if the core has ended. All its answers are queued by then.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.pair().is_closed.load(Ordering::Acquire)
     }
 
     /// Returns true if no answer is queued. The next answer then wakes the gateway.
@@ -258,6 +266,15 @@ impl CoreEnd {
     /// Returns true if no request is queued. The next request then wakes the core.
     pub(crate) fn may_sleep(&self) -> bool {
         self.pairs.iter().all(|pair| pair.requests.may_sleep())
+    }
+}
+
+impl Drop for CoreEnd {
+    fn drop(&mut self) {
+        for pair in self.pairs.iter() {
+            pair.is_closed.store(true, Ordering::Release);
+            pair.answers.wake.get().into_iter().for_each(Wake::wake);
+        }
     }
 }
 
@@ -396,6 +413,17 @@ mod tests {
         let mut events = Vec::new();
         core_end.poll(&mut events);
         assert!(matches!(events[1], Event::Sent(CONNECTION, 7, 9)));
+    }
+
+    #[test]
+    fn the_end_of_the_core_closes_the_channel_and_wakes_its_user() {
+        let ((wake, woken), channel) = (counting(), GatewayChannel::default());
+        channel.wakes_gateway(wake);
+        let core_end = CoreEnd::of(channel.clone(), counting().0);
+        assert!(!channel.is_closed());
+        drop(core_end);
+        assert!(channel.is_closed());
+        assert_eq!(woken.load(Ordering::Relaxed), 1);
     }
 
     #[test]

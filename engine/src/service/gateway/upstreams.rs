@@ -35,6 +35,7 @@ use crate::config::Layout;
 use crate::network::addresses::host_name::HostName;
 use crate::network::known_cores::KnownCores;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::runtime::local_cores::NodeChannels;
 use crate::service::gateway::coordinator::roster::Found;
 use crate::service::gateway::limits;
 use crate::service::region::remote::RemoteRegions;
@@ -95,6 +96,8 @@ pub(crate) struct Upstream {
     connection: Option<Connection>,
     /// The channel to a core of this node, used in place of a connection.
     channel: Option<GatewayChannel>,
+    /// The most bytes of unanswered requests in the channel.
+    channel_bytes_max: usize,
     redial_at: Time,
     waiting: VecDeque<(Question, Option<Caller>)>,
     in_flight: usize,
@@ -169,6 +172,7 @@ impl Upstreams {
                 .filter(|_| node_index == here);
             Upstream {
                 channel: channel.cloned(),
+                channel_bytes_max: limits::CHANNEL_BYTES_MAX / usize::from(layout.cores),
                 ..Upstream::new(node_index, core, node, address)
             }
         };
@@ -438,6 +442,32 @@ impl Upstreams {
         }
     }
 
+    /// Makes a ledger client reach a node through channels, which like connections leave it to the
+    /// cores to limit the bytes of requests. Returns the node index and core of each connection that
+    /// was dropped for them, with its unanswered requests.
+    pub(crate) fn open_channels(&mut self, local: &NodeChannels, now: Time) -> Vec<(usize, u16)> {
+        let is_local = |upstream: &Upstream| upstream.node == local.node;
+        if let Some(at) = self.upstreams.iter().position(is_local) {
+            // A channel has no handshake that would end a doubt about the number of cores.
+            self.note_cores(at, |known| known.confirm(local.channels.len() as u16, now));
+        }
+        let mut dropped = Vec::new();
+        for upstream in self.upstreams.iter_mut().filter(|one| is_local(one)) {
+            let (place, core) = (upstream.place, upstream.core);
+            dropped.extend(upstream.connection.is_some().then_some((place, core)));
+            *upstream = Upstream {
+                channel: local.channels.get(usize::from(core)).cloned(),
+                ..Upstream::new(place, core, local.node, upstream.address)
+            };
+        }
+        dropped
+    }
+
+    /// Returns the channels to this node's cores.
+    pub(crate) fn channels(&self) -> impl Iterator<Item = &GatewayChannel> {
+        (self.upstreams.iter()).filter_map(|upstream| upstream.channel.as_ref())
+    }
+
     /// Closes the channels after this node's cores have ended, dropping their unanswered requests.
     /// Returns the node index and core of each.
     pub(crate) fn close_channels(&mut self) -> Vec<(usize, u16)> {
@@ -455,11 +485,7 @@ impl Upstreams {
     /// Returns true if no channel has an answer queued. The next answer then wakes the gateway.
     #[must_use]
     pub(crate) fn may_sleep(&self) -> bool {
-        let mut channels = self
-            .upstreams
-            .iter()
-            .filter_map(|upstream| upstream.channel.as_ref());
-        channels.all(GatewayChannel::gateway_may_sleep)
+        self.channels().all(GatewayChannel::gateway_may_sleep)
     }
 
     /// Reads from an upstream's connection and appends the answers to `answers`. Returns false if
@@ -553,6 +579,7 @@ impl Upstream {
             address,
             connection: None,
             channel: None,
+            channel_bytes_max: usize::MAX,
             redial_at: Time(0),
             waiting: VecDeque::new(),
             in_flight: 0,
@@ -617,7 +644,7 @@ impl Upstream {
             return;
         };
         let mut bytes: usize = self.behind.values().sum();
-        let (mut count, most) = (0, limits::CHANNEL_BYTES_MAX / channel.pairs());
+        let (mut count, most) = (0, self.channel_bytes_max);
         for (Question { head, body, .. }, _) in &self.waiting {
             let is_full = bytes > 0 && bytes + body.len() > most;
             if is_full || self.behind.len() >= limits::IN_FLIGHT_PER_UPSTREAM {

@@ -1,5 +1,6 @@
-//! The ledger client's worker thread, which connects a [`Dispatcher`] to the callers and to the network.
+//! The ledger client's worker, which connects a [`Dispatcher`] to the callers and to the network.
 //!
+//! - The worker has a thread of its own, unless it is [polled](super::PolledWorker).
 //! - The worker uses the gateway's request coordinator, which splits, retries and joins requests.
 //! - If every node refuses permanently, all waiting calls fail at once.
 //! - A read that nobody waits for is dropped, and the cores stop working on it.
@@ -23,6 +24,7 @@ use shard::shard::reads::{CANCEL, PROBE};
 use crate::client::discovery::Discovery;
 use crate::client::search::{OVERDUE_NS, Search};
 use crate::config::clock::SystemClock;
+use crate::runtime::driver::wake::Wake;
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::upstreams::{Question, Upstreams};
@@ -34,7 +36,7 @@ use crate::service::ledger_client::layout_check::LayoutCheck;
 use crate::service::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX};
 
 const WAKER: Token = Token(usize::MAX);
-const EVENTS: usize = 256;
+pub(super) const EVENTS: usize = 256;
 /// How often the worker checks whether a request in flight has to be repeated.
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -93,37 +95,33 @@ impl WorkerState {
     }
 }
 
-/// The callers' handle to a worker thread. Dropping it ends the thread, and calls that are still
+/// The callers' handle to a worker. Dropping it ends the worker, and calls that are still
 /// waiting fail with `Closed`.
 #[derive(Debug)]
 pub(super) struct Worker {
     shared: Arc<WorkerState>,
-    waker: Arc<Waker>,
+    wake: Wake,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Worker {
     pub(super) fn start(discovery: &Discovery, route: Route) -> io::Result<Self> {
-        let poll = Poll::new()?;
-        let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
-        let way = match &route {
-            Route::Gateways(_) => Way::Gateway,
-            Route::Demanding(demands) if demands.only_reads() => Way::OnlyReads,
-            _ => Way::Direct,
-        };
-        let dispatcher = Dispatcher::new(identity()?, way);
-        let shared = Arc::new(WorkerState {
-            queued: dispatcher.queued(),
-            directory_version: Arc::clone(&dispatcher.version),
-            ..WorkerState::default()
-        });
-        let work = Work::new(poll, discovery, route, dispatcher, Arc::clone(&shared));
+        let work = Work::new(discovery, route)?;
+        let waker = Waker::new(work.poll.registry(), WAKER)?;
+        // An error means that the counter in the kernel is full: then the thread wakes in any case.
+        let mut worker = Self::of(&work, Wake::new(Arc::new(move || drop(waker.wake()))));
         let thread = thread::Builder::new().name("quorate-ledger".to_owned());
-        Ok(Self {
-            shared,
-            waker,
-            thread: Some(thread.spawn(move || work.run())?),
-        })
+        worker.thread = Some(thread.spawn(move || work.run())?);
+        Ok(worker)
+    }
+
+    /// Returns the handle to a worker that gets a turn after each call of `wake`.
+    pub(super) fn of(work: &Work, wake: Wake) -> Self {
+        Self {
+            shared: Arc::clone(&work.shared),
+            wake,
+            thread: None,
+        }
     }
 
     pub(super) fn directory_version(&self) -> u32 {
@@ -151,7 +149,9 @@ impl Worker {
             return Err(LedgerClientError::Busy);
         }
         call.charge = Some(Charge::new(&self.shared.queued, call.elements.len()));
-        if let Some(previous) = queue.calls.last()
+        // The callers of a polled worker are tasks, which need no signal.
+        if self.thread.is_some()
+            && let Some(previous) = queue.calls.last()
             && previous.is_like(&call)
             && call.elements.len() <= SHARING_BYTES_MAX
             && !queue.calls.len().is_multiple_of(SHARING_CALLS_MAX)
@@ -162,9 +162,7 @@ impl Worker {
         let wakes = std::mem::take(&mut queue.awaits_call);
         drop(queue);
         if wakes {
-            // An error means that the counter in the kernel is full: then the thread wakes in any
-            // case.
-            let _ = self.waker.wake();
+            self.wake.wake();
         }
         Ok(())
     }
@@ -173,7 +171,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Release);
-        let _ = self.waker.wake();
+        self.wake.wake();
         if let Some(thread) = self.thread.take() {
             let ended = thread.join();
             // After a panic of the thread, waiting callers get their error below.
@@ -210,11 +208,11 @@ const fn connection(session: usize) -> ClientConnectionId {
     }
 }
 
-/// The state that the worker thread owns.
-struct Work {
-    poll: Poll,
-    coordinator: Coordinator,
-    upstreams: Upstreams,
+/// The state that the worker owns.
+pub(super) struct Work {
+    pub(super) poll: Poll,
+    pub(super) coordinator: Coordinator,
+    pub(super) upstreams: Upstreams,
     route: Route,
     dispatcher: Dispatcher,
     cluster: u128,
@@ -229,73 +227,99 @@ struct Work {
 }
 
 impl Work {
-    fn new(
-        poll: Poll,
-        discovery: &Discovery,
-        route: Route,
-        dispatcher: Dispatcher,
-        shared: Arc<WorkerState>,
-    ) -> Self {
+    pub(super) fn new(discovery: &Discovery, route: Route) -> io::Result<Self> {
+        let way = match &route {
+            Route::Gateways(_) => Way::Gateway,
+            Route::Demanding(demands) if demands.only_reads() => Way::OnlyReads,
+            _ => Way::Direct,
+        };
+        let dispatcher = Dispatcher::new(identity()?, way);
+        let shared = Arc::new(WorkerState {
+            queued: dispatcher.queued(),
+            directory_version: Arc::clone(&dispatcher.version),
+            ..WorkerState::default()
+        });
         let layout = discovery.layout.clone();
         let mut upstreams = Upstreams::new(&layout, discovery.founding.clone(), 0);
         if let Some(tls) = &discovery.tls {
             upstreams.secure(tls.reception());
         }
-        Self {
+        Ok(Self {
             upstreams,
             route,
             cluster: layout.cluster.into(),
             layout_check: (discovery.is_assumed).then(|| LayoutCheck::new(layout.clone())),
             coordinator: Coordinator::of_client(layout, Arc::<Counters>::default()),
             dispatcher,
-            poll,
+            poll: Poll::new()?,
             shared,
             effects: Vec::new(),
             search: discovery.search(),
             swept_at: Time(0),
-        }
+        })
     }
 
     fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS);
-        while !self.shared.stop.load(Ordering::Acquire) {
+        while !self.is_stopped() {
             let polled = self.poll.poll(&mut events, self.prepare_sleep());
-            self.shared.queue().awaits_call = false;
             if polled.is_err_and(|error| error.kind() != io::ErrorKind::Interrupted) {
                 break;
             }
-            let now = SystemClock.now();
-            self.coordinator.wall_is(SystemClock.wall());
-            for event in &events {
-                if let Some(upstream) = self.upstreams.by_token(event.token()) {
-                    self.read(upstream, now);
-                }
-            }
+            let now = self.receive(&events);
             self.yield_to_callers();
-            let calls = std::mem::take(&mut self.shared.queue().calls);
-            calls
-                .into_iter()
-                .for_each(|call| self.dispatcher.take(call));
-            self.sweep(now);
-            if !self.check_layout(now) {
-                continue;
-            }
-            for id in self.upstreams.take_unsent(now) {
-                self.coordinator.unreachable(id, now);
-            }
-            while let Some(outgoing) = self.dispatcher.next_request(now) {
-                self.request(outgoing, now);
-            }
-            // This follows the new requests, because the members are queried only while one is in flight.
-            if !matches!(self.route, Route::Gateways(_)) {
-                self.follow_nodes(now);
-            }
-            self.coordinator.tick(false, now, &mut self.effects);
-            self.act(now);
-            self.exchange(now);
+            self.send(now);
         }
+        self.end();
+    }
+
+    /// Returns true once the client has been dropped.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.shared.stop.load(Ordering::Acquire)
+    }
+
+    /// Fails all waiting and later calls.
+    pub(super) fn end(&mut self) {
         self.dispatcher.fail_all(|| LedgerClientError::Closed);
         close(&self.shared);
+    }
+
+    /// Begins a turn by reading the connections that have these events. Returns the turn's time.
+    pub(super) fn receive(&mut self, events: &Events) -> Time {
+        self.shared.queue().awaits_call = false;
+        let now = SystemClock.now();
+        self.coordinator.wall_is(SystemClock.wall());
+        for event in events {
+            if let Some(upstream) = self.upstreams.by_token(event.token()) {
+                self.read(upstream, now);
+            }
+        }
+        now
+    }
+
+    /// Ends a turn by taking the new calls, and sending all requests that are due.
+    pub(super) fn send(&mut self, now: Time) {
+        let calls = std::mem::take(&mut self.shared.queue().calls);
+        calls
+            .into_iter()
+            .for_each(|call| self.dispatcher.take(call));
+        self.sweep(now);
+        if !self.check_layout(now) {
+            return;
+        }
+        for id in self.upstreams.take_unsent(now) {
+            self.coordinator.unreachable(id, now);
+        }
+        while let Some(outgoing) = self.dispatcher.next_request(now) {
+            self.request(outgoing, now);
+        }
+        // This follows the new requests, because the members are queried only while one is in flight.
+        if !matches!(self.route, Route::Gateways(_)) {
+            self.follow_nodes(now);
+        }
+        self.coordinator.tick(false, now, &mut self.effects);
+        self.act(now);
+        self.exchange(now);
     }
 
     /// Returns whether the number of groups is known, and queries it if calls wait for it.
@@ -392,7 +416,7 @@ impl Work {
     }
 
     /// Returns how long the worker may sleep. A new call wakes it only if a session is free.
-    fn prepare_sleep(&self) -> Option<Duration> {
+    pub(super) fn prepare_sleep(&self) -> Option<Duration> {
         if self.dispatcher.has_idle_session() {
             let mut queue = self.shared.queue();
             queue.awaits_call = queue.calls.is_empty();
@@ -411,6 +435,17 @@ impl Work {
         Some(due.map_or(LOOK, |due| {
             Duration::from_nanos(due.since(SystemClock.now())).min(LOOK)
         }))
+    }
+
+    /// Takes the answers in the channels to the cores of this process.
+    pub(super) fn hear(&mut self, now: Time) {
+        let mut answers = Vec::new();
+        self.upstreams.hear(now, &mut answers);
+        for (head, body) in answers {
+            self.coordinator
+                .answer(0, &head, body, now, &mut self.effects);
+        }
+        self.act(now);
     }
 
     fn read(&mut self, upstream: usize, now: Time) {

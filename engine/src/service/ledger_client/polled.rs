@@ -1,0 +1,130 @@
+//! A ledger client's worker that runs in the event loop of its callers, within a server.
+//!
+//! A call to a group that this node leads then wakes only the group's core, and passes through no
+//! socket. Other nodes are reached over TCP, and so is this one while it restarts.
+
+use std::ops::ControlFlow;
+use std::os::fd::{AsRawFd, RawFd};
+use std::time::Duration;
+use std::{fmt, io};
+
+use mio::Events;
+use raft::ids::Time;
+
+use crate::client::discovery::Discovery;
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::runtime::driver::wake::Wake;
+use crate::runtime::local_cores::LocalCores;
+use crate::service::ledger_client::worker::{EVENTS, Route, Work, Worker};
+use crate::service::ledger_client::{LedgerClient, LedgerClientError};
+
+/// The worker of a client from [`Server::polled_client`](crate::Server::polled_client). Dropping it
+/// fails the client's calls with `Closed`.
+///
+/// The thread that runs the worker must never block on one of the client's calls.
+pub struct PolledWorker {
+    work: Work,
+    events: Events,
+    /// True if the connections may have events that no turn has taken.
+    has_events: bool,
+    local_cores: LocalCores,
+    wake: Wake,
+}
+
+impl LedgerClient {
+    pub(crate) fn polled(
+        discovery: Discovery,
+        local_cores: LocalCores,
+        wake: Wake,
+    ) -> Result<(Self, PolledWorker), LedgerClientError> {
+        let work = Work::new(&discovery, Route::Leaders).map_err(LedgerClientError::Thread)?;
+        let client = Self::with_worker(Worker::of(&work, wake.clone()), discovery);
+        let worker = PolledWorker {
+            work,
+            events: Events::with_capacity(EVENTS),
+            has_events: false,
+            local_cores,
+            wake,
+        };
+        Ok((client, worker))
+    }
+}
+
+impl PolledWorker {
+    /// Takes answers and sends calls, without blocking. `is_readable` says whether the worker's descriptor
+    /// has become readable since the last turn began.
+    ///
+    /// Returns the time after which the next turn is due, if any. It is due earlier if the descriptor
+    /// becomes readable, or if the function that wakes the worker is called. Returns `Break` once the
+    /// client is gone.
+    pub fn turn(&mut self, is_readable: bool) -> ControlFlow<(), Option<Duration>> {
+        if self.work.is_stopped() || self.take_events(is_readable).is_err() {
+            return ControlFlow::Break(());
+        }
+        let now = self.work.receive(&self.events);
+        self.follow_local_cores(now);
+        self.work.send(now);
+        ControlFlow::Continue(match !self.has_events && self.work.upstreams.may_sleep() {
+            true => self.work.prepare_sleep(),
+            false => Some(Duration::ZERO),
+        })
+    }
+
+    fn take_events(&mut self, is_readable: bool) -> io::Result<()> {
+        self.events.clear();
+        if is_readable || self.has_events {
+            self.has_events = match self.work.poll.poll(&mut self.events, Some(Duration::ZERO)) {
+                Ok(()) => self.events.iter().count() == EVENTS,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => true,
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(())
+    }
+
+    /// Takes the answers of this node's cores, gives their channels up when one of them ends, and opens
+    /// those of the restarted node.
+    fn follow_local_cores(&mut self, now: Time) {
+        let work = &mut self.work;
+        let has_ended = work.upstreams.channels().any(GatewayChannel::is_closed);
+        work.hear(now);
+        let mut lost = Vec::new();
+        if has_ended {
+            lost = work.upstreams.close_channels();
+        }
+        if work.upstreams.channels().next().is_none()
+            && let Some(local) = self.local_cores.take()
+        {
+            for channel in &local.channels {
+                channel.wakes_gateway(self.wake.clone());
+            }
+            lost.extend(work.upstreams.open_channels(&local, now));
+        }
+        for (node_index, core) in lost {
+            work.coordinator.upstream_lost(node_index, core, now);
+        }
+    }
+}
+
+/// The descriptor is readable when a connection has an event. It stays open and the same until the
+/// worker is dropped.
+impl AsRawFd for PolledWorker {
+    fn as_raw_fd(&self) -> RawFd {
+        self.work.poll.as_raw_fd()
+    }
+}
+
+impl Drop for PolledWorker {
+    fn drop(&mut self) {
+        self.work.end();
+    }
+}
+
+impl fmt::Debug for PolledWorker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PolledWorker").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;
