@@ -155,8 +155,8 @@ pub struct Options {
     /// The maximum disk space for the log of one core. Above it, writes are refused with "storage
     /// full".
     pub log_bytes_max: ByteSize,
-    /// A group takes a snapshot when its log has grown by this many bytes since the last one, which
-    /// bounds the replay after a restart. With 0, the log is truncated only to erase an attachment.
+    /// A group takes a snapshot when its log has grown by this many bytes since the last one, or
+    /// earlier to keep a restart short. With 0, the log is truncated only to erase an attachment.
     pub image_after_bytes: ByteSize,
     /// The bytes of log that one core keeps for lagging replicas. Above this amount, entries that
     /// snapshots cover are truncated. The value is capped at half of `log_max`.

@@ -16,6 +16,7 @@ pub mod packing;
 pub(crate) mod prefetches;
 pub mod receipt;
 pub(crate) mod refetched;
+pub(crate) mod replay_time;
 pub mod replica;
 pub mod sealed_segments;
 pub(crate) mod shown_terms;

@@ -63,6 +63,8 @@ mod refusals;
 mod relocation;
 #[path = "main/repairing.rs"]
 mod repairing;
+#[path = "main/replays.rs"]
+mod replays;
 #[path = "main/replication.rs"]
 mod replication;
 #[path = "main/restarts.rs"]

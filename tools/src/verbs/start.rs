@@ -110,8 +110,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "SIZE")]
     pub(crate) log_max: Option<ByteSize>,
 
-    /// Take a snapshot of a group whenever its log has grown by this size; with 0, the log is
-    /// truncated only to erase an attachment [default: 4GiB]
+    /// Take a snapshot of a group when its log has grown by this size, or earlier; with 0, the log
+    /// is truncated only to erase an attachment [default: 4GiB]
     #[arg(long, value_name = "SIZE")]
     pub(crate) snapshot_after: Option<ByteSize>,
 

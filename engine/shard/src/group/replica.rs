@@ -31,6 +31,7 @@ use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
 use crate::group::prefetches::Prefetches;
 use crate::group::refetched::Refetched;
+use crate::group::replay_time::{REPLAY_NS_MAX, ReplayTime};
 use crate::group::shown_terms::ShownTerms;
 use crate::group::splitting::Child;
 use crate::group::stall::Stall;
@@ -140,6 +141,7 @@ pub struct Replica<M> {
     pub(crate) version_at_store: u32,
     /// The total time that the core has spent on applying this replica's entries.
     pub(crate) apply_ns: u64,
+    pub(crate) replay: ReplayTime,
     /// The total time that the core has spent on proposing its writes and executing its reads.
     pub(crate) request_ns: u64,
     /// The group's snapshot, chapters and sealed segments.
@@ -219,19 +221,37 @@ impl Stamps {
     }
 }
 
+impl<M> Replica<M> {
+    /// Returns the estimated time that a start would replay this replica's entries, in nanoseconds.
+    pub(crate) const fn replay_ns(&self) -> u64 {
+        self.replay.estimate_ns(self.apply_ns)
+    }
+
+    /// Starts to count the log and its replay anew, because a snapshot covers all applied entries.
+    pub(crate) fn count_from_snapshot(&mut self) {
+        self.files.log_bytes = 0;
+        self.replay = ReplayTime::after_snapshot(self.apply_ns);
+    }
+}
+
 impl<M: StateMachine> Replica<M> {
     /// Returns the bytes of state that wait in memory to be written to a chapter (an immutable file),
     /// and their current limit.
     ///
     /// A burst may use the state machine's full limit. A snapshot has to include these bytes, so
-    /// the limit falls to a quarter as the log approaches `snapshot_bytes`, where the next snapshot
-    /// is taken.
+    /// the limit falls to a quarter as the log approaches `snapshot_bytes` or its longest replay,
+    /// where the next snapshot is taken.
     #[must_use]
     pub(crate) fn backlog(&self, snapshot_bytes: u64) -> (u64, u64) {
         let (waits, most) = self.machine.backlog();
-        let half = (snapshot_bytes / 2).max(1);
-        let late = self.files.log_bytes.saturating_sub(half).min(half);
-        let taken = u128::from(most - most / 4) * u128::from(late) / u128::from(half);
+        let taken_at = |reached: u64, limit: u64| {
+            let half = (limit / 2).max(1);
+            let late = reached.saturating_sub(half).min(half);
+            u128::from(most - most / 4) * u128::from(late) / u128::from(half)
+        };
+        let replay_ns_max = REPLAY_NS_MAX.max(self.replay.worthwhile_ns());
+        let taken = taken_at(self.files.log_bytes, snapshot_bytes)
+            .max(taken_at(self.replay_ns(), replay_ns_max));
         (waits, most - u64::try_from(taken).unwrap_or(most))
     }
 
@@ -344,6 +364,7 @@ impl<M> Replica<M> {
             held_child: None,
             version_at_store: 0,
             apply_ns: 0,
+            replay: ReplayTime::default(),
             request_ns: 0,
             files: GroupFiles::default(),
             is_asking: false,

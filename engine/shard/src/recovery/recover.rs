@@ -52,6 +52,8 @@ pub(crate) struct Recovering<M> {
     commit: Index,
     /// The last entry applied to `machine`.
     applied: EntryId,
+    /// The unpacked bytes of the entries that were applied to `machine`.
+    pub(crate) replayed_bytes: u64,
     /// The last entry that the loaded snapshot covers. Its index is 0 without a snapshot.
     snapshot: EntryId,
     /// The hash of the loaded snapshot's manifest.

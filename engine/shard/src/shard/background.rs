@@ -207,6 +207,7 @@ impl Background {
     pub(super) fn tidy_up(&mut self, context: &mut Context<'_, impl Interfaces>, now: Time) {
         if context.setup.retention.snapshot_bytes > 0 {
             context.turn.look_at_log = true;
+            (self.snapshots.maintenance).bound_replay(&mut context.groups.replicas, now);
         }
         let (snapshots, archived_log) = (&mut self.snapshots, &mut self.archived_log);
         self.log_space

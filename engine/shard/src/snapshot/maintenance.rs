@@ -33,6 +33,7 @@ use xxhash_rust::xxh3::Xxh3;
 use self::in_progress::{begin_chapter, begin_snapshot, maker};
 use crate::context::{NextRun, Slice};
 use crate::group::manifest::{FileId, Manifest};
+use crate::group::replay_time::REPLAY_NS_MAX;
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::Metrics;
@@ -95,6 +96,8 @@ pub(crate) struct Maintenance {
     recording: Vec<(u32, Manifest)>,
     /// The time before which no new file is begun, after a write has failed.
     retry_at: Time,
+    /// The time at which the replays of all groups are added up next.
+    looks_at_replay: Time,
     pub(crate) shortages: Shortages,
 }
 
@@ -105,6 +108,28 @@ impl Maintenance {
         if !replica.files.is_plain && !replica.files.wants_snapshot {
             replica.files.wants_snapshot = true;
             self.snapshots.push_back(slot);
+        }
+    }
+
+    /// Queues the groups whose replay is worth a snapshot, if together they would replay for too long.
+    pub(crate) fn bound_replay<M>(&mut self, replicas: &mut [Replica<M>], now: Time) {
+        const LOOK_NS: u64 = 500_000_000;
+        if now < self.looks_at_replay {
+            return;
+        }
+        self.looks_at_replay = now.plus(LOOK_NS);
+        let is_worth_it = |replica: &Replica<M>| {
+            replica.replay_ns() >= replica.replay.worthwhile_ns()
+                && !replica.files.wants_snapshot
+                && !replica.files.is_snapshot_premature()
+        };
+        let slots = (0..).zip(replicas);
+        let worthwhile = Vec::from_iter(slots.filter(|(_, replica)| is_worth_it(replica)));
+        let times = worthwhile.iter().map(|(_, replica)| replica.replay_ns());
+        if times.sum::<u64>() >= REPLAY_NS_MAX {
+            for (slot, replica) in worthwhile {
+                self.want_snapshot(slot, replica);
+            }
         }
     }
 
@@ -127,13 +152,15 @@ impl Maintenance {
         making.map(|making| making.slot)
     }
 
-    /// Returns whether the snapshot in progress is urgent, because other snapshots wait for it or
-    /// its group is halfway to needing the next one.
+    /// Returns whether the snapshot in progress is urgent, because other snapshots wait for it, its
+    /// group is halfway to needing the next one, or the replay after a crash is growing too long.
     pub(crate) fn is_late<M>(&self, replicas: &[Replica<M>], snapshot_bytes: u64) -> bool {
         self.making.as_ref().is_some_and(|making| {
-            let grown = replicas[making.slot as usize].files.log_bytes;
+            let replica = &replicas[making.slot as usize];
             matches!(making.what, Content::Snapshot { .. })
-                && (!self.snapshots.is_empty() || grown >= snapshot_bytes / 2)
+                && (!self.snapshots.is_empty()
+                    || replica.files.log_bytes >= snapshot_bytes / 2
+                    || replica.replay_ns() >= REPLAY_NS_MAX / 8)
         })
     }
 
@@ -333,7 +360,8 @@ impl Maintenance {
             if making.is_whole {
                 return NextRun::Wait(None);
             }
-            if slice.bytes == 0 || now() >= slice.until {
+            let piece_began = now();
+            if slice.bytes == 0 || piece_began >= slice.until {
                 return NextRun::Again;
             }
             let replica = &mut replicas[making.slot as usize];
@@ -354,6 +382,9 @@ impl Maintenance {
                 }
             }
             let next = making.next_piece(&mut replica.machine, &mut self.amid_chapter);
+            if matches!(making.what, Content::Snapshot { .. }) {
+                replica.replay.snapshot_ns += now().since(piece_began);
+            }
             let Some((piece, is_last)) = next else {
                 slice.bytes = slice.bytes.saturating_sub(limits::SNAPSHOT_PIECE_BYTES);
                 continue;

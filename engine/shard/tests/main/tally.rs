@@ -46,6 +46,12 @@ thread_local! {
     pub(crate) static SITES: Cell<u8> = const { Cell::new(0) };
     /// The number of chapters that this thread's state machines handed over during a snapshot.
     pub(crate) static OVERTAKING: Cell<u64> = const { Cell::new(0) };
+    /// The virtual nanoseconds that this thread's state machines take to apply a payload.
+    pub(crate) static APPLY_NS: Cell<u64> = const { Cell::new(0) };
+    /// The virtual nanoseconds that they take to produce a piece of a snapshot.
+    pub(crate) static PIECE_NS: Cell<u64> = const { Cell::new(0) };
+    /// The virtual nanoseconds that they have taken in the current turn.
+    pub(crate) static SPENT_NS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// A state machine that counts its commands, stores their payloads, and hashes them in order.
@@ -227,6 +233,7 @@ impl StateMachine for Tally {
             return;
         }
         self.use_state();
+        SPENT_NS.set(SPENT_NS.get() + APPLY_NS.get());
         self.count += 1;
         self.levels.push(self.level);
         let checksum = u128::from(crc32fast::hash(command.payload));
@@ -314,6 +321,7 @@ impl StateMachine for Tally {
 
     fn next_snapshot_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
         self.use_state();
+        SPENT_NS.set(SPENT_NS.get() + PIECE_NS.get());
         let snapshot = self.snapshot.as_ref().expect("it was begun");
         let is_last = cut(snapshot, self.drawn, budget, piece);
         self.drawn += piece.len();

@@ -20,7 +20,7 @@ use wal::archive::{FileKind, Name};
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Identity, Options};
 
-use crate::tally::{ADD, LOOK, Tally};
+use crate::tally::{ADD, LOOK, SPENT_NS, Tally};
 use crate::vault::Vault;
 use crate::wire::{Wire, WireEnd};
 
@@ -43,10 +43,10 @@ struct TestClock(u64, u64);
 
 impl Clock for TestClock {
     fn now(&self) -> Time {
-        Time(self.0)
+        Time(self.0 + SPENT_NS.get())
     }
     fn wall(&self) -> u64 {
-        WALL + self.0 + self.1
+        WALL + self.now().0 + self.1
     }
 }
 
@@ -372,7 +372,9 @@ impl World {
             };
             latest = next.0;
         }
-        match shard.turn(&clock) {
+        let next = shard.turn(&clock);
+        self.wire.0.borrow_mut().now += SPENT_NS.take();
+        match next {
             NextTurn::Again => self.wake[at] = clock.0,
             NextTurn::Wait(wake) => {
                 self.wake[at] = wake.map_or(u64::MAX, |wake| wake.0).min(latest);
@@ -448,6 +450,7 @@ impl World {
         while self.next_at() <= end {
             self.step();
         }
+        let end = end.max(self.now());
         self.wire.0.borrow_mut().now = end;
     }
 

@@ -26,6 +26,7 @@ use crate::group::fault::Fault;
 use crate::group::group_files::GroupFiles;
 use crate::group::hard_state::Base;
 use crate::group::manifest::Manifest;
+use crate::group::replay_time::ReplayTime;
 use crate::group::replica::Replica;
 use crate::group::splitting;
 use crate::group::window::Window;
@@ -167,6 +168,7 @@ fn finish<D: Device, M: StateMachine>(
     give_up(wal, group, recovering.overtaken());
     recovering.is_told(setup.is_rejoining, false);
     let trusts_log = !recovering.is_ambiguous;
+    let replay = ReplayTime::after_replay(recovering.replayed_bytes);
     let held = wal.entries(group.0).map(|(first, _)| Index(first));
     let mut replica = restore(
         setup,
@@ -177,6 +179,7 @@ fn finish<D: Device, M: StateMachine>(
         wal.again_room(),
         now,
     )?;
+    replica.replay = replay;
     if let Some(lost_end) = end_to_repair(&mut replica, wal, trusts_log) {
         gap_repairs.begin(slot as u32, lost_end, trusts_log);
     }

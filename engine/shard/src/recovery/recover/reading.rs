@@ -1,7 +1,7 @@
 //! Replays the records of one group in log order.
 
 use super::{RecoverError, Recovering};
-use crate::group::entry::{Entry, EntryHead, EntryKind};
+use crate::group::entry::{Entry, EntryHead, EntryKind, HEAD_BYTES};
 use crate::group::hard_state::HardStateRecord;
 use crate::group::hard_state::VACANT;
 use crate::group::manifest::Manifest;
@@ -34,6 +34,7 @@ impl<M: StateMachine> Recovering<M> {
             tail: VecDeque::new(),
             commit: snapshot.index,
             applied: snapshot,
+            replayed_bytes: 0,
             snapshot,
             snapshot_digest: manifest.map_or(0, |manifest| manifest.encode().1),
             membership: manifest.map(|manifest| manifest.membership.clone()),
@@ -334,6 +335,7 @@ impl<M: StateMachine> Recovering<M> {
                 self.machine
                     .apply_for(entry.head.asker(), entry.command(&mut room), &mut reply);
             }
+            self.replayed_bytes += (HEAD_BYTES + entry.plain_bytes()) as u64;
             self.applied = EntryId {
                 index: entry.index,
                 term: entry.term,

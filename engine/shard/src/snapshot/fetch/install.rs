@@ -214,7 +214,7 @@ impl Snapshots {
         replica.applied = replica.applied.max(last.index);
         replica.commit = replica.commit.max(last.index);
         apply::trim(replica, context.setup.window_bytes);
-        replica.files.log_bytes = 0;
+        replica.count_from_snapshot();
         replica.files.sealed.skipped_upto = last.index.0;
         context.metrics.maintenance.installs += 1;
         self.resume(context, slot, manifest, now);

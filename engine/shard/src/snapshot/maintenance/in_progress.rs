@@ -196,7 +196,7 @@ pub(super) fn begin_snapshot<M: StateMachine>(
         replica.files.is_plain = true;
         return None;
     }
-    replica.files.log_bytes = 0;
+    replica.count_from_snapshot();
     let first_chapter = replica
         .machine
         .old_history()
