@@ -42,7 +42,10 @@ fn balance(addresses: &[SocketAddr]) -> u128 {
 
 /// Starts a cluster of three nodes, and makes 100 transfers of the amount 1.
 fn paid_cluster() -> (Cluster, Vec<SocketAddr>) {
-    let cluster = Cluster::of(3).started();
+    with_payments(Cluster::of(3).started())
+}
+
+fn with_payments(cluster: Cluster) -> (Cluster, Vec<SocketAddr>) {
     let all = cluster.addresses();
     create_accounts(&mut cluster.client(1));
     pay(&all, 1, 100);
@@ -129,7 +132,8 @@ fn matches_in_log(core: &Path, wanted: &[u8]) -> Vec<(PathBuf, usize)> {
 fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
     const LOST: u128 = 0x1057_1057_1057_1057_1057_1057_1057_1057;
     const BEHIND: u128 = 0xBE41_BE41_BE41_BE41_BE41_BE41_BE41_BE41;
-    let (mut cluster, all) = paid_cluster();
+    // The snapshot of a clean stop would make up for the damaged entries.
+    let (mut cluster, all) = with_payments(Cluster::of(3).flags("--snapshot-after 0").started());
     let folders = [0, 1, 2].map(|node| cluster.folder_of(node));
     [LOST, BEHIND].into_iter().for_each(|id| pay(&all, id, 1));
     let core = |folder: &Path| folder.join("core-000");

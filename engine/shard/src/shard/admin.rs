@@ -99,7 +99,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// turn. Returns `None` when the core may exit, and otherwise the latest time for the next
     /// turn.
     pub fn leave(&mut self, now: Time) -> Option<Time> {
-        self.shutdown.advance(&mut self.shared, now)
+        let maintenance = &mut self.background.snapshots.maintenance;
+        self.shutdown.leave(&mut self.shared, maintenance, now)
     }
 
     /// Works like [`Self::leave`] for a core that may not exit yet, and returns the latest time for

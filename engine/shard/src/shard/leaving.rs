@@ -1,12 +1,15 @@
-//! Graceful shutdown, in which a core transfers its leaderships before it stops.
+//! Graceful shutdown, in which a core transfers its leaderships and takes snapshots before it stops.
 //!
-//! Clients then wait for a few round trips instead of an election timeout.
+//! Clients then wait for a few round trips instead of an election timeout, and the next start replays
+//! only the entries that arrived during the snapshots.
 //!
-//! - The core stops anyway after two election timeouts, or if no node can take over.
+//! - The core gives up the transfers after two election timeouts, or if no node can take over.
 //! - Its peers learn immediately that it is stopping, so nodes that stop at the same time transfer
 //!   nothing to each other.
 //! - After the transfers, the core keeps running for a moment to redirect its clients to the new
 //!   leaders.
+//! - The snapshots only save time, because the log has every entry. The core gives them up if they take
+//!   long, or at the first failure.
 
 use raft::effects::Role;
 use raft::ids::Time;
@@ -15,6 +18,8 @@ use raft::state_machine::StateMachine;
 use crate::group::Groups;
 use crate::peers::balance::successor;
 use crate::shard::shared_state::SharedState;
+use crate::snapshot::maintenance::Maintenance;
+use crate::turn::persist::Persisted;
 use crate::turn::reply::Status;
 use crate::turn::{Turn, decide};
 
@@ -23,16 +28,20 @@ use crate::turn::{Turn, decide};
 const LOOK_NS: u64 = 5_000_000;
 /// The time for which a stopping core keeps redirecting clients to the new leaders, in nanoseconds.
 const STAY_NS: u64 = 100_000_000;
+/// The longest time for which a stopping core waits for its snapshots, in nanoseconds.
+const SNAPSHOTS_NS: u64 = 5_000_000_000;
 
 #[derive(Default)]
 pub(crate) struct Shutdown {
     leaving: Option<Leaving>,
+    /// The time at which the final snapshots are given up, once they have been requested.
+    snapshots_until: Option<Time>,
 }
 
 /// The progress of a shutdown that has begun.
 #[derive(Clone, Copy, Debug)]
 struct Leaving {
-    /// The time at which the core stops in any case.
+    /// The time at which the transfers end in any case.
     until: Time,
     /// True if leaderships were transferred, so that clients must be redirected.
     has_handed_over: bool,
@@ -44,11 +53,39 @@ struct Leaving {
 
 impl Shutdown {
     /// Implements [`crate::Shard::leave`].
-    pub(super) fn advance(
+    pub(super) fn leave(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
+        maintenance: &mut Maintenance,
         now: Time,
     ) -> Option<Time> {
+        let next = self.advance(shared, now);
+        if next.is_some() || shared.setup.retention.snapshot_bytes == 0 {
+            return next;
+        }
+        let until = *self.snapshots_until.get_or_insert_with(|| {
+            maintenance.want_final_snapshots(&mut shared.groups.replicas);
+            now.plus(SNAPSHOTS_NS)
+        });
+        let has_room = shared.turn.storage != Persisted::Full;
+        if now >= until || !has_room || !maintenance.expects_snapshots(now) {
+            return None;
+        }
+        self.allow_only(&[]);
+        // The core may have won an election since its transfers ended.
+        hand_over(shared, now);
+        Some(now.plus(LOOK_NS))
+    }
+
+    /// Ends a shutdown that waits only for its snapshots, and returns whether there was one.
+    pub(super) fn give_up_snapshots(&mut self) -> bool {
+        let until = self.snapshots_until.as_mut();
+        until.is_some_and(|until| std::mem::take(until) > Time(0))
+    }
+
+    /// Transfers the leaderships and redirects their clients. Returns the latest time for the next
+    /// turn, or `None` once that is over.
+    fn advance(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) -> Option<Time> {
         let mut leaving = match self.leaving {
             Some(leaving) => leaving,
             None => begin_to_leave(shared, now),
@@ -75,17 +112,22 @@ impl Shutdown {
         operations: &'static [u8],
     ) -> Time {
         let next = self.advance(shared, now);
+        self.allow_only(operations);
+        next.unwrap_or(now.plus(LOOK_NS))
+    }
+
+    const fn allow_only(&mut self, operations: &'static [u8]) {
         if let Some(leaving) = &mut self.leaving {
             leaving.operations = Some(operations);
         }
-        next.unwrap_or(now.plus(LOOK_NS))
     }
 
     pub(super) const fn has_begun(&self) -> bool {
         self.leaving.is_some()
     }
 
-    /// Refuses a group's waiting writes, except for the operations still allowed during shutdown.
+    /// Refuses a leader's waiting writes, except for the operations still allowed during shutdown.
+    /// A follower goes on redirecting its clients.
     pub(super) fn refuse_late_writes(
         &mut self,
         groups: &mut Groups<impl StateMachine>,
@@ -96,6 +138,9 @@ impl Shutdown {
             return;
         };
         let replica = &mut groups[slot];
+        if replica.raft.role() != Role::Leader {
+            return;
+        }
         let waiting = std::mem::take(&mut replica.waiting).into_iter();
         let (taken, late) = waiting.partition(|it| operations.contains(&it.head.operation));
         replica.waiting = late;

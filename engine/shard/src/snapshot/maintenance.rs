@@ -21,6 +21,7 @@ mod in_progress;
 mod states;
 mod taking_back;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
@@ -98,6 +99,8 @@ pub(crate) struct Maintenance {
     retry_at: Time,
     /// The time at which the replays of all groups are added up next.
     looks_at_replay: Time,
+    /// True once the core waits for its snapshots in order to stop.
+    is_stopping: bool,
     pub(crate) shortages: Shortages,
 }
 
@@ -133,6 +136,27 @@ impl Maintenance {
         }
     }
 
+    /// Queues all groups that have entries to replay, because the core is about to stop. The longest
+    /// replay comes first, as the time may not suffice for all.
+    pub(crate) fn want_final_snapshots<M>(&mut self, replicas: &mut [Replica<M>]) {
+        self.is_stopping = true;
+        let mut all = Vec::from_iter((0..).zip(replicas));
+        all.retain(|(_, replica)| replica.applied > replica.files.snapshot_index());
+        all.sort_by_key(|(_, replica)| Reverse(replica.replay_ns()));
+        for (slot, replica) in all {
+            self.want_snapshot(slot, replica);
+        }
+    }
+
+    /// Returns whether a snapshot is queued or unfinished, and no write has just failed.
+    pub(crate) fn expects_snapshots(&self, now: Time) -> bool {
+        let is_writing = |making: &InProgress| self.is_writing_snapshot(making.slot);
+        now >= self.retry_at
+            && (!self.snapshots.is_empty()
+                || !self.recording.is_empty()
+                || self.making.as_ref().is_some_and(is_writing))
+    }
+
     /// Queues a group, unless it is already queued, for a check of whether it has a new chapter to write. A *chapter*
     /// is an immutable file with a finished part of the group's state.
     pub(crate) fn want_chapter<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
@@ -152,13 +176,14 @@ impl Maintenance {
         making.map(|making| making.slot)
     }
 
-    /// Returns whether the snapshot in progress is urgent, because other snapshots wait for it, its
-    /// group is halfway to needing the next one, or the replay after a crash is growing too long.
+    /// Returns whether the snapshot in progress is urgent, because a stop or other snapshots wait for it,
+    /// its group is halfway to needing the next one, or the replay after a crash is growing too long.
     pub(crate) fn is_late<M>(&self, replicas: &[Replica<M>], snapshot_bytes: u64) -> bool {
         self.making.as_ref().is_some_and(|making| {
             let replica = &replicas[making.slot as usize];
             matches!(making.what, Content::Snapshot { .. })
-                && (!self.snapshots.is_empty()
+                && (self.is_stopping
+                    || !self.snapshots.is_empty()
                     || replica.files.log_bytes >= snapshot_bytes / 2
                     || replica.replay_ns() >= REPLAY_NS_MAX / 8)
         })

@@ -158,8 +158,7 @@ fn a_stop_waits_for_nobody_who_cannot_take_over() {
     let mut alone = World::new(1, 1);
     alone.elect();
     alone.stop(1);
-    alone.step();
-    assert!(!alone.is_up(1));
+    alone.run_until(ELECTION_NS / 10, "it ends", |world| !world.is_up(1));
     let mut cut_off = led_by_the_first();
     cut_off.wire.cut(1, 2);
     cut_off.wire.cut(1, 3);
