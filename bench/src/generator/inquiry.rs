@@ -3,6 +3,8 @@
 //!
 //! - It sends one lookup at a time, with at most a full batch of ids. The results come in the order
 //!   of the ids.
+//! - The ids follow the order of creation, in which a replica finds most of them without its indexes.
+//!   Some are out of that order, so that the indexes of all parts of the history are tested too.
 
 use crate::basics::error::{BenchError, ProtocolFault};
 use crate::basics::options::BATCH_MAX;
@@ -27,6 +29,8 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 /// The largest number of findings of one kind that are kept for a replica.
 const FINDINGS_MAX: usize = 3;
+/// The number of ids among which two change places.
+const SWAP_EVERY: usize = 256;
 /// The interval in nanoseconds, and the largest number of attempts, for retrying a busy replica.
 const RETRY_NS: u64 = 5_000_000;
 const RETRIES_MAX: u32 = 2_000;
@@ -151,6 +155,7 @@ impl Inquiry<'_> {
         if expected.is_empty() {
             return Ok(());
         }
+        swap_some(expected);
         let fill = |ids: &mut [u8]| {
             for (id, expected) in ids.as_chunks_mut::<ID_SIZE>().0.iter_mut().zip(&*expected) {
                 *id = self
@@ -343,6 +348,17 @@ impl Sums {
     }
 }
 
+/// Swaps some neighbours. Transfers in doubt keep their order, by which the replicas are compared.
+fn swap_some(expected: &mut [Expected]) {
+    for some in expected.chunks_mut(SWAP_EVERY) {
+        if let [.., one, other] = some
+            && one.due == Due::Present
+        {
+            std::mem::swap(one, other);
+        }
+    }
+}
+
 /// Sends a local read to this replica and returns the reply's body. It retries while the replica is
 /// busy.
 pub(crate) fn read_locally(
@@ -388,4 +404,19 @@ fn has_balance(record: &[u8; RECORD_SIZE], debits: u128, credits: u128) -> bool 
     let amount =
         |at: usize| u128::from_le_bytes(*record[at..].first_chunk().expect("inside the record"));
     [amount(16), amount(32), amount(48), amount(64)] == [0, debits, 0, credits]
+}
+
+#[test]
+fn some_ids_are_out_of_order_but_none_that_are_in_doubt() {
+    let displaced = |due| {
+        let key = BatchKey {
+            stream: 0,
+            sequence: 0,
+        };
+        let mut all = Vec::from_iter((0..1_024).map(|position| Expected { key, position, due }));
+        swap_some(&mut all);
+        let places = (0..).zip(all);
+        places.filter(|(place, one)| one.position != *place).count()
+    };
+    assert_eq!([Due::Present, Due::Either].map(displaced), [8, 0]);
 }

@@ -3,6 +3,7 @@
 
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 use ledger::limits::{HORIZON_LEVEL, Limits, SPARSE_LEVEL};
+use ledger::transfer::Transfer;
 use raft::old_history::INDEX_FILES;
 use raft::state_machine::StateMachine;
 use zerocopy::IntoBytes;
@@ -117,6 +118,30 @@ fn answers_reach_back_to_the_first_row_and_the_disk_stays_small() {
         assert!(life.compare_random_queries(40) > 100_000 && life.aged.prefetches > 50);
         assert!(life.aged.report().cache_bytes <= MIB as u64);
     }
+}
+
+#[test]
+fn random_ids_are_looked_up_without_the_indexes_in_the_order_of_their_creation() {
+    let mut life = Life::new(scattered, 8 * MIB, None);
+    let mut ids = Vec::from_iter((1..=2_000).map(scattered));
+    for some in ids.chunks(20) {
+        let payment = |id: &u128| Transfer::new(*id, 1, 1).between(1, 2).with_amount(1);
+        let body = Vec::from_iter(some.iter().map(payment));
+        life.send(body.as_bytes()).expect("the store is there");
+    }
+    life.aged.settle();
+    let mut cache_hits = |ids: &[u128]| {
+        let before = life.aged.report().cache_hits;
+        let reply = life.aged.compare_query(LOOKUP_TRANSFERS, ids.as_bytes());
+        assert_eq!(reply.ok(), Some(ids.len() * size_of::<Transfer>()));
+        life.aged.report().cache_hits - before
+    };
+    // The first lookup fills the cache.
+    cache_hits(&ids);
+    let in_order = cache_hits(&ids);
+    assert!(0 < in_order && in_order < 1_500, "{in_order}");
+    ids.reverse();
+    assert!(cache_hits(&ids) > 4 * in_order);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Cursor;
+use crate::volumes::reader::OldChapter;
 
 pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let end = books.transfers.len();
@@ -79,32 +80,40 @@ fn old_open_pending(books: &Books, id: u128) -> Option<(TransferRow, Transfer)> 
 }
 
 /// Begins `lookup_transfers`, which skips unknown ids.
+///
+/// Clients often look transfers up in the order of their creation, so it tries the row after the
+/// previous match before it searches the indexes.
 pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let (end, mut done) = (books.transfers.len(), 0);
-    let mut last: Option<(u128, TransferRow)> = None;
+    let mut last: Option<Match> = None;
     cursor(move |slice| {
-        let transfers = &slice.books.transfers;
+        let books = slice.books;
+        let (transfers, mut chapter) = (&books.transfers, None);
+        let reader = &transfers.rows().old().reader;
         let ids = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
         for id in ids.iter().skip(done).map(|id| id.get()) {
-            // Clients often look transfers up in order of creation, so try the row after the
-            // previous match before searching the index.
-            let behind = last.filter(|(before, _)| *before < id);
-            let behind = behind.map(|(_, row)| row.0 as usize + 1);
-            let behind = behind.filter(|row| *row < end).map(TransferRow::new);
-            let held = old_open_pending(slice.books, id);
+            let (held, misses) = (old_open_pending(books, id), reader.misses());
+            let next = last.filter(|last| last.is_in_order || last.id < id);
+            let next = next.map(|last| last.row + 1).filter(|row| *row < end);
             let found = held.or_else(|| {
-                let row = behind?;
-                let event = transfers.event(row);
-                let is_it = event.kind() == RowKind::Transfer && event.fields().id.get() == id;
-                is_it.then(|| (row, event.transfer()))
+                let transfer = transfer_at(books, next?, &mut chapter)?;
+                (transfer.id == id).then_some((TransferRow::new(next?), transfer))
             });
+            // While the likely row is being loaded, a search would load pages of the indexes in vain.
+            let waits = last.is_some_and(|last| last.is_in_order) && reader.misses() != misses;
             let found = found.or_else(|| {
-                let row = transfers.find_transfer(id)?;
+                let row = (!waits).then(|| transfers.find_transfer(id))??;
                 ((row.0 as usize) < end).then(|| (row, transfers.row(row)))
             });
             if let Some((row, transfer)) = found.filter(|(_, one)| permit.shows(one.ledger.get())) {
                 slice.reply.extend_from_slice(transfer.as_bytes());
-                last = held.is_none().then_some((id, row));
+                let row = row.0 as usize;
+                let is_in_order = last.is_some_and(|last| last.row + 1 == row);
+                last = held.is_none().then_some(Match {
+                    id,
+                    row,
+                    is_in_order,
+                });
             }
             done += 1;
             if !(slice.spend)(ROW) {
@@ -113,6 +122,33 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
         }
         done >= ids.len()
     })
+}
+
+/// The transfer that a lookup has found last.
+#[derive(Clone, Copy)]
+struct Match {
+    id: u128,
+    row: usize,
+    /// True if its row directly follows that of the match before it.
+    is_in_order: bool,
+}
+
+/// Returns the transfer in a row, unless the row is of another kind, is lost or is not cached.
+/// `chapter` keeps the old chapter that was read last, which saves finding it for each of its rows.
+fn transfer_at<'a>(
+    books: &'a Books,
+    row: usize,
+    chapter: &mut Option<OldChapter<'a>>,
+) -> Option<Transfer> {
+    let table = books.transfers.rows();
+    if row >= table.chapter_set().first_row() {
+        return transfer_in(&books.transfers.event(TransferRow::new(row)));
+    }
+    if !chapter.as_ref().is_some_and(|it| it.rows().contains(&row)) {
+        let reader = &table.old().reader;
+        *chapter = reader.skipping_losses(|| reader.chapter_of_row(row));
+    }
+    transfer_in(&chapter.as_ref()?.row(row)?)
 }
 
 /// Begins `get_account_transfers`.
