@@ -72,7 +72,7 @@ fn a_bank_with_refusals_is_verified_with_tls_keys_a_backup_and_rules() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let keys = output_of(quorate(&["keys", "new", "bank.keys"]).current_dir(base.path()));
     assert!(keys.status.success(), "{keys:?}");
-    let load = "--workload bank --refusals 50 --clients 4 --batch 500 --duration 2s";
+    let load = "--workload bank --groups 2 --refusals 50 --clients 4 --batch 500 --duration 2s";
     let options = "--with-tls --with-rules --cold --keys file:bank.keys";
     let report = report(base.path(), &format!("{SMALL} {load} {options}"));
     assert_eq!(report["passed"], true, "{report}");
@@ -91,9 +91,19 @@ fn a_bank_is_verified_and_timed_at_the_gateway() {
     is_verified_and_timed("tigerbeetle", "gateway");
 }
 
+#[test]
+fn a_bank_has_a_group_for_each_core_unless_the_flag_says_otherwise() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let load = format!("{SMALL} --replicas 1 --workload bank --batch 50 --duration 200ms");
+    for (flags, groups) in [("--cores 1", 1), ("--cores 3", 3), ("--groups 2", 2)] {
+        let report = report(base.path(), &format!("{load} {flags}"));
+        assert_eq!(report["replication"]["groups"], groups, "{flags}");
+    }
+}
+
 fn is_verified_and_timed(protocol: &str, front_end: &str) {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let load = "--replicas 1 --workload bank --accounts 50 --clients 4 --batch 50";
+    let load = "--replicas 1 --workload bank --groups 2 --accounts 50 --clients 4 --batch 50";
     let line = format!("bench --data-dir . {load} --protocol {protocol}");
     let [writes, reads] =
         ["write", "read"].map(|kind| format!("/latency/stages/{front_end}.{kind}/count"));

@@ -62,10 +62,13 @@ is answered. That measures throughput, and the latencies are those of a saturate
 --rate the load is an open loop, and latency counts from the time at which a batch was due to be \
 sent. If the verification of the result fails, the exit code is 1.";
 
+const GROUPS: &str = "Number of Raft groups, spread over the cores; at most --clients. Without it, the \
+workload bank has one for each core";
+
 /// Flags of `quorate bench`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
-#[command(mut_arg("groups", |flag| flag.default_value_if("workload", "bank", "2")))]
+#[command(mut_arg("groups", |flag| flag.default_value_if("workload", "bank", None).help(GROUPS)))]
 #[command(mut_arg("duration", |flag| flag.default_value_if("sweep", ArgPredicate::IsPresent, "10s")))]
 pub(crate) struct Arguments {
     #[command(subcommand)]

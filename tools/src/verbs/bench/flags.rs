@@ -27,8 +27,8 @@ pub(super) struct SharedFlags {
     cores: u32,
 
     /// Number of Raft groups, spread over the cores; at most --clients
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
-    groups: u32,
+    #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
+    groups: Option<u32>,
 
     /// I/O driver [default: glommio if io_uring works, otherwise threads]
     #[arg(long, value_enum, env = "QUORATE_IO", help_heading = "Cluster")]
@@ -129,7 +129,7 @@ impl SharedFlags {
         Ok(Options {
             replicas: self.replicas,
             cores: self.cores,
-            groups: self.groups,
+            groups: self.groups(),
             clients: self.clients,
             threads: self.threads.unwrap_or(0),
             batch: self.batch.unwrap_or(BATCH_MAX),
@@ -150,11 +150,17 @@ impl SharedFlags {
         })
     }
 
+    /// Returns the number of groups. The flag has no default for the workload `bank`, which gets a group
+    /// for each core that its clients can load.
+    fn groups(&self) -> u32 {
+        self.groups.unwrap_or(self.cores.min(self.clients))
+    }
+
     /// Rejects combinations of flags that contradict each other.
     fn check(&self, has_clients: bool) -> Result<(), Failure> {
         let refuse =
             |cause: String, flags| Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags));
-        let (replicas, groups, clients) = (self.replicas, self.groups, self.clients);
+        let (replicas, groups, clients) = (self.replicas, self.groups(), self.clients);
         if replicas.is_multiple_of(2) {
             let cause = format!(
                 "{replicas} replicas tolerate no more failures than one replica fewer; use an odd number"
