@@ -119,6 +119,8 @@ pub struct ClientLoad {
     pub uses_http: bool,
     /// The number of requests in 100 in which one payment of the workload `bank` is refused.
     pub refusing: u8,
+    /// The timeout of the holds of the workload `bank`, or zero for none. The HTTP load sends none.
+    pub hold_timeout: std::time::Duration,
     /// The bytes attached to each transfer. It needs the ledger client.
     pub attachment_bytes: u16,
     /// The cluster to load instead of a temporary one. Its accounts and transfers stay there for ever.

@@ -49,6 +49,8 @@ pub(crate) struct Mix {
     has_random_ids: bool,
     /// The number of requests in 100 that have a refused payment.
     refusing: u64,
+    /// The timeout of each hold in seconds, or 0 for none.
+    hold_timeout: u32,
     pub(super) attachment_bytes: usize,
     seed: u64,
     pub(crate) ledgers: std::ops::Range<u32>,
@@ -81,6 +83,7 @@ impl Mix {
             is_bank: load.is_bank,
             has_random_ids: load.is_bank || load.has_random_ids,
             refusing: load.refusing.into(),
+            hold_timeout: load.hold_timeout.as_secs_f64().ceil() as u32,
             attachment_bytes: load.attachment_bytes.into(),
             seed: mix(options.seed),
             ledgers: first..end,
@@ -239,13 +242,14 @@ impl<'a> Stream<'a> {
         };
         let payment = |code| transfer(code, from, of.account_id(ledger, payee));
         match if of.is_bank { bits % 100 } else { 0 } {
-            55..70 => transfers.push(payment(HOLD).pending(0)),
+            55..70 => transfers.push(payment(HOLD).pending(of.hold_timeout)),
             70..85 if !self.holds.is_empty() => {
                 let hold = self.holds.pop_front().expect("there is one");
                 let (pending_id, flags) = (hold.id, TransferFlags::POST_PENDING_TRANSFER.0.into());
                 transfers.push(Transfer {
                     pending_id,
                     flags,
+                    timeout: 0.into(),
                     ..hold
                 });
             }
@@ -354,4 +358,20 @@ fn refusals_change_one_payment_in_the_given_share_of_requests_and_nothing_else()
         refusing += changed.len();
     }
     assert!((160..240).contains(&refusing), "{refusing} of 2,000");
+}
+
+#[test]
+fn only_holds_get_the_timeout() {
+    let load = ClientLoad {
+        is_bank: true,
+        hold_timeout: std::time::Duration::from_secs(3_600),
+        ..ClientLoad::default()
+    };
+    let bank = Mix::new(&load, &Options::default(), 1, 7).unwrap();
+    let (mut stream, mut request) = (Stream::new(&bank, 0), Vec::new());
+    (0..2).for_each(|number| stream.fill(number, &mut request));
+    for one in request {
+        let is_hold = one.flags().has(TransferFlags::PENDING);
+        assert_eq!(one.timeout, 3_600 * u32::from(is_hold));
+    }
 }

@@ -13,7 +13,7 @@ use crate::catalogue::usage;
 use crate::failure::Failure;
 use crate::instants::{SECOND, TypedTime, display_instant, parse_instant};
 use crate::nodes::Nodes;
-use crate::quantity::parse_cluster;
+use crate::quantity::{parse_cluster, parse_positive_duration};
 
 /// The flags that apply only to the load that is sent directly to the leaders.
 const UNHEEDED: [&str; 4] = ["scrape", "across", "connections", "window"];
@@ -59,6 +59,10 @@ pub(crate) struct Clients {
     /// Number of requests in 100 in which one payment of the workload bank is refused for lack of funds
     #[arg(long, value_name = "N", requires = "workload", value_parser = clap::value_parser!(u8).range(0..=100))]
     refusals: Option<u8>,
+
+    /// Give the holds of the workload bank this timeout; it must outlast the run [default: none]
+    #[arg(long, value_name = "TIME", requires = "workload", conflicts_with = "protocol", value_parser = parse_positive_duration)]
+    hold_timeout: Option<Duration>,
 
     /// Attach this many bytes to every transfer
     #[arg(long, value_name = "BYTES", requires = "workload", conflicts_with = "protocol", value_parser = clap::value_parser!(u16).range(0..=4096))]
@@ -115,6 +119,7 @@ impl Clients {
         let mut load = ClientLoad::default();
         load.uses_http = self.protocol == Some(Protocol::Http);
         load.refusing = self.refusals.unwrap_or(0);
+        load.hold_timeout = self.hold_timeout.unwrap_or_default();
         load.attachment_bytes = self.attach.unwrap_or(0);
         load.is_bank = self.workload == Some(Workload::Bank);
         load.has_random_ids = has_random_ids;
@@ -135,6 +140,11 @@ impl Clients {
             (
                 "only the accounts of the workload bank have limits that refuse a payment",
                 "--refusals and --workload",
+            )
+        } else if self.hold_timeout.is_some() && self.workload != Some(Workload::Bank) {
+            (
+                "only the workload bank has holds",
+                "--hold-timeout and --workload",
             )
         } else if has_tls && protocol != Protocol::Native {
             (
