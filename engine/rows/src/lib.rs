@@ -25,6 +25,9 @@ pub mod vector;
 
 pub use ids::Ids;
 
+#[cfg(target_arch = "x86_64")]
+use self::vector::avx512::Avx512;
+
 /// The size of a row in bytes.
 pub const ROW_BYTES: usize = 128;
 
@@ -97,6 +100,8 @@ struct Spans {
     count: usize,
     /// The size of one packed row in bytes.
     stride: usize,
+    /// For each half of a row, a bitmap of the bytes that vary.
+    varying: [u64; 2],
 }
 
 impl Spans {
@@ -104,6 +109,8 @@ impl Spans {
         self.spans[self.count] = span;
         self.count += 1;
         self.stride += span.bytes;
+        let first = span.word * WORD_BYTES + span.shift as usize / 8;
+        self.varying[first / 64 % 2] |= ((1 << span.bytes) - 1) << (first % 64);
     }
 
     fn iter(&self) -> impl Iterator<Item = &Span> {
@@ -157,14 +164,21 @@ pub fn pack(rows: &[Row], packed: &mut Vec<u8>) {
     // Each span is written as a full word whose excess bytes the next span overwrites, so the last
     // span needs some slack.
     packed.resize(start + bytes + SLACK, 0);
-    let to = &mut packed[start..];
-    widest!(unrolled!(spans, gather(rows, to)));
+    gather(&spans, rows, &mut packed[start..]);
     packed.truncate(start + bytes);
 }
 
 /// Writes the varying bytes of all rows one after the other.
+fn gather(spans: &Spans, rows: &[Row], to: &mut [u8]) {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(processor) = Avx512::detect() {
+        return processor.gather(spans.varying, rows, to);
+    }
+    widest!(unrolled!(spans, gather_words(rows, to)));
+}
+
 #[inline(always)]
-fn gather(spans: &[Span], rows: &[Row], to: &mut [u8]) {
+fn gather_words(spans: &[Span], rows: &[Row], to: &mut [u8]) {
     let mut at = 0;
     for row in rows {
         for span in spans {
@@ -298,6 +312,11 @@ impl<'a> Block<'a> {
         );
         let packed = &self.packed[number * self.spans.stride..];
         let mut row = [[0; ROW_BYTES]];
+        #[cfg(target_arch = "x86_64")]
+        if let Some(processor) = Avx512::detect() {
+            processor.scatter(self.spans.varying, self.template, packed, &mut row);
+            return row[0];
+        }
         scatter(&self.spans, self.template, packed, &mut row);
         row[0]
     }
@@ -314,6 +333,15 @@ impl<'a> Block<'a> {
             "the caller knows how many rows there are"
         );
         let rows = rows.as_chunks_mut::<ROW_BYTES>().0;
+        #[cfg(target_arch = "x86_64")]
+        if let Some(processor) = Avx512::detect() {
+            return processor.scatter(self.spans.varying, self.template, self.packed, rows);
+        }
+        self.unpack_words(rows);
+    }
+
+    #[inline]
+    fn unpack_words(&self, rows: &mut [Row]) {
         // The rows are filled column by column, in batches that fit into the L1 cache.
         widest!(
             for (nth, rows) in rows.chunks_mut(SCATTERED_ROWS).enumerate() {

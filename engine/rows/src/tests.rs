@@ -17,6 +17,7 @@ fn check(rows: &[Row]) -> usize {
     let mut back = vec![0xCC; size_of_val(rows)];
     block.unpack(&mut back);
     assert_eq!(back, rows.as_flattened());
+    check_portable_code(&block, rows);
     let ids = Ids::parse(&packed[3..], rows.len()).expect("it is a block");
     for (number, row) in rows.iter().enumerate() {
         assert_eq!(block.row(number), *row, "row {number}");
@@ -30,6 +31,39 @@ fn check(rows: &[Row]) -> usize {
         );
     }
     bytes
+}
+
+/// Checks that a processor without AVX-512 would pack and unpack the same bytes as this one.
+fn check_portable_code(block: &Block<'_>, rows: &[Row]) {
+    let (spans, bytes) = (block.spans, block.bytes() - HEADER_BYTES);
+    let mut packed = vec![0; bytes + SLACK];
+    super::gather_words(&spans.spans[..spans.count], rows, &mut packed);
+    assert_eq!(packed[..bytes], block.packed[..bytes]);
+    assert_eq!(unpacked_by_words(block), rows);
+}
+
+fn unpacked_by_words(block: &Block<'_>) -> Vec<Row> {
+    let mut rows = vec![[0xCC; ROW_BYTES]; block.rows];
+    block.unpack_words(&mut rows);
+    rows
+}
+
+#[test]
+fn rows_in_which_a_whole_half_varies_come_back_as_they_were() {
+    for varying in [0..64, 64..ROW_BYTES, 0..ROW_BYTES] {
+        let mut rows = [[7; ROW_BYTES]; 3];
+        rows[1][varying.clone()].fill(9);
+        assert_eq!(check(&rows), HEADER_BYTES + 3 * varying.len());
+    }
+}
+
+#[test]
+fn a_header_with_bits_in_its_varying_bytes_is_read_alike_by_all_processors() {
+    let mut bytes = vec![0x0F; HEADER_BYTES + 2 * 3 * WORDS + SLACK];
+    bytes[..WORDS].fill(0x32);
+    bytes[HEADER_BYTES..].fill(0xA0);
+    let block = Block::parse(&bytes, 2).expect("every span is valid");
+    assert_eq!([block.row(0), block.row(1)][..], unpacked_by_words(&block));
 }
 
 #[test]

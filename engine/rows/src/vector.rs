@@ -6,6 +6,9 @@
     reason = "instructions that a processor may lack have no safe call"
 )]
 
+#[cfg(target_arch = "x86_64")]
+pub mod avx512;
+
 /// Evaluates an expression with AVX2, BMI, LZCNT and POPCNT enabled, if the processor supports
 /// them.
 ///

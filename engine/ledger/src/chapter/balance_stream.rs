@@ -48,7 +48,7 @@ pub(crate) fn append_lines(
     while !rest.is_empty() {
         let (together, after) = rest.split_at(rest.len().min(STRIDE - position % STRIDE));
         note_start(position, numbers, starts);
-        widest!(append_together(together, &mut scratch, numbers));
+        append_together(together, &mut scratch, numbers);
         (position, rest) = (position + together.len(), after);
     }
 }
@@ -67,10 +67,20 @@ fn note_start(position: usize, numbers: &[u8], starts: &mut Vec<u8>) {
     }
 }
 
-/// Encodes the balances of up to 64 rows. Each varint is written as a full 8-byte word, and the
-/// next varint overwrites the unused bytes.
+/// Encodes the balances of up to 64 rows.
+fn append_together(lines: &[[u64; NUMBERS]], scratch: &mut Scratch, numbers: &mut Vec<u8>) {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(processor) = rows::vector::avx512::Avx512::detect()
+        && let Some(end) = processor.write_varints(lines, &mut scratch.bytes)
+    {
+        return numbers.extend_from_slice(&scratch.bytes[..end]);
+    }
+    widest!(append_words(lines, scratch, numbers));
+}
+
+/// Writes each varint as a full 8-byte word, and lets the next varint overwrite the unused bytes.
 #[inline(always)]
-fn append_together(
+fn append_words(
     lines: &[[u64; NUMBERS]],
     Scratch { words, bytes }: &mut Scratch,
     numbers: &mut Vec<u8>,
@@ -214,7 +224,7 @@ pub(crate) fn is_sound(rows: usize, numbers: &[u8], starts: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{append, append_lines, is_sound, read};
+    use super::{STRIDE, Scratch, append, append_lines, append_words, is_sound, read};
     use crate::chapter::balances::Both;
 
     #[test]
@@ -244,6 +254,16 @@ mod tests {
         append_lines(&lines[..20], 100, &mut other.0, &mut other.1);
         append_lines(&lines[20..], 120, &mut other.0, &mut other.1);
         assert_eq!(one, other);
+        // A processor without AVX-512 must write the same bytes.
+        let mut scratch = Scratch {
+            words: [0; _],
+            bytes: [0; _],
+        };
+        let mut portable = vec![7];
+        for together in lines.chunks(STRIDE) {
+            append_words(together, &mut scratch, &mut portable);
+        }
+        assert_eq!(one.0, portable);
     }
 
     #[test]
