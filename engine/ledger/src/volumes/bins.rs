@@ -4,10 +4,15 @@
 //! The keys are hashes, so they spread evenly over the bins, and each bin fits into the processor's
 //! cache. Keys that a client has made to crowd together fall back to a comparison sort.
 
-use crate::volumes::table::{self, Entry};
+use core::hint::select_unpredictable;
 
-/// The number of a key's bits that select its bin.
-const BIN_BITS: u32 = 8;
+use rows::widest;
+
+use crate::volumes::table::{self, Run};
+
+/// The number of a key's bits that select its bin. The keys of a bin thus have the same leading byte,
+/// which is not stored.
+const BIN_BITS: u32 = u8::BITS;
 
 /// The most entries with equal leading bits that are left to an insertion sort.
 const INSERTED_MAX: u32 = 64;
@@ -16,48 +21,67 @@ const INSERTED_MAX: u32 = 64;
 /// bits select the bin.
 #[derive(Default)]
 pub(super) struct Bins {
-    bins: Vec<Vec<Entry>>,
+    /// The entries, as [`table::shortened`] returns them.
+    bins: Vec<Vec<u64>>,
     piece_bits: u32,
+    expected: usize,
 }
 
 impl Bins {
-    pub(super) const fn new(piece_bits: u32) -> Self {
+    /// Creates bins that need not grow, and so copy nothing, for about `expected` entries.
+    pub(super) const fn new(piece_bits: u32, expected: usize) -> Self {
         Self {
             bins: Vec::new(),
             piece_bits,
+            expected,
         }
     }
 
     #[inline(always)]
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, key: u64, children: u8) {
         if self.bins.is_empty() {
-            self.bins.resize_with(1 << BIN_BITS, Vec::new);
+            self.allocate();
         }
-        self.bins[(entry.0 << self.piece_bits >> (u64::BITS - BIN_BITS)) as usize].push(entry);
+        let bin = key << self.piece_bits >> (u64::BITS - BIN_BITS);
+        self.bins[bin as usize].push(table::shortened(key, children));
     }
 
-    /// Returns consecutive runs of all entries, sorted, and with equal keys joined.
-    pub(super) fn sorted(mut self) -> Vec<Vec<Entry>> {
-        let (mut unsorted, mut starts) = (Vec::new(), Vec::new());
-        for bin in self.bins.iter_mut().filter(|bin| bin.len() > 1) {
-            unsorted.clone_from(bin);
-            sort(&unsorted, self.piece_bits + BIN_BITS, &mut starts, bin);
-            table::join(bin);
+    #[cold]
+    fn allocate(&mut self) {
+        let average = self.expected >> BIN_BITS;
+        let bin = || Vec::with_capacity(average + average / 4);
+        self.bins.resize_with(1 << BIN_BITS, bin);
+    }
+
+    /// Returns consecutive runs of all entries, sorted, and with equal keys joined. All keys must belong
+    /// to the piece with this number.
+    pub(super) fn sorted(self, piece: u64) -> Vec<Run> {
+        let (mut sorted, mut starts, mut runs) = (Vec::new(), Vec::new(), Vec::new());
+        for (bin, mut entries) in (0..).zip(self.bins).filter(|bin| !bin.1.is_empty()) {
+            sorted.resize(entries.len(), 0);
+            widest!(sort(&entries, self.piece_bits, &mut starts, &mut sorted));
+            join(&sorted, &mut entries);
+            let (first_key, _) =
+                table::keys_of(self.piece_bits + BIN_BITS, piece << BIN_BITS | bin);
+            let leading = first_key & !(u64::MAX >> BIN_BITS);
+            runs.push(Run { leading, entries });
         }
-        self.bins
+        runs
     }
 }
 
-/// Sorts `sorted`, of which `entries` is a copy. The keys agree in `shared_bits` leading bits. A counting sort with
-/// more counters than entries leaves few for the insertion sort to move.
-fn sort(entries: &[Entry], shared_bits: u32, starts: &mut Vec<u32>, sorted: &mut [Entry]) {
+/// Fills `sorted` with the entries, which agree in `shared_bits` leading bits. A counting sort with more
+/// counters than entries leaves few for the insertion sort to move.
+#[inline(always)]
+fn sort(entries: &[u64], shared_bits: u32, starts: &mut Vec<u32>, sorted: &mut [u64]) {
     let bits = entries.len().ilog2() + 2;
-    let counter = |entry: &Entry| (entry.0 << shared_bits >> (u64::BITS - bits)) as usize;
+    let counter = |entry: &u64| (entry << shared_bits >> (u64::BITS - bits)) as usize;
     starts.clear();
     starts.resize(1 << bits, 0);
     let starts = &mut starts[..];
     entries.iter().for_each(|entry| starts[counter(entry)] += 1);
     if starts.iter().fold(0, |any, count| any | count) >= INSERTED_MAX {
+        sorted.copy_from_slice(entries);
         return sorted.sort_unstable();
     }
     let mut sum = 0;
@@ -70,26 +94,53 @@ fn sort(entries: &[Entry], shared_bits: u32, starts: &mut Vec<u32>, sorted: &mut
         *start += 1;
     }
     for mut at in 1..sorted.len() {
-        while at > 0 && sorted[at - 1].0 > sorted[at].0 {
+        while at > 0 && sorted[at - 1] > sorted[at] {
             sorted.swap(at - 1, at);
             at -= 1;
         }
     }
 }
 
+/// Replaces `joined` by the sorted entries, with one entry for each key. Both have the same length at
+/// first, which is not 0.
+fn join(sorted: &[u64], joined: &mut Vec<u64>) {
+    let (mut last, mut position) = (sorted[0], 0);
+    for entry in sorted {
+        let is_same = (entry ^ last) >> u8::BITS == 0;
+        last = entry | select_unpredictable(is_same, last, 0);
+        position += usize::from(!is_same);
+        joined[position] = last;
+    }
+    joined.truncate(position + 1);
+}
+
 #[test]
 fn bins_sort_and_join_as_a_comparison_sort_does_however_the_keys_crowd() {
-    for (count, piece_bits, shift) in [(0, 0, 0), (300, 0, 0), (50_000, 3, 3), (5_000, 3, 40)] {
-        let entry = |id: u128| {
-            (
-                u64::MAX - (table::id_key(id / 3, 1) >> shift),
-                1 << (id % 8),
-            )
-        };
-        let (mut bins, mut all) = (Bins::new(piece_bits), Vec::from_iter((0..count).map(entry)));
-        all.iter().for_each(|entry| bins.push(*entry));
-        all.sort_unstable();
-        table::join(&mut all);
-        assert_eq!(bins.sorted().concat(), all);
+    for (count, piece_bits, piece, shift) in [
+        (0, 0, 0, 0),
+        (300, 0, 0, 0),
+        (50_000, 3, 5, 3),
+        (5_000, 3, 7, 40),
+        (5_000, 11, 1_234, 11),
+    ] {
+        let last_key = table::keys_of(piece_bits, piece).1;
+        let mut bins = Bins::new(piece_bits, 1_000);
+        let mut expected = std::collections::BTreeMap::new();
+        for id in 0..count {
+            let key = last_key - (table::id_key(id / 3, 1) >> shift);
+            bins.push(key, 1 << (id % 8));
+            *expected.entry(key).or_insert(0_u8) |= 1 << (id % 8);
+        }
+        let runs = bins.sorted(piece);
+        assert!(runs.iter().flat_map(|run| run.iter_from(0)).eq(expected));
     }
+}
+
+#[test]
+fn bins_take_ten_bytes_for_each_expected_entry_and_do_not_grow() {
+    let count = 1 << 19;
+    let mut bins = Bins::new(0, count);
+    (0..count).for_each(|id| bins.push(table::id_key(id as u128, 1), 1));
+    let words: usize = bins.bins.iter().map(Vec::capacity).sum();
+    assert_eq!(words * size_of::<u64>(), count * 10);
 }

@@ -39,7 +39,7 @@ pub(super) fn copy(pieces: Vec<Vec<u8>>) -> Box<dyn ChapterWork> {
 /// One file of a volume's table, while its entries are collected, sorted and written as pages.
 #[derive(Default)]
 pub(super) struct Piece {
-    entries: Bins,
+    pub(super) entries: Bins,
     writer: Option<PieceWriter>,
     /// The layout of the table, including this piece once its first page is written.
     pub(super) layout: Layout,
@@ -48,9 +48,10 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    pub(super) fn after(layout: Layout) -> Self {
+    /// Begins a piece of about `entries` entries, after the pieces that `layout` counts.
+    pub(super) fn after(layout: Layout, entries: usize) -> Self {
         Self {
-            entries: Bins::new(layout.piece_bits.get() as u32),
+            entries: Bins::new(layout.piece_bits.get() as u32, entries),
             layout,
             ..Self::default()
         }
@@ -60,7 +61,7 @@ impl Piece {
     /// number.
     pub(super) fn add(&mut self, pages: &[u8], child: usize, number: u64) {
         let keys = table::keys_of(self.layout.piece_bits.get() as u32, number);
-        table::read_keys(pages, keys, |key| self.entries.push((key, 1 << child)));
+        table::read_keys(pages, keys, |key| self.entries.push(key, 1 << child));
     }
 
     /// Sorts the entries in its first step, and appends pages in the others.
@@ -74,9 +75,9 @@ impl Piece {
         to: &mut Vec<u8>,
     ) -> bool {
         let Some(writer) = &mut self.writer else {
-            let entries = core::mem::take(&mut self.entries).sorted();
+            let entries = core::mem::take(&mut self.entries).sorted(number);
             if number == 0 {
-                let count = entries.iter().map(Vec::len).sum();
+                let count = entries.iter().map(|run| run.entries.len()).sum();
                 self.layout = Layout::new(self.layout.piece_bits.get() as u32, count);
             }
             let writer =
@@ -134,6 +135,7 @@ impl FirstVolume {
             (summary.previous, summary.seed) = (previous.seal, previous.seed);
             summary.reach = previous.reach;
         }
+        let rows = CHILDREN * chapters[0].1.rows().len();
         chapters.reverse();
         Self {
             chapters,
@@ -145,7 +147,7 @@ impl FirstVolume {
                 checksums: Vec::new(),
             },
             band: IdRange::EMPTY,
-            pieces: Default::default(),
+            pieces: [Piece::after(Layout::default(), rows), Piece::default()],
             damaged: None,
         }
     }
@@ -201,9 +203,9 @@ impl FirstVolume {
             self.damaged = Some(file);
         }
         let (seed, fields) = (self.head.summary.seed.get(), &mut self.pieces[1].entries);
-        (chapter.fields()).each_hash(|hash| fields.push((table::hash_key(hash), child)));
+        (chapter.fields()).each_hash(|hash| fields.push(table::hash_key(hash), child));
         each_ending(chapter, |id| {
-            fields.push((table::ending_key(id, seed), child))
+            fields.push(table::ending_key(id, seed), child)
         });
         let band = self.read_ids(chapter, child);
         let summary = &mut self.head.summary;
@@ -236,7 +238,7 @@ impl FirstVolume {
                         summary.listed = summary.listed.joined(IdRange::new(id, id));
                     }
                     let key = table::id_key(id, summary.seed.get());
-                    self.pieces[0].entries.push((key, child));
+                    self.pieces[0].entries.push(key, child);
                 }
             }
         }

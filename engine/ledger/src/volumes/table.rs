@@ -13,6 +13,7 @@
 //! A free slot repeats the next entry, so all slots are sorted. The slots after the last entry have
 //! the highest key and no children.
 
+use rows::widest;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -154,21 +155,33 @@ pub(super) fn read_keys(pages: &[u8], keys: (u64, u64), mut take: impl FnMut(u64
     }
 }
 
-/// Joins the entries with equal keys. The entries must be sorted.
-pub(super) fn join(entries: &mut Vec<Entry>) {
-    entries.dedup_by(|later, earlier| {
-        let is_same = later.0 == earlier.0;
-        if is_same {
-            earlier.1 |= later.1;
-        }
-        is_same
-    });
+/// Sorted entries with different keys that have the same leading byte.
+pub(super) struct Run {
+    /// The leading byte of the keys, in its place.
+    pub(super) leading: u64,
+    /// The entries, as [`shortened`] returns them.
+    pub(super) entries: Vec<u64>,
+}
+
+/// Returns an entry without the leading byte of its key, as a number that sorts by the key.
+#[inline(always)]
+pub(super) const fn shortened(key: u64, children: u8) -> u64 {
+    key << u8::BITS | children as u64
+}
+
+impl Run {
+    /// Returns the entries from this position on.
+    #[inline(always)]
+    pub(super) fn iter_from(&self, first: usize) -> impl Iterator<Item = Entry> {
+        let leading = self.leading;
+        (self.entries[first..].iter()).map(move |entry| (leading | entry >> u8::BITS, *entry as u8))
+    }
 }
 
 /// Produces the pages of one piece from its sorted and joined entries.
 pub(super) struct PieceWriter {
     /// The runs of entries that are not written completely, last first.
-    runs: Vec<Vec<Entry>>,
+    runs: Vec<Run>,
     entries: usize,
     layout: Layout,
     seal: u128,
@@ -180,14 +193,14 @@ pub(super) struct PieceWriter {
 }
 
 impl PieceWriter {
-    pub(super) fn new(mut runs: Vec<Vec<Entry>>, layout: Layout, seal: u128, file: u64) -> Self {
-        let taken = |end: usize, entry: &Entry| end.max(layout.locate(entry.0).1) + 1;
-        let slots = (runs.iter().flatten().fold(0, taken) + 1).max(layout.slots.get() as usize);
-        runs.retain(|run| !run.is_empty());
+    pub(super) fn new(mut runs: Vec<Run>, layout: Layout, seal: u128, file: u64) -> Self {
+        let taken = |end: usize, entry: Entry| end.max(layout.locate(entry.0).1) + 1;
+        let entries = runs.iter().flat_map(|run| run.iter_from(0));
+        let slots = (entries.fold(0, taken) + 1).max(layout.slots.get() as usize);
         runs.reverse();
         Self {
             pages: slots.div_ceil(SLOTS) as u64,
-            entries: runs.iter().map(Vec::len).sum(),
+            entries: runs.iter().map(|run| run.entries.len()).sum(),
             runs,
             layout,
             seal,
@@ -217,21 +230,47 @@ impl PieceWriter {
     pub(super) fn next_page(&mut self) -> Page {
         let mut page = [0; PAGE_BYTES];
         let (slots, _) = page[..SLOTS * SLOT_BYTES].as_chunks_mut::<SLOT_BYTES>();
-        for (number, slot) in (self.page as usize * SLOTS..).zip(slots) {
-            if self.runs.pop_if(|run| run.len() == self.next).is_some() {
-                self.next = 0;
-            }
-            let (key, children) = self.runs.last().map_or(END, |run| run[self.next]);
-            slot[..SLOT_BYTES - 1].copy_from_slice(&key.to_le_bytes());
-            slot[SLOT_BYTES - 1] = children;
-            self.next += usize::from(self.layout.locate(key).1 <= number);
-        }
+        let filled = widest!(self.fill(slots));
+        slots[filled..].fill(slot_bytes(END));
         page[COUNT_AT..CONTENT_BYTES].copy_from_slice(&(self.pages as u32).to_le_bytes());
         let checksum = table_checksum(self.seal, self.file, self.page, &page[..CONTENT_BYTES]);
         page[CONTENT_BYTES..].copy_from_slice(&checksum);
         self.page += 1;
         page
     }
+
+    /// Fills the slots of the next page until the entries end, and returns how many it has filled.
+    #[inline(always)]
+    fn fill(&mut self, slots: &mut [[u8; SLOT_BYTES]]) -> usize {
+        let (layout, first, mut filled) = (self.layout, self.page as usize * SLOTS, 0);
+        while let Some(run) = self.runs.last() {
+            for (passed, entry) in run.iter_from(self.next).enumerate() {
+                let own_slot = layout.locate(entry.0).1;
+                // Few slots are free, so the processor predicts that this loop runs once.
+                loop {
+                    let Some(slot) = slots.get_mut(filled) else {
+                        self.next += passed;
+                        return filled;
+                    };
+                    *slot = slot_bytes(entry);
+                    filled += 1;
+                    if first + filled > own_slot {
+                        break;
+                    }
+                }
+            }
+            self.runs.pop();
+            self.next = 0;
+        }
+        filled
+    }
+}
+
+#[inline(always)]
+fn slot_bytes(entry: Entry) -> [u8; SLOT_BYTES] {
+    let mut bytes = [entry.1; SLOT_BYTES];
+    bytes[..SLOT_BYTES - 1].copy_from_slice(&entry.0.to_le_bytes());
+    bytes
 }
 
 #[cfg(test)]
@@ -244,11 +283,11 @@ mod tests {
             let key = |number: u128| u64::MAX - (id_key(number, 1) >> shift);
             let mut entries = Vec::from_iter((0..count).map(|id| (key(id), 1 << (id % 8))));
             entries.sort_unstable();
-            join(&mut entries);
+            entries.dedup_by_key(|entry| entry.0);
             let layout = Layout::new(0, entries.len());
-            let mut writer =
-                PieceWriter::new(entries.chunks(99).map(Vec::from).collect(), layout, 7, 9);
+            let mut writer = PieceWriter::new(runs_of(&entries), layout, 7, 9);
             let pages = Vec::from_iter((0..writer.pages).map(|_| writer.next_page()));
+            check_slots(&pages, &entries, layout);
             for key in (0..count + 500).map(key) {
                 let slot = layout.locate(key).1;
                 let mut later = pages[slot / SLOTS + 1..].iter();
@@ -258,15 +297,29 @@ mod tests {
                 assert_eq!(found, Some(at.map_or(0, |at| entries[at].1)));
             }
             let mut read = Vec::new();
-            read_keys(pages.as_flattened(), (0, u64::MAX), |key| {
-                read.push((key, 1))
-            });
-            join(&mut read);
-            assert!(
-                read.iter()
-                    .map(|one| one.0)
-                    .eq(entries.iter().map(|one| one.0))
-            );
+            read_keys(pages.as_flattened(), (0, u64::MAX), |key| read.push(key));
+            read.dedup();
+            assert!(read.into_iter().eq(entries.iter().map(|one| one.0)));
         }
+    }
+
+    fn runs_of(entries: &[Entry]) -> Vec<Run> {
+        let run = |same: &[Entry]| Run {
+            leading: same[0].0 >> 56 << 56,
+            entries: same.iter().map(|one| shortened(one.0, one.1)).collect(),
+        };
+        let runs = entries.chunk_by(|one, next| one.0 >> 56 == next.0 >> 56);
+        runs.map(run).collect()
+    }
+
+    /// Checks that each slot has the first entry that no earlier slot has taken, as the format demands.
+    fn check_slots(pages: &[Page], entries: &[Entry], layout: Layout) {
+        let mut next = 0;
+        for number in 0..pages.len() * SLOTS {
+            let expected = entries.get(next).copied().unwrap_or(END);
+            assert_eq!(slot(&pages[number / SLOTS], number % SLOTS), expected);
+            next += usize::from(layout.locate(expected.0).1 <= number);
+        }
+        assert!(next >= entries.len());
     }
 }

@@ -419,7 +419,8 @@ impl Tasks {
         if entries == 0 {
             return Ok(Layout::default());
         }
-        let pieces = entries.div_ceil(1 << CHILD_BITS << self.look(|state| state.view.row_bits));
+        let piece_entries = 1_u64 << CHILD_BITS << self.look(|state| state.view.row_bits);
+        let pieces = entries.div_ceil(piece_entries);
         let piece_bits = pieces
             .next_power_of_two()
             .ilog2()
@@ -436,7 +437,7 @@ impl Tasks {
             let reads = try_join_all(reads.collect());
             let read: Vec<Vec<Vec<u8>>> = reads.await?;
             let mut read = read.into_iter().enumerate();
-            let piece = Shared::new(Piece::after(layout));
+            let piece = Shared::new(Piece::after(layout, piece_entries.min(entries) as usize));
             let written = piece.clone();
             let work = Steps(move |budget, to: &mut Vec<u8>| match read.next() {
                 Some((child, runs)) => {
