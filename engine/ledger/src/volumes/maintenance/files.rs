@@ -199,13 +199,20 @@ impl Tasks {
         Err(lack)
     }
 
-    /// Returns verified pages from the first source that has them, starting with the page `first`.
+    /// Returns verified pages of a table from the cache or from the first source that has them,
+    /// starting with the page `first`.
     pub(super) async fn load_pages(
         &self,
         file: u64,
         check: &Check,
         first: u64,
     ) -> Result<Vec<u8>, Lack> {
+        // Reading one byte shows that the disk still has the file, and yields to the event loop.
+        if let Some(pages) = self.cached_pages(file, check, first)
+            && self.read(Source::Disk, file, 0, 1).await.is_ok()
+        {
+            return Ok(pages);
+        }
         let mut lack = Lack::Lost(file);
         for source in self.sources() {
             match self
@@ -218,6 +225,19 @@ impl Tasks {
             }
         }
         Err(lack)
+    }
+
+    /// Returns the pages that one read would return, if the cache has them all and they are intact. A
+    /// table of ids enters the cache when it is built.
+    fn cached_pages(&self, file: u64, check: &Check, first: u64) -> Option<Vec<u8>> {
+        let owner = self.look(|state| state.owner);
+        let cache = self.cache.lock();
+        let cached = cache.get((owner, file))?;
+        let end = check.pages(cached.page(first as usize)?);
+        let numbers = (first..end).take(PEER_READ_BYTES / PAGE_BYTES);
+        let pages = numbers.map(|number| cached.page(number as usize).map(|page| &page[..]));
+        let pages = pages.collect::<Option<Vec<_>>>()?.concat();
+        check.passes(file, first, &pages).then_some(pages)
     }
 
     /// Returns a volume's head from one source. If `seal` is given, the volume's last chapter must
@@ -288,5 +308,68 @@ impl Tasks {
         }
         self.pause(RETRY_NS).await;
         self.change(|state| _ = state.lost_file.take_if(|file| lack == Lack::Lost(*file)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::pin::pin;
+    use core::task::Poll;
+
+    use foundation::executor::{self, Port, Shared};
+
+    use super::*;
+    use crate::volumes::cache::PageCache;
+    use crate::volumes::making::Piece;
+    use crate::volumes::table::{self, Layout};
+
+    const VOLUME: Volume = Volume::new(1, 0);
+    const FILE: u64 = VOLUME.piece_file(Table::Ids, 0);
+    const SEAL: u128 = 7;
+
+    /// Returns a table that takes two reads.
+    fn table() -> Vec<u8> {
+        let (mut piece, mut file) = (Piece::after(Layout::default(), 0), Vec::new());
+        (0..40_000).for_each(|id| piece.entries.push(table::id_key(id, 1), 1));
+        while !piece.write(VOLUME, SEAL, Table::Ids, 0, usize::MAX, &mut file) {}
+        file
+    }
+
+    /// Loads the pages from `first` on, and returns the number of bytes that this reads from the disk.
+    fn bytes_read(on_disk: &[u8], cached: &[u8], first: usize) -> usize {
+        let tasks = Tasks {
+            port: Port::default(),
+            state: Shared::new(super::super::State::default()),
+            cache: PageCache::new(0),
+        };
+        tasks.cache.lock().put((0, FILE), 0, cached.to_vec());
+        let (check, mut count) = (Check::Table(SEAL), 0);
+        let mut load = pin!(tasks.load_pages(FILE, &check, first as u64));
+        let part = |offset: usize, bytes| &on_disk[offset..on_disk.len().min(offset + bytes)];
+        loop {
+            if let Poll::Ready(pages) = executor::poll(load.as_mut()) {
+                assert!(pages.is_ok_and(|it| it == part(first * PAGE_BYTES, PEER_READ_BYTES)));
+                return count;
+            }
+            let Some((token, (_, FileOrder::Read { offset, bytes, .. }))) =
+                tasks.port.next_request()
+            else {
+                panic!("a load waits only for reads");
+            };
+            let answer = part(offset as usize, bytes).to_vec();
+            count += answer.len();
+            tasks.port.answer(token, Ok(answer));
+        }
+    }
+
+    #[test]
+    fn a_cached_table_is_read_from_the_disk_only_if_a_page_is_missing_or_damaged() {
+        let file = table();
+        assert_eq!(bytes_read(&file, &file, 0), 1);
+        assert_eq!(bytes_read(&file, &file, PEER_READ_BYTES / PAGE_BYTES), 1);
+        assert_eq!(bytes_read(&file, &file[..PAGE_BYTES], 0), PEER_READ_BYTES);
+        let mut damaged = file.clone();
+        damaged[5 * PAGE_BYTES] ^= 1;
+        assert_eq!(bytes_read(&file, &damaged, 0), PEER_READ_BYTES);
     }
 }
