@@ -313,6 +313,7 @@ impl Ledger {
     ) -> bool {
         let (old, start) = (self.books.transfers.rows().old(), slice.reply.len());
         let before = (old.rows() > 0).then(|| cursor.fork()).flatten();
+        old.reader.begin_repeatable();
         let (misses, mut good_steps) = (old.reader.misses(), 0);
         let advance =
             |cursor: &mut dyn Cursor, reply: &mut Vec<u8>, spend: &mut dyn FnMut(usize) -> bool| {

@@ -127,19 +127,50 @@ impl<'a> OldChapter<'a> {
             return EventRow::read_from_bytes(&bytes).ok();
         }
         let rows = block_rows(row_bits);
-        let key = (self.head.chapters[self.child].file.get(), position / rows);
+        let (number, nth) = (position / rows, position % rows);
+        let key = (self.head.chapters[self.child].file.get(), number);
         let (known, bytes) = &mut *self.reader.block.borrow_mut();
-        if *known != key || bytes.len() < HEADER_BYTES {
-            let table = self
-                .section_bytes(ROWS)
-                .checked_sub(PackedRows::starts_bytes(row_bits))?;
-            *bytes = self.bytes(ROWS, self.between(ROWS, table, key.1, table)?)?;
+        let is_repeated = core::mem::replace(known, key) == key;
+        if !is_repeated || bytes.is_empty() {
+            bytes.clear();
+            let block = self.block(number)?;
+            // A block is worth copying only for several rows. A row never waits for the pages of others.
+            if !(is_repeated && self.is_cached(ROWS, &block)) {
+                return self.single_row(block, nth);
+            }
+            *bytes = self.bytes(ROWS, block)?;
             bytes.extend_from_slice(&[0; SLACK]);
-            *known = key;
         }
-        Some(EventRow::of_bytes(
-            Block::parse(bytes, rows)?.row(position % rows),
-        ))
+        Some(EventRow::of_bytes(Block::parse(bytes, rows)?.row(nth)))
+    }
+
+    fn is_cached(&self, section: usize, part: &Range<usize>) -> bool {
+        let start = self.footer().sections[section].offset.get() as usize;
+        let mut pages = (start + part.start) / PAGE_BYTES..(start + part.end).div_ceil(PAGE_BYTES);
+        let cache = self.reader.cache.lock();
+        let file = cache.get((self.reader.owner, self.head.chapters[self.child].file.get()));
+        file.is_some_and(|file| pages.all(|number| file.page(number).is_some()))
+    }
+
+    /// Returns the part of the section of rows that holds this packed block.
+    fn block(&self, number: usize) -> Option<Range<usize>> {
+        let table_bytes = PackedRows::starts_bytes(self.reader.row_bits);
+        let table = self.section_bytes(ROWS).checked_sub(table_bytes)?;
+        self.between(ROWS, table, number, table)
+    }
+
+    /// Returns one row of a packed block, and reads only that row and the block's header.
+    fn single_row(&self, block: Range<usize>, nth: usize) -> Option<EventRow> {
+        let stride = block.len().checked_sub(HEADER_BYTES)? / block_rows(self.reader.row_bits);
+        let first_row = block.start + HEADER_BYTES;
+        // Both parts are requested before either is used, so that their pages are loaded together.
+        let header = self.bytes(ROWS, block.start..first_row);
+        let row = self.bytes(
+            ROWS,
+            first_row + nth * stride..first_row + (nth + 1) * stride,
+        );
+        let bytes = [&header?[..], &row?[..], &[0; SLACK]].concat();
+        Some(EventRow::of_bytes(Block::parse(&bytes, 1)?.row(0)))
     }
 
     /// Returns the balances of both accounts after the row with this number.
@@ -275,5 +306,81 @@ impl<'a> OldChapter<'a> {
             }
         }
         start
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rows::{BLOCK_ROWS, Row};
+    use zerocopy::FromZeros;
+
+    use super::*;
+    use crate::chapter::Section;
+    use crate::volumes::cache::PageCache;
+    use crate::volumes::head::{ChapterEntry, Summary};
+    use crate::volumes::names::Volume;
+
+    fn row(number: usize) -> Row {
+        [number as u8; ROW_BYTES]
+    }
+
+    /// Returns the head and the rows of a chapter with one block, which takes 17 pages.
+    fn chapter() -> (Arc<Head>, Vec<u8>) {
+        let mut bytes = Vec::new();
+        rows::pack(&Vec::from_iter((0..BLOCK_ROWS).map(row)), &mut bytes);
+        bytes.extend_from_slice(&0_u32.to_le_bytes());
+        let mut entry = ChapterEntry::new_zeroed();
+        entry.bytes = (bytes.len() as u64).into();
+        entry.footer.version = CHAPTER_VERSION.into();
+        entry.footer.sections[ROWS] = Section::between(0, bytes.len() as u64);
+        let head = Head {
+            volume: Volume::new(1, 0),
+            summary: Summary::new_zeroed(),
+            children: Vec::new(),
+            chapters: vec![entry],
+            checksums: Vec::new(),
+        };
+        (Arc::new(head), bytes)
+    }
+
+    fn reader_with(bytes: &[u8], pages: impl IntoIterator<Item = usize>) -> Reader {
+        let reader = Reader::new(PageCache::new(0), BLOCK_ROWS.ilog2());
+        for number in pages {
+            let page = bytes.chunks(PAGE_BYTES).nth(number).unwrap().to_vec();
+            reader.cache.lock().put((reader.owner, 0), number, page);
+        }
+        reader
+    }
+
+    #[test]
+    fn a_row_needs_only_its_own_page_the_header_of_its_block_and_the_offsets() {
+        let (head, bytes) = chapter();
+        let reader = reader_with(&bytes, [0, 3, 16]);
+        let chapter = OldChapter::new(&reader, head, 0);
+        for number in [100, 101, 2] {
+            assert_eq!(
+                chapter.row(number).map(|it| it.to_bytes()),
+                Some(row(number))
+            );
+        }
+        assert!(reader.take_missed().is_empty());
+    }
+
+    #[test]
+    fn a_repeatable_attempt_finds_no_row_whose_pages_have_left_the_cache() {
+        let (head, bytes) = chapter();
+        let reader = reader_with(&bytes, 0..17);
+        let chapter = OldChapter::new(&reader, head, 0);
+        for number in 0..BLOCK_ROWS {
+            assert_eq!(
+                chapter.row(number).map(|it| it.to_bytes()),
+                Some(row(number))
+            );
+        }
+        assert!(reader.hits.get() < 10, "the block is copied once");
+        assert!(reader.take_missed().is_empty());
+        reader.cache.lock().forget((reader.owner, 0));
+        reader.begin_repeatable();
+        assert!(chapter.row(0).is_none() && !reader.take_missed().is_empty());
     }
 }

@@ -60,7 +60,8 @@ pub(crate) struct Reader {
     /// The numbers of cache misses and of cache hits.
     misses: Cell<u64>,
     pub(super) hits: Cell<u64>,
-    /// The file, the number and the bytes of the block of rows that was read last.
+    /// The file and the number of the block of rows that was read last, and its bytes once a second row
+    /// of it was read.
     pub(super) block: RefCell<((u64, usize), Vec<u8>)>,
 }
 
@@ -135,6 +136,12 @@ impl Reader {
     pub(crate) fn is_saturated(&self) -> bool {
         let missed = self.missed.borrow();
         missed.parts.len() >= self.misses_max || missed.chapters.is_some() || missed.is_lost
+    }
+
+    /// Begins an attempt that [`Self::afresh`] may repeat. It drops the copy of a block, whose pages may
+    /// have left the cache, so that the repetition finds every row that the attempt has found.
+    pub(crate) fn begin_repeatable(&self) {
+        self.block.borrow_mut().1.clear();
     }
 
     /// Ends an attempt to read, and returns its cache misses.
