@@ -23,6 +23,7 @@ use core::ops::{ControlFlow, Range};
 use crate::chapter::event_row::{EventRow, RowKind, RowRef};
 use crate::chapter::hash_index::HASH_BITS;
 use crate::memory::id_index;
+use crate::memory::prefetch::prefetch;
 
 pub(crate) const BLOCK: usize = 1 << POSITION_BITS;
 
@@ -33,6 +34,9 @@ const POSITION_BITS: u32 = 12;
 /// The number of leading hash bits that select an entry's group within a block.
 const GROUP_BITS: u32 = 10;
 const GROUPS: usize = 1 << GROUP_BITS;
+
+/// The prefetch distance, in rows.
+const ROWS_AHEAD: usize = 16;
 
 /// The fields by which transfers are indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,6 +174,12 @@ impl Unsorted {
             self.entries.clear();
         }
         for number in self.rows.end..rows.end {
+            // These rows have usually left the processor's cache since they were written.
+            if number + ROWS_AHEAD < rows.end
+                && let RowRef::InMemory(later) = row(number + ROWS_AHEAD)
+            {
+                prefetch(later);
+            }
             let position = (number % BLOCK) as u32;
             keys(&row(number), |key| self.entries.push(key.entry(position)));
         }
