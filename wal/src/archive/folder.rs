@@ -633,7 +633,7 @@ fn perform(
     let key = |name| (Arc::as_ptr(state) as usize, name);
     match command {
         Command::Write(name, piece, position) => {
-            let append = |partial: Partial| partial.append(&piece, position.is_last);
+            let append = |partial: Partial| partial.append(&[&piece], position.is_last);
             let answer = written(state, partials, leaving, name, position, false, append);
             state.waiting.fetch_sub(piece.len(), Ordering::AcqRel);
             answer
@@ -641,7 +641,7 @@ fn perform(
         Command::WriteAtLeisure(name, piece, position) => {
             let bytes = piece.len();
             let append = |partial: Partial| {
-                let step = move || partial.append(&piece, position.is_last);
+                let step = move || partial.append(&[piece], position.is_last);
                 idle.run(|| state.hurries(), step)
             };
             let answer = written(state, partials, leaving, name, position, false, append);
@@ -650,7 +650,7 @@ fn perform(
         }
         Command::Made(name, piece, position) => {
             let append = |partial: Partial| {
-                let step = move || partial.append(&piece.bytes, position.is_last);
+                let step = move || partial.append(&piece.parts, position.is_last);
                 idle.run(|| state.hurries(), step)
             };
             written(state, partials, leaving, name, position, true, append)
@@ -1068,6 +1068,46 @@ mod tests {
         let anew = bench.finished(2);
         assert_eq!(anew.as_ref().as_ref(), &[4; 600 << 10][..]);
         assert_eq!(one.as_ref().as_ref().first(), Some(&1));
+    }
+
+    #[test]
+    fn a_made_file_has_the_output_of_all_steps_whatever_their_sizes() {
+        let sizes = [
+            0,
+            1,
+            70_000,
+            0,
+            3,
+            PIECE_BYTES_MAX,
+            5,
+            5,
+            5,
+            5,
+            5,
+            5,
+            5,
+            5,
+            5,
+            300_000,
+            0,
+        ];
+        let steps = || (1_u8..).zip(sizes).map(|(byte, size)| vec![byte; size]);
+        let expected = Vec::from_iter(steps().flatten());
+        for kind in [FileKind::Chapter, FileKind::Snapshot] {
+            let (mut bench, name) = (bench(), Name { kind, ..NAME });
+            let mut steps = Vec::from_iter(steps()).into_iter();
+            let maker = move |piece: &mut Vec<u8>| {
+                piece.extend(steps.next().unwrap_or_default());
+                steps.len() == 0
+            };
+            bench.archive.make(0, name, Box::new(maker));
+            let ends = bench.ends(1);
+            let [Completion::Finished(_, contents)] = &ends[..] else {
+                panic!("{ends:?}")
+            };
+            assert!(contents.as_ref().as_ref() == expected);
+            assert!(fs::read(bench.archive.state.path_of(name)).is_ok_and(|it| it == expected));
+        }
     }
 
     #[test]

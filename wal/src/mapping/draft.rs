@@ -65,7 +65,7 @@ impl Draft {
                 Stored::Encrypted(file) => part = file.read(offset, bytes)?,
             }
             offset += bytes as u64;
-            draft.append(&part, offset == length)?;
+            draft.append(&[&part], offset == length)?;
             has_read(bytes as u64);
             if offset == length {
                 return Ok(draft);
@@ -73,20 +73,27 @@ impl Draft {
         }
     }
 
-    /// Appends a piece, and returns the chunks that it has completed. The last piece completes the
-    /// last chunk, however short that is.
-    pub(crate) fn append(&mut self, piece: &[u8], is_last: bool) -> io::Result<&[u8]> {
-        if self.dropped + self.filled + piece.len() > cache::share_bytes() {
+    /// Appends the parts of a piece, and returns the chunks that it has completed. The last piece
+    /// completes the last chunk, however short that is.
+    pub(crate) fn append(
+        &mut self,
+        parts: &[impl AsRef<[u8]>],
+        is_last: bool,
+    ) -> io::Result<&[u8]> {
+        let bytes: usize = parts.iter().map(|part| part.as_ref().len()).sum();
+        if self.dropped + self.filled + bytes > cache::share_bytes() {
             self.buffer.copy_within(self.summed..self.filled, 0);
             self.dropped += self.summed;
             self.filled -= std::mem::take(&mut self.summed);
         }
-        let end = self.filled + piece.len();
+        let end = self.filled + bytes;
         if end > self.buffer.len() {
             self.grow(capacity_for(end))?;
         }
-        self.buffer[self.filled..end].copy_from_slice(piece);
-        self.filled = end;
+        for part in parts.iter().map(AsRef::as_ref) {
+            self.buffer[self.filled..][..part.len()].copy_from_slice(part);
+            self.filled += part.len();
+        }
         let complete = if is_last {
             end
         } else {

@@ -16,9 +16,12 @@ use super::idle::Idle;
 use super::{Command, FolderState, Job};
 use crate::archive::{Maker, Name, PIECE_BYTES_MAX, Place};
 
-/// The size in bytes of every piece except the last. The kernel keeps an aligned piece of this size
-/// in one large page, which more than halves its cost.
+/// The size in bytes at which a piece is complete. Smaller writes cost much more for each byte.
 const PIECE_BYTES: usize = PIECE_BYTES_MAX;
+
+/// The buffers of one piece, each with the output of one step. They go to the I/O thread as they are,
+/// because joining them would copy the whole file.
+type Parts = [Vec<u8>; 8];
 
 /// The maximum number of pieces in flight to the disk.
 const PIECES: usize = 3;
@@ -28,16 +31,16 @@ pub(super) enum ProducerCommand {
     Abandon(Arc<FolderState>, Name),
 }
 
-/// A piece of a file. Dropping it returns its buffer to the producer thread.
+/// A piece of a file. Dropping it returns its buffers to the producer thread.
 pub(super) struct Piece {
-    pub(super) bytes: Vec<u8>,
-    back: Sender<Vec<u8>>,
+    pub(super) parts: Parts,
+    back: Sender<Parts>,
 }
 
 impl Drop for Piece {
     fn drop(&mut self) {
         // The producer thread may have ended.
-        let _ = self.back.send(std::mem::take(&mut self.bytes));
+        let _ = self.back.send(std::mem::take(&mut self.parts));
     }
 }
 
@@ -46,28 +49,24 @@ struct FileInProgress {
     name: Name,
     maker: Maker,
     has_begun: bool,
-    is_made: bool,
-    /// Bytes that were produced but did not fit into the previous piece.
-    rest: Vec<u8>,
 }
 
 impl FileInProgress {
     /// Fills the next piece. Returns true if it is the last piece of the file.
-    fn fill(&mut self, piece: &mut Vec<u8>, idle: &mut Idle, others: &GroupQueues) -> bool {
-        piece.clear();
-        piece.append(&mut self.rest);
-        while piece.len() < PIECE_BYTES && !self.is_made {
+    fn fill(&mut self, parts: &mut Parts, idle: &mut Idle, others: &GroupQueues) -> bool {
+        parts.iter_mut().for_each(Vec::clear);
+        let (mut used, mut bytes, mut is_last) = (0, 0, false);
+        while used < parts.len() && bytes < PIECE_BYTES && !is_last {
             let mut maker = std::mem::replace(&mut self.maker, Box::new(|_| true));
-            let mut rest = std::mem::take(&mut self.rest);
+            let mut part = std::mem::take(&mut parts[used]);
             let hurries =
                 || self.state.hurries() || others.0.iter().any(|lane| lane[0].state.hurries());
-            (self.is_made, self.maker, self.rest) =
-                idle.run(hurries, move || (maker(&mut rest), maker, rest));
-            let taken = self.rest.len().min(PIECE_BYTES - piece.len());
-            piece.extend_from_slice(&self.rest[..taken]);
-            self.rest.drain(..taken);
+            (is_last, self.maker, parts[used]) =
+                idle.run(hurries, move || (maker(&mut part), maker, part));
+            bytes += parts[used].len();
+            used += usize::from(!parts[used].is_empty());
         }
-        self.is_made && self.rest.is_empty()
+        is_last
     }
 
     fn is_of(&self, state: &Arc<FolderState>, group: u64) -> bool {
@@ -90,8 +89,6 @@ impl GroupQueues {
                     name,
                     maker,
                     has_begun: false,
-                    is_made: false,
-                    rest: Vec::new(),
                 };
                 match lane {
                     Some(lane) => lane.push_back(making),
@@ -113,8 +110,8 @@ impl GroupQueues {
     /// Produces one piece for the next group and sends it to the I/O thread.
     fn go_on(
         &mut self,
-        mut bytes: Vec<u8>,
-        back: &Sender<Vec<u8>>,
+        mut parts: Parts,
+        back: &Sender<Parts>,
         disk: &Sender<Job>,
         idle: &mut Idle,
     ) {
@@ -122,14 +119,14 @@ impl GroupQueues {
             return;
         };
         let making = &mut lane[0];
-        let is_last = making.fill(&mut bytes, idle, self);
+        let is_last = making.fill(&mut parts, idle, self);
         let position = Place {
             is_first: !making.has_begun,
             is_last,
         };
         making.has_begun = true;
         let back = back.clone();
-        let command = Command::Made(making.name, Piece { bytes, back }, position);
+        let command = Command::Made(making.name, Piece { parts, back }, position);
         let state = Arc::clone(&making.state);
         // The send cannot fail, because the I/O thread outlives this thread.
         let _ = disk.send(Job { state, command });
@@ -146,7 +143,7 @@ pub(super) fn work(commands: &Receiver<ProducerCommand>, disk: &Sender<Job>, idl
     let (back, free) = channel();
     for _ in 0..PIECES {
         // The send cannot fail, because this function holds the receiver.
-        let _ = back.send(Vec::with_capacity(PIECE_BYTES));
+        let _ = back.send(Parts::default());
     }
     let mut lanes = GroupQueues::default();
     loop {
@@ -156,7 +153,7 @@ pub(super) fn work(commands: &Receiver<ProducerCommand>, disk: &Sender<Job>, idl
                 Err(_) => return,
             }
         }
-        let Ok(bytes) = free.recv() else { return };
+        let Ok(parts) = free.recv() else { return };
         loop {
             match commands.try_recv() {
                 Ok(command) => lanes.take(command, disk),
@@ -165,10 +162,10 @@ pub(super) fn work(commands: &Receiver<ProducerCommand>, disk: &Sender<Job>, idl
             }
         }
         if lanes.0.is_empty() {
-            // All files were abandoned, so the buffer goes back unused.
-            let _ = back.send(bytes);
+            // All files were abandoned, so the buffers go back unused.
+            let _ = back.send(parts);
         } else {
-            lanes.go_on(bytes, &back, disk, idle);
+            lanes.go_on(parts, &back, disk, idle);
         }
     }
 }

@@ -61,12 +61,15 @@ impl Partial {
         })
     }
 
-    pub(super) fn append(mut self, piece: &[u8], is_last: bool) -> io::Result<Self> {
-        let bytes = match &mut self.draft {
-            Some(draft) => draft.append(piece, is_last)?,
-            None => piece,
-        };
-        self.output.write(bytes, is_last)?;
+    /// Appends a piece that consists of one or more parts.
+    pub(super) fn append(mut self, parts: &[impl AsRef<[u8]>], is_last: bool) -> io::Result<Self> {
+        if let Some(draft) = &mut self.draft {
+            self.output.write(draft.append(parts, is_last)?, is_last)?;
+        } else {
+            for (count, part) in (1..).zip(parts) {
+                (self.output).write(part.as_ref(), is_last && count == parts.len())?;
+            }
+        }
         Ok(self)
     }
 
