@@ -111,7 +111,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Runs one pass of the event loop, with the stages receive, decide, persist, replicate, apply
     /// and reply.
     pub fn turn(&mut self, clock: &impl Clock) -> NextTurn {
-        let next = self.pass(clock);
+        let next = match self.pass(clock) {
+            // A failure during the final snapshots loses nothing, so the shutdown ends in order.
+            NextTurn::Stop if self.shutdown.give_up_snapshots() => NextTurn::Again,
+            next => next,
+        };
         let (wal, activity) = (&self.io.wal, &mut self.shared.turn.activity);
         let requests = self.shared.metrics.counts.requests;
         let seen = (requests, wal.appended(), wal.durable());
