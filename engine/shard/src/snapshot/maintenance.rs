@@ -385,8 +385,7 @@ impl Maintenance {
             if making.is_whole {
                 return NextRun::Wait(None);
             }
-            let piece_began = now();
-            if slice.bytes == 0 || piece_began >= slice.until {
+            if slice.bytes == 0 || now() >= slice.until {
                 return NextRun::Again;
             }
             let replica = &mut replicas[making.slot as usize];
@@ -406,10 +405,7 @@ impl Maintenance {
                     }
                 }
             }
-            let next = making.next_piece(&mut replica.machine, &mut self.amid_chapter);
-            if matches!(making.what, Content::Snapshot { .. }) {
-                replica.replay.snapshot_ns += now().since(piece_began);
-            }
+            let next = making.next_piece(replica, &mut self.amid_chapter, now);
             let Some((piece, is_last)) = next else {
                 slice.bytes = slice.bytes.saturating_sub(limits::SNAPSHOT_PIECE_BYTES);
                 continue;

@@ -49,13 +49,15 @@ impl InProgress {
     /// group before this attempt has begun.
     pub(super) fn next_piece<M: StateMachine>(
         &mut self,
-        machine: &mut M,
+        replica: &mut Replica<M>,
         amid_chapter: &mut BTreeSet<u32>,
+        now: &dyn Fn() -> Time,
     ) -> Option<(Vec<u8>, bool)> {
         if self.refused.is_some() {
             return self.refused.take();
         }
         let mut piece = Vec::with_capacity(limits::SNAPSHOT_PIECE_BYTES);
+        let machine = &mut replica.machine;
         let is_last = match &self.what {
             Content::Chapter(_) => {
                 let is_last = machine.next_chapter_piece(limits::SNAPSHOT_PIECE_BYTES, &mut piece);
@@ -69,7 +71,10 @@ impl InProgress {
                 is_last
             }
             Content::Snapshot { .. } => {
-                machine.next_snapshot_piece(limits::SNAPSHOT_PIECE_BYTES, &mut piece)
+                let began = now();
+                let is_last = machine.next_snapshot_piece(limits::SNAPSHOT_PIECE_BYTES, &mut piece);
+                replica.replay.snapshot_ns += now().since(began);
+                is_last
             }
             Content::Inheritance(..) => unreachable!("an offer has no pieces"),
             Content::Manifest { bytes, .. } => {
