@@ -589,14 +589,12 @@ impl<M: Machine> Replay<M> {
             payload: &time.to_le_bytes(),
         };
         machine.apply(close, &mut Vec::new());
-        if !erasures.is_empty() {
-            let erase = Command {
-                operation: REPEAT_ERASURES,
-                payload: erasures.as_bytes(),
-                ..close
-            };
-            machine.apply(erase, &mut Vec::new());
-        }
+        let erase = Command {
+            operation: REPEAT_ERASURES,
+            payload: erasures.as_bytes(),
+            ..close
+        };
+        machine.apply(erase, &mut Vec::new());
         machine.forget_sessions();
         let manifest = Manifest {
             last: FIRST_ENTRY,

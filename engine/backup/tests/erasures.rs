@@ -124,6 +124,9 @@ fn a_restore_keeps_an_attachment_unless_it_was_erased_later() {
                 expected.map(str::as_bytes)
             );
             if time == after {
+                let mut all = all.clone();
+                // The new cluster has another log.
+                all.iter_mut().for_each(|erasure| erasure.log_end.set(0));
                 assert_eq!(recorded(ledger), all);
             } else if level == 7 {
                 assert_eq!(streamed(ledger)[4..], [AttachmentChange::Erased]);

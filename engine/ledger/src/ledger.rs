@@ -15,7 +15,7 @@
 
 mod barriers;
 mod callers;
-mod encryption;
+pub(crate) mod encryption;
 mod lost_rows;
 mod memory_share;
 mod old_history;
@@ -34,6 +34,7 @@ use raft::ids::Index;
 use raft::levels::Features;
 use raft::old_history::{OldHistory, Recall};
 use raft::ownership::Ownership;
+use raft::redaction::Redactor;
 use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::{
@@ -63,7 +64,6 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::credit_limit::CreditLimit;
-use crate::records::encryption::Form;
 use crate::records::erasure::{Erasure, REPEAT_ERASURES};
 use crate::records::limits::{AHEAD_MAX, COMMAND_TIME_MAX, Limits, LimitsError};
 use crate::records::mark::Marks;
@@ -130,6 +130,8 @@ pub struct Ledger {
     /// The cluster that must be recorded as the origin of this group's history; see
     /// `Conditions::origin_in`.
     origin_in: Option<u64>,
+    /// The secret from which this replica derives keys; see [`Self::encrypt_with`].
+    secret: Option<[u8; 16]>,
 }
 
 impl Ledger {
@@ -186,6 +188,7 @@ impl Ledger {
             maintenance: None,
             expected: Horizon::default(),
             origin_in: None,
+            secret: None,
         }
     }
 
@@ -323,7 +326,7 @@ impl Ledger {
             Write::PutAttachments(events) => {
                 let times = self.begin(time);
                 self.books
-                    .put_attachments(&mut self.digest, events, times, reply);
+                    .put_attachments(&mut self.digest, events, times, command.index.0, reply);
                 self.took(times, events.len());
             }
             Write::CreateTransfers(events) => self.create_transfers(events, time, reply),
@@ -405,12 +408,6 @@ impl Ledger {
                 if !self.books.features.directory => {}
             Ok(Request::Write(Write::PutAttachments(_))) if !self.books.features.details => {}
             Ok(Request::Write(request)) if self.has_moved(&request) => {}
-            Ok(Request::Write(request))
-                if let Some(clear) = self.converted(&request, command.payload, Form::Clear) =>
-            {
-                let payload = &clear;
-                self.apply_by(caller, Command { payload, ..command }, reply);
-            }
             Ok(Request::Write(request)) => {
                 match caller {
                     _ if !self.must_name(command.operation) => {}
@@ -556,6 +553,7 @@ impl Ledger {
             cluster: self.cluster,
             founding_groups: self.founding_groups,
             growth: self.growth,
+            secret: self.secret,
             node_groups: self.node_groups.take(),
             ..Self::empty(self.limits, self.hasher)
         };
@@ -734,13 +732,12 @@ impl StateMachine for Ledger {
 
     fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
         let (_, operation, body) = caller::split(operation, payload);
-        let Ok(Request::Write(request)) = Request::parse(operation, body) else {
-            return None;
-        };
-        let mut encrypted = self.converted(&request, body, Form::Encrypted)?;
-        // The caller's name follows the body.
-        encrypted.extend_from_slice(&payload[body.len()..]);
-        Some(encrypted)
+        // The caller's name follows the body, so positions in the body are positions in the payload.
+        self.encrypted(payload, encryption::Part::all_of(operation, body))
+    }
+
+    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
+        Some(Arc::new(self.redaction(after)))
     }
 
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {

@@ -31,6 +31,7 @@ pub mod operations;
 mod persist;
 mod query;
 mod records;
+pub mod redaction;
 mod replay;
 mod seen;
 mod tables;

@@ -68,6 +68,6 @@ mod storage;
 mod tail;
 
 pub use crate::machine::{
-    caller, levels, old_history, ownership, residency, sender, state_machine,
+    caller, levels, old_history, ownership, redaction, residency, sender, state_machine,
 };
 pub use crate::raft::Raft;

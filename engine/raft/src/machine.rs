@@ -4,6 +4,7 @@ pub mod caller;
 pub mod levels;
 pub mod old_history;
 pub mod ownership;
+pub mod redaction;
 pub mod residency;
 pub mod sender;
 pub mod state_machine;

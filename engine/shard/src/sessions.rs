@@ -32,6 +32,7 @@
 
 pub mod origins;
 mod preview;
+pub mod redaction;
 pub(crate) mod snapshot;
 pub(crate) mod table;
 
@@ -44,6 +45,7 @@ use raft::ids::Index;
 use raft::levels::Features;
 use raft::old_history::{OldHistory, Recall};
 use raft::ownership::Ownership;
+use raft::redaction::Redactor;
 use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
@@ -56,6 +58,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::limits::SESSIONS_MAX;
 pub use crate::operations::{REGISTER, SESSION_OF};
+use crate::sessions::redaction::SessionRedactor;
 use crate::sessions::snapshot::Restoring;
 use crate::sessions::table::{Asked, Found, Table};
 
@@ -204,20 +207,8 @@ impl<M: StateMachine> Sessions<M> {
         self.table.len() == 0
     }
 
-    /// Returns the `Once` that describes an operation, the batches in its payload, and the
-    /// session's client identity if the payload has one. Returns `None` for other operations.
     fn once<'a>(&self, operation: u8, payload: &'a [u8]) -> Option<(Once, &'a [u8], Option<u32>)> {
-        let mut all = self.once.iter();
-        let once = *all.find(|once| [once.operation, once.told].contains(&operation))?;
-        if operation == once.operation {
-            return Some((once, payload, None));
-        }
-        // A payload that is too short for a client identity yields no batches, and is later refused
-        // as malformed.
-        let suffix = U32::read_from_suffix(payload).ok();
-        Some(suffix.map_or((once, &[], None), |(batches, origin)| {
-            (once, batches, Some(origin.get()))
-        }))
+        find_once(self.once, operation, payload)
     }
 
     /// Splits a request into its caller's name, if it has one, and the actual operation and
@@ -229,7 +220,7 @@ impl<M: StateMachine> Sessions<M> {
         }
     }
 
-    /// Acts as [`Self::once`] for a request that may name its caller.
+    /// Acts as [`find_once`] for a request that may name its caller.
     fn named_once<'a>(
         &self,
         operation: u8,
@@ -421,6 +412,27 @@ impl<M: StateMachine> Sessions<M> {
     }
 }
 
+/// Returns the `Once` that describes an operation, the batches in its payload, and the
+/// session's client identity if the payload has one. Returns `None` for other operations.
+#[inline]
+fn find_once<'a>(
+    all: &[Once],
+    operation: u8,
+    payload: &'a [u8],
+) -> Option<(Once, &'a [u8], Option<u32>)> {
+    let mut all = all.iter();
+    let once = *all.find(|once| [once.operation, once.told].contains(&operation))?;
+    if operation == once.operation {
+        return Some((once, payload, None));
+    }
+    // A payload that is too short for a client identity yields no batches, and is later refused
+    // as malformed.
+    let suffix = U32::read_from_suffix(payload).ok();
+    Some(suffix.map_or((once, &[], None), |(batches, origin)| {
+        (once, batches, Some(origin.get()))
+    }))
+}
+
 fn judge(reply: &mut Vec<u8>, command: Command<'_>, session: u32, outcome: Outcome) {
     write_verdict(reply, command, session, outcome as u32);
 }
@@ -508,6 +520,11 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
             start += batch.len();
         }
         copy
+    }
+
+    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
+        let inner = self.inner.redactor(after)?;
+        Some(Arc::new(SessionRedactor::new(inner, self.once)))
     }
 
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {

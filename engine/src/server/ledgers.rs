@@ -62,6 +62,8 @@ impl Memory {
         move |group| {
             let mut ledger = Ledger::new(limits).expect("the limits are within `ROWS_MAX`");
             ledger.grow_to(growth);
+            let secret = ring::rand::generate(&ring::rand::SystemRandom::new());
+            ledger.encrypt_with(secret.expect("the kernel has random numbers").expose());
             groups.fetch_max(group.0 + 1, Ordering::Relaxed);
             ledger.share_memory_among(Arc::clone(&groups));
             ledger.belong_to(layout.cluster);

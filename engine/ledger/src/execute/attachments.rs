@@ -12,6 +12,7 @@ use crate::execute::enforcement::{account_facts, own_facts};
 use crate::memory::account_state::AccountState;
 use crate::records::change::AttachmentChange;
 use crate::records::details::LedgerDefinition;
+use crate::records::encryption::{Key, Seal, apply_keystream, fingerprint, key_for};
 use crate::records::erasure::Erasure;
 use crate::records::pieces::{self, AttachmentEvent, Content, PIECE_BYTES, Subject};
 use crate::records::status::{CreateResult, CreateTransferStatus, PutStatus as S};
@@ -27,12 +28,13 @@ pub(crate) fn note_id(key: u128) -> u128 {
 }
 
 impl Books {
-    /// Executes the events in order. A piece gets the result of the event that it belongs to.
+    /// Executes the events of the log entry at `index` in order. A piece gets the result of the event that it belongs to.
     pub(crate) fn put_attachments(
         &mut self,
         digest: &mut Digest,
         events: &[AttachmentEvent],
         mut times: Timestamps,
+        index: u64,
         reply: &mut Vec<u8>,
     ) {
         for run in pieces::runs(zerocopy::transmute_ref!(events)) {
@@ -43,7 +45,13 @@ impl Books {
                 Subject::of(owner.code.get()).filter(|_| is_valid),
                 owner.ledger.get(),
             ) {
-                (Some(Subject::Account), _) => self.replace(digest, owner, own, at),
+                (Some(Subject::Account), _) => {
+                    let status = self.replace(digest, owner, own, at);
+                    if status == S::Created {
+                        self.account_details.bound_erasure(owner.id.get(), index);
+                    }
+                    status
+                }
                 (Some(Subject::Ledger), 0) => self.define(digest, owner, own, at),
                 (Some(Subject::Note), 0) if !own.is_empty() => {
                     self.write_note(digest, owner, own, at)
@@ -91,7 +99,7 @@ impl Books {
             self.forbid(digest, trail::Subject::Attachment, &facts, at)
         } else if account.is_none_or(|account| account.ledger != ledger) {
             S::AccountNotFound
-        } else if !is_lost && self.account_details.has(id, &pieces::decode(own).1) {
+        } else if !is_lost && self.has_attachment(id, own) {
             // The version advances even so, or a delayed change that demands it could still undo this one.
             if demanded == version {
                 entry.changed_at.set(at);
@@ -123,7 +131,40 @@ impl Books {
                 count += 1;
             }
         }
+        self.account_details.leave_log();
         count
+    }
+
+    /// Returns the seal of an account's pieces, if the leader has encrypted them.
+    pub(crate) fn seal_of<'a>(&self, piece: &'a Transfer) -> Option<&'a Seal> {
+        Seal::of(piece).filter(|_| self.features.encrypted_attachments)
+    }
+
+    /// Returns whether an account has exactly the attachment in these pieces.
+    pub(crate) fn has_attachment(&self, id: u128, own: &[Transfer]) -> bool {
+        let (entry, (_, attachment)) = (self.account_details.of(id), pieces::decode(own));
+        if entry.position == 0 || attachment.is_empty() {
+            return entry.position == 0 && attachment.is_empty();
+        }
+        match self.seal_of(&own[0]) {
+            Some(seal) => seal.fingerprints.contains(&entry.fingerprint),
+            None => entry.fingerprint == fingerprint(&entry.key, &attachment),
+        }
+    }
+
+    /// Returns the key of an account's attachment, or of the one that an open intent would give it.
+    pub(crate) fn key_of(&self, id: u128) -> Option<Key> {
+        let (entry, intents) = (self.account_details.of(id), &self.transactions.intents);
+        let key = match entry.position.get() {
+            0 => {
+                let own = intents.pieces_of_account(id)?;
+                let (terms, text) = pieces::decode(own);
+                let seal = self.seal_of(&own[0]);
+                seal.map_or_else(|| key_for(id, &terms.secret, &text), |seal| seal.key)
+            }
+            _ => entry.key,
+        };
+        (key != Key::default()).then_some(key)
     }
 
     fn present(&self, id: u128) -> Option<AccountState> {
@@ -159,8 +200,13 @@ impl Books {
     ) {
         let ((terms, mut attachment), mut entry) =
             (pieces::decode(own), self.account_details.of(id));
-        entry.rekey(&terms.secret, &attachment);
-        entry.apply_keystream(&mut attachment);
+        if let Some(seal) = own.first().and_then(|piece| self.seal_of(piece)) {
+            (entry.key, entry.fingerprint) = (seal.key, seal.fingerprints[0]);
+        } else {
+            entry.key = key_for(id, &terms.secret, &attachment);
+            entry.fingerprint = fingerprint(&entry.key, &attachment);
+            apply_keystream(&entry.key, &mut attachment);
+        }
         entry.position.set(if attachment.is_empty() {
             0
         } else {

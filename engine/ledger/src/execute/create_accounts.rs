@@ -115,10 +115,7 @@ impl Creation for AccountCreation<'_> {
         // A client without the right must not be able to test guesses of the attachment.
         let differs = self.books.rules.allows(Right::Open, account.ledger.get())
             && matches!(judge(self.books, account, 0), Err((S::Exists, _)))
-            && !self
-                .books
-                .account_details
-                .has(account.id.get(), &pieces::decode(own).1);
+            && !self.books.has_attachment(account.id.get(), own);
         Some(if differs {
             S::ExistsWithDifferentUserData128
         } else {

@@ -22,7 +22,6 @@ use crate::execute::escrow::Escrow;
 use crate::execute::transactions::{Transacting, differ};
 use crate::memory::account_state::AccountState;
 use crate::records::account::Account;
-use crate::records::encryption::Form;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::pieces;
 use crate::records::row::{Ending, Record};
@@ -103,7 +102,7 @@ impl Transacting<'_> {
                 return self.books.hold_chain(&context, own, line, false, now);
             }
         }
-        let mut head = IntentHead::new(request, own, now);
+        let mut head = IntentHead::new(self.books, request, own, now);
         if let Some((index, outcome)) = failure {
             head.objection = [index as u32, outcome.status].map(U32::new);
             let (exists, spends) = kind_of(&context, outcome.status);
@@ -140,7 +139,7 @@ impl Transacting<'_> {
         }
         let head = IntentHead {
             objection: [0, MOVED].map(U32::new),
-            ..IntentHead::new(request, own, now)
+            ..IntentHead::new(self.books, request, own, now)
         };
         if context.has(Context::GATE) {
             self.books.transactions.undelegated.insert(number);
@@ -259,8 +258,7 @@ impl Transacting<'_> {
             let events: Vec<Account> = as_accounts(own).collect();
             let mut creation = AccountCreation::new(self.books, digest, &events);
             let failure = batch::rehearse(&mut creation, &events, self.at, imports, |_, _| {});
-            // A snapshot has the events of an open intent.
-            return (self.books.accounts_in(Form::Encrypted, own), failure);
+            return (own.to_vec(), failure);
         }
         let misfit = own.iter().enumerate().find_map(|(index, event)| {
             let (status, timestamp) = (misfit(number, context, event)?.number(), self.at.first);
@@ -391,7 +389,7 @@ impl Transacting<'_> {
 
     fn post(&mut self, head: &IntentHead, events: &[Transfer], counted: &[(Facts, Counted)]) {
         if head.context.has(Context::ACCOUNTS) {
-            let (events, mut first) = (&self.books.accounts_in(Form::Clear, events), 0);
+            let mut first = 0;
             for (index, event) in as_accounts(events)
                 .enumerate()
                 .filter(|(index, _)| !pieces::is_piece(&events[*index]))
@@ -449,14 +447,14 @@ fn kind_of(context: &Context, status: u32) -> (bool, bool) {
 impl IntentHead {
     /// Creates the head of an intent from a request to reserve the group's `own` events at the time
     /// `now`.
-    pub(super) fn new(request: &Reserve, own: &[Transfer], now: u64) -> Self {
+    pub(super) fn new(books: &Books, request: &Reserve, own: &[Transfer], now: u64) -> Self {
         Self {
             number: request.number,
             since: now.into(),
             first_group: request.first_group,
             context: request.context(),
             events: (own.len() as u32).into(),
-            events_hash: hash_of(own).into(),
+            events_hash: books.hash_as_sent(&request.context(), own).into(),
             ..Self::default()
         }
     }
@@ -541,13 +539,12 @@ impl Record {
 }
 
 impl Books {
-    /// Returns the events of a chain of accounts with their attachments in this form, if the level encrypts them.
-    fn accounts_in(&self, form: Form, events: &[Transfer]) -> Vec<Transfer> {
-        let mut events = events.to_vec();
-        if self.features.encrypted_attachments {
-            form.convert(&mut events);
-        }
-        events
+    /// Returns the hash of a group's events of a chain as the coordinator sent them, before any encryption.
+    pub(super) fn hash_as_sent(&self, context: &Context, own: &[Transfer]) -> u64 {
+        let seal = (context.has(Context::ACCOUNTS))
+            .then(|| own.iter().find_map(|event| self.seal_of(event)))
+            .flatten();
+        seal.map_or_else(|| hash_of(own), |seal| seal.events_hash.get())
     }
 
     /// Returns the index of the first event that is no piece of details, or 0 if there is none.
@@ -571,7 +568,7 @@ impl Books {
             && as_accounts(own)
                 .nth(self.first_event(own))
                 .is_some_and(is_hopeless)
-            && context.fingerprint == hash_of(own)
+            && context.fingerprint == self.hash_as_sent(context, own)
     }
 
     /// Returns whether the transfer table has capacity for this many rows of a transaction. At format

@@ -49,7 +49,7 @@ impl Transacting<'_> {
     /// one of them fails.
     pub(super) fn decide_at_once(&mut self, request: &Reserve, events: &[Transfer]) -> Answer {
         let now = self.at.first;
-        let mut head = IntentHead::new(request, events, now);
+        let mut head = IntentHead::new(self.books, request, events, now);
         if let Some((index, outcome)) = self.execute_all_or_none(events) {
             head.objection = [index as u32, outcome.status].map(U32::new);
             self.books.open_intent(head, Vec::new(), None);

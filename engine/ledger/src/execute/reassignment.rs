@@ -212,6 +212,7 @@ impl Books {
                 }
             }
             self.transactions.undelegated.clear();
+            self.account_details.leave_log();
             self.partners = Partners::default();
             self.definitions = Definitions::default();
             self.former_accounts = FormerAccounts::new(Vec::new(), self.hasher);

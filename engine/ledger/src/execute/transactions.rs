@@ -14,7 +14,7 @@ use crate::execute::undo_log::UndoLog;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Ending, Record};
 use crate::records::status::CreateTransferStatus;
-use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, hash_of, id};
+use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, id};
 use crate::records::transaction::{Context, DELEGATE, MOVED, NUMBER_TAKEN, QUEUED, TELL, WITHDRAW};
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
@@ -91,7 +91,7 @@ impl Transacting<'_> {
         let (number, fingerprint) = (head.number.get(), head.context().fingerprint.get());
         let is_checked =
             self.books.features.safe_retries && !is_planted(Mutant::RecordAnswersForAll);
-        if !is_checked || self.books.is_record_for(number, record, own, fingerprint) {
+        if !is_checked || self.books.is_record_for(head, record, own) {
             return self.books.state_of(number, record, self.at.first);
         }
         // A coordinator that sends no fingerprint passes the status on to its client, so it needs a
@@ -215,16 +215,17 @@ impl Books {
         parts.iter().map(of_part).collect()
     }
 
-    /// Returns true if the record was made for these events of the chain with this fingerprint.
-    fn is_record_for(&self, number: u128, record: &Record, own: &[Transfer], chain: u64) -> bool {
+    /// Returns true if the record was made for these events of the request's chain.
+    fn is_record_for(&self, head: &Reserve, record: &Record, own: &[Transfer]) -> bool {
+        let (number, context) = (head.number.get(), head.context());
         // The record of a refusal stores no events to compare. That is safe, because it reserves
         // nothing that different events could misuse.
         let has_same_events = match record.events_hash {
             _ if record.refusal.is_some() => true,
             0 => record.events as usize == own.len() && self.are_reserved(number, own),
-            hash => hash == hash_of(own),
+            hash => hash == self.hash_as_sent(&context, own),
         };
-        has_same_events && !differ(chain, record.fingerprint)
+        has_same_events && !differ(context.fingerprint.get(), record.fingerprint)
     }
 
     /// Returns the state of a transaction that has a record, as an answer at the time `now`.

@@ -1,141 +1,116 @@
-//! Encrypts the attachments of accounts in a request before it enters the log, and decrypts them when it is applied.
+//! Encrypts the attachments of accounts in a request before it enters the log.
 //!
-//! The entry has each attachment's key too, because every replica and every replay of the log needs it. So the text
-//! is safe only once that entry is gone.
+//! The entry has each attachment's key too, so that a backup is complete in itself. After an erasure, a
+//! [redaction](crate::redaction) zeroes that key.
 
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::instruction::Write;
+use crate::instruction::operation::{CREATE_ACCOUNTS, PUT_ATTACHMENTS, RESERVE};
 use crate::ledger::Ledger;
-use crate::records::encryption::Form;
-use crate::records::transaction::{Context, Reserve};
+use crate::records::directory::Directory;
+use crate::records::encryption::encrypt;
+use crate::records::pieces::{self, Subject};
+use crate::records::transaction::{Context, Framed, Reserve, Reserves, hash_of};
 use crate::records::transfer::Transfer;
+use crate::redaction::Redaction;
 
 impl Ledger {
-    /// Returns the `body` of a request with its accounts' attachments in this form, or `None` if that changes nothing.
+    /// Sets the random secret from which this replica derives the keys of attachments while it leads. Each replica
+    /// has its own, which must not be stored.
+    ///
+    /// Without it, a key is derived from the client's secret. If two clients then send the same attachment at once,
+    /// it counts as two different ones.
+    pub const fn encrypt_with(&mut self, secret: [u8; 16]) {
+        self.secret = Some(secret);
+    }
+
+    /// Returns a payload with the attachments in these parts encrypted, or `None` if there are none.
     #[inline]
-    pub(super) fn converted(
-        &self,
-        request: &Write<'_>,
-        body: &[u8],
-        form: Form,
-    ) -> Option<Vec<u8>> {
-        self.books.features.encrypted_attachments.then_some(())?;
+    pub(super) fn encrypted(&self, payload: &[u8], parts: Vec<Part<'_>>) -> Option<Vec<u8>> {
         let mut copy = None;
-        let mut convert = |start: usize, bytes: &[u8]| {
-            if <[Transfer]>::ref_from_bytes(bytes).is_ok_and(|events| form.changes(events)) {
-                let own = &mut copy.get_or_insert_with(|| body.to_vec())[start..][..bytes.len()];
-                form.convert(<[Transfer]>::mut_from_bytes(own).expect("the original has parsed"));
+        for part in parts {
+            let mut events_hash = None;
+            for (at, own) in part.attachments() {
+                let events_hash = *events_hash.get_or_insert_with(|| hash_of(part.events));
+                let bytes = &mut copy.get_or_insert_with(|| payload.to_vec())[at..];
+                let (pieces, _) = <[Transfer]>::mut_from_prefix_with_elems(bytes, own.len())
+                    .expect("the original has them");
+                let known = self.books.key_of(own[0].id.get());
+                let events_hash = if part.operation == RESERVE {
+                    events_hash
+                } else {
+                    1
+                };
+                encrypt(pieces, self.secret.as_ref(), known, events_hash);
             }
+        }
+        copy
+    }
+
+    /// Returns the group's erasures after this time.
+    pub(super) fn redaction(&self, after: u64) -> Redaction {
+        let (details, mut redaction) = (&self.books.account_details, Redaction::default());
+        if details.erased_at > after {
+            let later = details.erasures.iter().filter(|one| one.time > after);
+            let unsplit = Directory::new(self.founding_groups);
+            let own = self.books.ownership.own.as_ref();
+            let directory = own.map_or(&unsplit, |own| &own.directory);
+            redaction.add(self.group, directory, &Vec::from_iter(later.copied()));
+        }
+        redaction
+    }
+}
+
+/// Adjacent events of a request, which may have the attachments of accounts.
+pub(crate) struct Part<'a> {
+    operation: u8,
+    /// The position of the events in the request's body.
+    start: usize,
+    events: &'a [Transfer],
+}
+
+impl<'a> Part<'a> {
+    /// Returns the parts of a request's body.
+    #[inline]
+    pub(crate) fn all_of(operation: u8, body: &'a [u8]) -> Vec<Self> {
+        let (mut parts, mut start) = (Vec::new(), 0);
+        let part = |start, events| Self {
+            operation,
+            start,
+            events,
         };
-        match request {
-            Write::CreateAccounts(_) | Write::PutAttachments(_) => convert(0, body),
-            Write::Reserve(parts) => {
-                let mut start = 0;
-                for (head, events) in parts {
+        match operation {
+            CREATE_ACCOUNTS | PUT_ATTACHMENTS => {
+                parts.push(part(0, FromBytes::ref_from_bytes(body).unwrap_or_default()));
+            }
+            RESERVE => {
+                for (head, events) in Reserves::parse(body).unwrap_or_default() {
                     start += size_of::<Reserve>();
-                    if head.context().has(Context::ACCOUNTS) {
-                        convert(start, events.as_bytes());
+                    // Without a fingerprint, the group takes the events for transfers.
+                    if head.context().has(Context::ACCOUNTS) && head.context().fingerprint != 0 {
+                        parts.push(part(start, &events[..head.own_events()]));
                     }
-                    start += size_of_val(*events);
+                    start += events.as_bytes().len();
                 }
             }
             _ => {}
         }
-        copy
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use raft::state_machine::StateMachine;
-
-    use super::*;
-    use crate::commands::{apply, records, take_snapshot};
-    use crate::instruction::operation::{CREATE_ACCOUNTS, PUT_ATTACHMENTS, RESERVE, RESOLVE};
-    use crate::records::account::Account;
-    use crate::records::limits::Limits;
-    use crate::records::pieces::Events;
-    use crate::records::transaction::{Answer, Resolve, State, hash_of};
-
-    const NAME: &[u8] = b"Erika Mustermann";
-
-    fn shows_name(bytes: &[u8]) -> bool {
-        bytes.windows(NAME.len()).any(|part| part == NAME)
+        parts
     }
 
-    fn ledger_at(level: u8) -> Ledger {
-        let mut ledger = Ledger::new(Limits::default()).expect("the limits are valid");
-        ledger.raise(level);
-        ledger
-    }
-
-    /// Returns the events that create accounts whose attachments have two pieces and a half.
-    fn described(ids: &[u128]) -> Vec<u8> {
-        let mut events = Events::default();
-        for id in ids {
-            events.account(&Account::new(*id, 1, 1), &NAME.repeat(16), [7; 16]);
-        }
-        events.bytes
-    }
-
-    fn reserve(id: u128) -> Vec<u8> {
-        let bytes = described(&[id]);
-        let events = <[Transfer]>::ref_from_bytes(&bytes).expect("they are events");
-        let context = Context {
-            fingerprint: hash_of(events).into(),
-            flags: (Context::ACCOUNTS | Context::AT_HOME).into(),
-            ..Context::default()
-        };
-        let head = Reserve {
-            number: (id << 64).into(),
-            events: (events.len() as u32).into(),
-            ..Reserve::default()
-        };
-        [head.with_context(context).as_bytes(), &bytes].concat()
-    }
-
-    fn post(id: u128) -> Vec<u8> {
-        let resolve = Resolve {
-            number: (id << 64).into(),
-            posts: 1.into(),
-            ..Resolve::default()
-        };
-        resolve.as_bytes().to_vec()
-    }
-
-    #[test]
-    fn an_encrypted_request_shows_no_text_and_does_the_same() {
-        let mut replacement = Events::default();
-        replacement.replacement(1, 1, NAME, [8; 16], 0);
-        let requests = [
-            (CREATE_ACCOUNTS, described(&[1, 2])),
-            (PUT_ATTACHMENTS, replacement.bytes.clone()),
-            (PUT_ATTACHMENTS, replacement.bytes),
-            (CREATE_ACCOUNTS, described(&[1, 2])),
-            (RESERVE, [reserve(2), reserve(3), reserve(4)].concat()),
-            (RESERVE, reserve(3)),
-        ];
-        let [mut ledger, mut twin] = [7, 7].map(ledger_at);
-        for (time, (operation, body)) in (1_000..).step_by(1_000).zip(requests) {
-            assert_eq!(ledger_at(6).encrypt(operation, &body), None);
-            let entry = ledger.encrypt(operation, &body).expect("it has a text");
-            assert!(shows_name(&body) && !shows_name(&entry));
-            assert_eq!(
-                apply(&mut ledger, time, operation, &entry),
-                apply(&mut twin, time, operation, &body)
-            );
-            assert_eq!(ledger.digest(), twin.digest());
-        }
-    }
-
-    #[test]
-    fn a_snapshot_has_the_attachment_of_an_open_transaction_only_encrypted() {
-        let mut ledger = ledger_at(7);
-        apply(&mut ledger, 1_000, RESERVE, &reserve(1));
-        assert!(!shows_name(&take_snapshot(&mut ledger, 1 << 20)));
-        let answers: Vec<Answer> = records(&apply(&mut ledger, 2_000, RESOLVE, &post(1)));
-        assert_eq!(answers[0].state, State::Posted as u32);
-        assert!(ledger.books.account_details.has(1, &NAME.repeat(16)));
+    /// Returns the position in the body and the pieces of each account that has some.
+    pub(crate) fn attachments(&self) -> impl Iterator<Item = (usize, &'a [Transfer])> {
+        let mut end = self.start;
+        pieces::runs(self.events).filter_map(move |run| {
+            end += size_of_val(run);
+            let (last, before) = run.split_last()?;
+            let own = if pieces::is_piece(last) { run } else { before };
+            let is_other = self.operation == PUT_ATTACHMENTS
+                && [Subject::Ledger, Subject::Note]
+                    .map(Some)
+                    .contains(&Subject::of(last.code.get()))
+                && !pieces::is_piece(last);
+            (!own.is_empty() && !is_other).then_some((end - size_of_val(run), own))
+        })
     }
 }

@@ -11,6 +11,7 @@ use crate::chapter::event_row::RowKind;
 use crate::execute::attachments::note_id;
 use crate::records::detail_lookup::{DetailKey, DetailPart};
 use crate::records::details::{HoldState, LedgerDefinition};
+use crate::records::encryption::{Key, apply_keystream};
 use crate::records::erasure::ErasurePage;
 use crate::records::pieces::{CLUSTER_NOTE_KEY_MIN, PIECE_BYTES, Subject};
 use crate::records::row::TransferRow;
@@ -231,14 +232,12 @@ impl Found {
         shows(ledger_of(books, id)?).then_some(())?;
         (self.part.timestamp, self.part.value_date_spread) =
             (entry.changed_at, entry.value_date_spread);
-        let first = entry
-            .position
-            .get()
-            .checked_sub(1)
-            .filter(|_| self.part.key.skips_attachment == 0);
+        // A state that was replayed from a redacted log lacks the key until it reaches the erasure.
+        let is_wanted = self.part.key.skips_attachment == 0 && entry.key != Key::default();
+        let first = entry.position.get().checked_sub(1).filter(|_| is_wanted);
         let mut attachment =
             first.map_or_else(Vec::new, |row| books.transfers.pieces_at(row as usize).1);
-        entry.apply_keystream(&mut attachment);
+        apply_keystream(&entry.key, &mut attachment);
         Some(attachment)
     }
 }

@@ -1,34 +1,63 @@
 //! The encryption of an account's attachment, in rows and in the pieces of a log entry.
 //!
-//! Encrypted pieces have the same bytes of content as the rows that they become. Their piece of terms has the key, at
-//! offsets that are zero in a client's request:
+//! Encrypted pieces have the same bytes of content as the rows that they become. Their piece of terms has a [`Seal`]
+//! in place of the client's secret:
 //!
 //! ```text
 //! offset  bytes
+//!     64      8  the fingerprint of the text under its key
+//!     72      8  its fingerprint under the key that the account had when the leader encrypted it
+//!     80      8  the value date, as the client sent it
 //!     88     16  the key
-//!    104      1  the number 1
+//!    104      8  the hash of the clear events of a transaction's part, or 1 outside a transaction
 //! ```
 //!
-//! Decryption restores the client's bytes exactly, because two-phase commit identifies events by their hash.
+//! Applying an entry only copies the key. No reply to a write and no digest depends on it, so it can be zeroed.
 
+use std::mem::offset_of;
 use std::ops::Range;
 
-use zerocopy::IntoBytes;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::pieces::{self, Terms};
 use crate::records::transfer::Transfer;
 
-/// The key of one attachment.
+/// The key of one attachment. It is all zeros after a redaction.
 pub(crate) type Key = [u8; 16];
 
-/// The places of the key and of the flag in a piece of terms.
-const KEY_AT: Range<usize> = 88..104;
-const FLAG_AT: usize = KEY_AT.end;
+/// A keyed hash of an attachment. Without the key, it allows no test of a guess.
+pub(crate) type Fingerprint = [u8; 8];
 
-const _: () = assert!(KEY_AT.start == 16 + size_of::<Terms>());
+/// What the leader adds to the pieces that it encrypts.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Seal {
+    pub(crate) fingerprints: [Fingerprint; 2],
+    value_date: U64,
+    pub(crate) key: Key,
+    /// It is 0 in a client's request. The hash covers the client's secret, which the log lacks, so it allows no test
+    /// of a guess.
+    pub(crate) events_hash: U64,
+}
 
-/// Fills `out` with the BLAKE3 hash of the inputs, which is independent for each purpose.
-pub(crate) fn derive(purpose: &str, inputs: &[&[u8]], out: &mut [u8]) {
+/// The places of the seal and of its key in a piece of terms.
+const SEAL_AT: usize = 16 + offset_of!(Terms, secret);
+pub(crate) const KEY_AT: Range<usize> = 88..104;
+
+const _: () = assert!(KEY_AT.start == SEAL_AT + offset_of!(Seal, key));
+const _: () = assert!(SEAL_AT + size_of::<Seal>() == offset_of!(Transfer, ledger));
+
+impl Seal {
+    /// Returns the seal in an event of an account's chain, if it is an encrypted piece of terms.
+    pub(crate) fn of(event: &Transfer) -> Option<&Self> {
+        pieces::terms_of(event).filter(|_| pieces::is_piece(event))?;
+        let (seal, _) = Self::ref_from_prefix(&event.as_bytes()[SEAL_AT..]).ok()?;
+        (seal.events_hash != 0).then_some(seal)
+    }
+}
+
+fn derive(purpose: &str, inputs: &[&[u8]], out: &mut [u8]) {
     let mut hasher = blake3::Hasher::new_derive_key(purpose);
     inputs.iter().for_each(|input| _ = hasher.update(input));
     hasher.finalize_xof().fill(out);
@@ -42,6 +71,13 @@ pub(crate) fn key_for(account: u128, secret: &[u8; 16], attachment: &[u8]) -> Ke
     key
 }
 
+pub(crate) fn fingerprint(key: &Key, attachment: &[u8]) -> Fingerprint {
+    let mut hash = Fingerprint::default();
+    let inputs = [key, attachment];
+    derive("quorate attachment fingerprint", &inputs, &mut hash);
+    hash
+}
+
 /// Encrypts or decrypts an attachment.
 pub(crate) fn apply_keystream(key: &Key, bytes: &mut [u8]) {
     let mut stream = vec![0; bytes.len()];
@@ -51,52 +87,29 @@ pub(crate) fn apply_keystream(key: &Key, bytes: &mut [u8]) {
     }
 }
 
-/// The two forms that the pieces of an account can have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    Clear,
-    Encrypted,
-}
-
-impl Form {
-    /// Returns whether [`Self::convert`] would change these events.
-    pub(crate) fn changes(self, events: &[Transfer]) -> bool {
-        pieces::runs(events).any(|run| self.changes_run(&run[0]))
+/// Encrypts the pieces of one account, whatever they have in the place of the seal. `secret` is the leader's, and
+/// `known` is the key of the attachment with which they will be compared.
+pub(crate) fn encrypt(
+    own: &mut [Transfer],
+    secret: Option<&[u8; 16]>,
+    known: Option<Key>,
+    events_hash: u64,
+) {
+    let (terms, mut text) = pieces::decode(own);
+    if pieces::terms_of(&own[0]).is_none() {
+        // The client sent no secret, so there is no room for a seal. The length makes the pieces malformed.
+        text.fill(0);
+        pieces::overwrite(own, &text);
+        return own[0].code.set(u16::MAX);
     }
-
-    /// Brings the attachments among these events into this form. The events must not be those of transfers.
-    pub(crate) fn convert(self, events: &mut [Transfer]) {
-        for run in events.split_inclusive_mut(|event| !pieces::is_piece(event)) {
-            if self.changes_run(&run[0]) {
-                let count = run.iter().take_while(|it| pieces::is_piece(it)).count();
-                self.convert_pieces(&mut run[..count]);
-            }
-        }
-    }
-
-    /// Returns whether the run that begins with this event has the other form.
-    fn changes_run(self, first: &Transfer) -> bool {
-        let bytes = first.as_bytes();
-        pieces::is_piece(first)
-            && pieces::terms_of(first).is_some()
-            && match self {
-                Self::Clear => bytes[FLAG_AT] == 1,
-                Self::Encrypted => bytes[KEY_AT.start..=FLAG_AT].iter().all(|byte| *byte == 0),
-            }
-    }
-
-    fn convert_pieces(self, own: &mut [Transfer]) {
-        let ((terms, mut attachment), account) = (pieces::decode(own), own[0].id.get());
-        let (bytes, mut key) = (own[0].as_mut_bytes(), Key::default());
-        match self {
-            Self::Clear => key.swap_with_slice(&mut bytes[KEY_AT]),
-            Self::Encrypted => {
-                key = key_for(account, &terms.secret, &attachment);
-                bytes[KEY_AT].copy_from_slice(&key);
-            }
-        }
-        bytes[FLAG_AT] = u8::from(self == Self::Encrypted);
-        apply_keystream(&key, &mut attachment);
-        pieces::overwrite(own, &attachment);
-    }
+    let key = key_for(own[0].id.get(), secret.unwrap_or(&terms.secret), &text);
+    let seal = Seal {
+        fingerprints: [key, known.unwrap_or(key)].map(|key| fingerprint(&key, &text)),
+        value_date: terms.value_date,
+        key,
+        events_hash: events_hash.into(),
+    };
+    own[0].as_mut_bytes()[SEAL_AT..][..size_of::<Seal>()].copy_from_slice(seal.as_bytes());
+    apply_keystream(&key, &mut text);
+    pieces::overwrite(own, &text);
 }

@@ -4,7 +4,7 @@ use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// The operation with which a restore repeats the erasures that came after its time. Its body is an array of
-/// [`Erasure`]. No request can have this operation, so it is in no log.
+/// [`Erasure`]. It also forgets all positions in the old cluster's log. No request can have this operation, so it is in no log.
 pub const REPEAT_ERASURES: u8 = 199;
 
 /// The latest erasure of an account's attachment.
@@ -17,8 +17,9 @@ pub struct Erasure {
     pub account: U128,
     /// The time of the erasure. It covers every attachment that the account had before.
     pub time: U64,
-    /// Always zero. The size of a table's row must be a power of two.
-    reserved: U64,
+    /// The index before which the group's log has only erased keys of the account. It is 0 for an erasure from below
+    /// format level 7, from before a restore, or from the group that this one was split from.
+    pub log_end: U64,
 }
 
 impl Erasure {
@@ -26,7 +27,7 @@ impl Erasure {
         Self {
             account: U128::new(account),
             time: U64::new(time),
-            reserved: U64::ZERO,
+            log_end: U64::ZERO,
         }
     }
 }

@@ -2,15 +2,15 @@
 //!
 //! An account's attachment lies in rows of the history, which never change. So that it can still be erased,
 //! those rows are encrypted with a key that only this table has (crypto-shredding). The log and earlier
-//! snapshots have the key too, so the table also records each erasure: a node then purges its files, and a restore
-//! repeats the erasure.
+//! snapshots have the key too, so the table also records each erasure: a node then purges its files, the stored
+//! copies are [redacted](crate::redaction), and a restore repeats the erasure.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::memory::freezing::Freeze;
 use crate::memory::id_index::IdHasher;
-use crate::records::encryption::{Key, apply_keystream, derive, key_for};
+use crate::records::encryption::{Fingerprint, Key};
 use crate::records::erasure::Erasure;
 use crate::records::value_dates::{Spread, Stretches};
 use crate::tables::by_account::{ByAccount, OfAccount};
@@ -29,7 +29,7 @@ pub(crate) struct AccountEntry {
     /// The row of the attachment's first piece plus 1, or 0 if there is no attachment.
     pub(crate) position: U64,
     /// A keyed hash of the attachment. It lets a write compare a new attachment with this one without reading old rows.
-    pub(crate) fingerprint: [u8; 8],
+    pub(crate) fingerprint: Fingerprint,
     pub(crate) changed_at: U64,
     /// The spread of the account's near value dates.
     pub(crate) value_date_spread: Spread,
@@ -40,29 +40,6 @@ impl Freeze for AccountEntry {}
 impl OfAccount for AccountEntry {
     fn account(&self) -> u128 {
         self.account.get()
-    }
-}
-
-impl AccountEntry {
-    /// Chooses the key for a new attachment.
-    pub(crate) fn rekey(&mut self, secret: &[u8; 16], attachment: &[u8]) {
-        self.key = key_for(self.account.get(), secret, attachment);
-        self.fingerprint = self.fingerprint_of(attachment);
-    }
-
-    fn fingerprint_of(&self, attachment: &[u8]) -> [u8; 8] {
-        let mut fingerprint = [0; 8];
-        derive(
-            "quorate attachment fingerprint",
-            &[&self.key, attachment],
-            &mut fingerprint,
-        );
-        fingerprint
-    }
-
-    /// Encrypts or decrypts the attachment.
-    pub(crate) fn apply_keystream(&self, bytes: &mut [u8]) {
-        apply_keystream(&self.key, bytes);
     }
 }
 
@@ -123,14 +100,6 @@ impl AccountDetails {
         })
     }
 
-    /// Returns whether an account has exactly this attachment.
-    pub(crate) fn has(&self, account: u128, attachment: &[u8]) -> bool {
-        match self.of(account) {
-            entry if entry.position == 0 => attachment.is_empty(),
-            entry => entry.fingerprint == entry.fingerprint_of(attachment),
-        }
-    }
-
     pub(crate) fn put(&mut self, entry: AccountEntry) {
         self.entries.put(entry);
         self.changed_at = self.changed_at.max(entry.changed_at.get());
@@ -139,6 +108,25 @@ impl AccountDetails {
     pub(crate) fn record_erasure(&mut self, erasure: Erasure) {
         self.erasures.put(erasure);
         self.erased_at = self.erased_at.max(erasure.time.get());
+    }
+
+    /// Notes that the log entry at `index` has changed an account's attachment. An erasure covers the keys in its own
+    /// entry too, unless that entry goes on to store a new attachment.
+    pub(crate) fn bound_erasure(&mut self, account: u128, index: u64) {
+        if let Some(mut erasure) = self.erasures.find(account) {
+            erasure.log_end.set(match self.of(account).position.get() {
+                0 => index + 1,
+                _ => index.min(erasure.log_end.get()),
+            });
+            self.erasures.put(erasure);
+        }
+    }
+
+    /// Forgets the positions of all erasures, because the state continues with another log.
+    pub(crate) fn leave_log(&mut self) {
+        for row in 0..self.erasures.rows.len() {
+            self.erasures.rows.get_mut(row).log_end = U64::ZERO;
+        }
     }
 
     /// Records the erasures from below the level that records them, as far as the accounts have no new attachments.

@@ -11,6 +11,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::memory::id_index::IdHasher;
 use crate::memory::id_map::IdMap;
 use crate::memory::prefetch::prefetch;
+use crate::records::pieces;
 use crate::records::row::Record;
 use crate::records::transaction::Context;
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -165,6 +166,17 @@ impl Intents {
     pub(crate) fn holder_of(&self, id: u128) -> Option<u128> {
         let mut open = self.holds(id).then(|| self.open.iter())?;
         open.find_map(|(number, intent)| intent.ids().any(|one| one == id).then_some(*number))
+    }
+
+    /// Returns the pieces of an account that an intent would create, if it has any.
+    pub(crate) fn pieces_of_account(&self, account: u128) -> Option<&[Transfer]> {
+        self.escrow(account).filter(|one| one.exclusive > 0)?;
+        let all = self.open.values();
+        all.filter(|intent| intent.head.context.has(Context::ACCOUNTS))
+            .flat_map(|intent| pieces::runs(&intent.events))
+            .find(|run| run[0].id == account)
+            .map(|run| &run[..run.len() - 1])
+            .filter(|own| !own.is_empty())
     }
 
     pub(crate) fn escrow(&self, account: u128) -> Option<&AccountEscrow> {

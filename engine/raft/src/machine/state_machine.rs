@@ -8,6 +8,7 @@ use crate::ids::Index;
 use crate::machine::caller::Caller;
 use crate::machine::old_history::{OldHistory, Recall};
 use crate::machine::ownership::Ownership;
+use crate::machine::redaction::Redactor;
 use crate::machine::residency::Residency;
 use crate::machine::sender::Sender;
 
@@ -177,7 +178,10 @@ pub trait StateMachine {
     }
 
     /// Returns the payload that the log stores for an admitted write, if a part of it must be encrypted. It has the
-    /// same length, and applying it must do the same as applying the original.
+    /// same length, and gets the same reply as a well-formed original.
+    ///
+    /// The shard asks only for entries from format level 7 on. It uses the result only if the state has applied every
+    /// entry of an earlier leader or level, so the same replica has encrypted all entries in between.
     fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
         let _ = (operation, payload);
         None
@@ -346,6 +350,13 @@ pub trait StateMachine {
     /// Returns a number that changes whenever the state has discarded a secret, or `None` if it has had no secrets.
     /// The node then removes every earlier snapshot and log entry from its disk. Replicas may have different numbers.
     fn discards(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns a redactor with the erasures that the state has made after its time `after`, or `None` if the state
+    /// machine encrypts nothing. With `u64::MAX` it has no erasures, and only finds keys.
+    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
+        let _ = after;
         None
     }
 

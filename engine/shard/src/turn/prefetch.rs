@@ -124,6 +124,7 @@ pub(crate) fn advance<M: StateMachine>(
             }
             _ => Recall::Unfinished,
         };
+        let (connection, head) = (parked.request.connection, parked.request.head);
         let refusal = match prefetched {
             Recall::Unfinished => {
                 replica.prefetches.park(parked);
@@ -135,8 +136,8 @@ pub(crate) fn advance<M: StateMachine>(
             Recall::Ready(entries) => {
                 if entries.into_iter().all(|(operation, body)| {
                     propose_own(replica, slot, operation, body, turn, now, time)
-                }) {
-                    let request = receive::for_log(&replica.machine, parked.request);
+                }) && let Some(request) = receive::for_log(replica, parked.request)
+                {
                     replica.waiting.push_back(request);
                     decide::propose(replica, slot, turn, now, time);
                     continue;
@@ -145,11 +146,8 @@ pub(crate) fn advance<M: StateMachine>(
             }
             _ => Status::Busy,
         };
-        let Request {
-            connection, head, ..
-        } = &parked.request;
         turn.replies
-            .refuse(*connection, head, refusal, replica.raft.leader());
+            .refuse(connection, &head, refusal, replica.raft.leader());
     }
     move_horizon(replica, slot, turn, now, time);
     needs

@@ -13,6 +13,7 @@ use net::request::{Consistency, RequestHead};
 use net::transport::{ConnectionId, Frame};
 use raft::effects::Role;
 use raft::ids::Time;
+use raft::levels::Features;
 use raft::state_machine::{Admission, Asker, Refusal, StateMachine};
 
 use crate::group::entry::keep;
@@ -171,7 +172,7 @@ fn queue<M: StateMachine>(
         return Err(Status::Busy);
     }
     if let Some(request) = prefetch::begin(replica, request, is_full)? {
-        let request = for_log(&replica.machine, request);
+        let request = for_log(replica, request).ok_or(Status::Busy)?;
         waiting.requests += 1;
         waiting.bytes += request.payload.len();
         replica.waiting.push_back(request);
@@ -203,8 +204,18 @@ fn admit<M: StateMachine>(
 }
 
 /// Lets the state machine encrypt the request's payload, and packs it if that makes it sufficiently smaller.
-pub(crate) fn for_log(machine: &impl StateMachine, mut request: Request) -> Request {
-    if let Some(encrypted) = machine.encrypt(request.head.operation, &request.payload) {
+/// Returns `None` if the leader cannot encrypt yet, because the entry would be compared with unapplied entries whose keys
+/// it does not know.
+pub(crate) fn for_log<M: StateMachine>(
+    replica: &Replica<M>,
+    mut request: Request,
+) -> Option<Request> {
+    if Features::of(replica.writes).encrypted_attachments
+        && let Some(encrypted) = replica
+            .machine
+            .encrypt(request.head.operation, &request.payload)
+    {
+        (is_caught_up(replica) && !replica.is_rising()).then_some(())?;
         request.payload_crc = crc32fast::hash(&encrypted);
         request.payload = encrypted.into();
     }
@@ -213,7 +224,12 @@ pub(crate) fn for_log(machine: &impl StateMachine, mut request: Request) -> Requ
         request.payload = packed;
         request.is_packed = true;
     }
-    request
+    Some(request)
+}
+
+/// Returns whether the replica has applied all entries of earlier terms.
+fn is_caught_up<M>(replica: &Replica<M>) -> bool {
+    replica.raft.term_at(replica.applied) == Some(replica.raft.term())
 }
 
 /// Converts a state machine's refusal into the status for the client.
@@ -226,7 +242,7 @@ fn refused<M: StateMachine>(replica: &Replica<M>, head: &RequestHead, refusal: R
     let raft = &replica.raft;
     let needs_leader =
         head.consistency != Consistency::Local && !is_planted(Mutant::AnyReplicaRefuses);
-    let is_caught_up = raft.term_at(replica.applied) == Some(raft.term());
+    let is_caught_up = is_caught_up(replica);
     let is_rising = replica.is_rising();
     match refusal {
         Refusal::UnknownOperation if needs_leader && raft.role() != Role::Leader => {

@@ -7,6 +7,7 @@ use raft::caller::{Caller, NAMED};
 use raft::ids::Index;
 use raft::old_history::{OldHistory, Recall};
 use raft::ownership::Ownership;
+use raft::redaction::Redactor;
 use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
@@ -126,6 +127,10 @@ impl StateMachine for Watched {
 
     fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
         self.machine.kept()?.encrypt(operation, payload)
+    }
+
+    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
+        self.machine.kept()?.redactor(after)
     }
 
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {

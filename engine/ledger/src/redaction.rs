@@ -1,0 +1,232 @@
+//! Finds the keys of erased attachments in a ledger's log entries and snapshots.
+//!
+//! - In a log, an erasure is bounded by its entry's index. The time of an entry is the leader's clock, which may run
+//!   backwards, so a bound by time could zero a live key.
+//! - In a snapshot, it is bounded by the ledger's time, which only rises.
+//! - Below format level 7 nothing is redacted, because applying an entry there needs the keys.
+
+use std::collections::BTreeMap;
+
+use raft::caller;
+use raft::levels::Features;
+use raft::redaction::{KeyPlace, Redactor, SnapshotRedaction};
+use raft::state_machine::RestoreError;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::ledger::encryption::Part;
+use crate::persist::snapshot::{FRAME_BYTES_MAX, FrameHead, Head, Section, frame_checksum};
+use crate::records::directory::Directory;
+use crate::records::encryption::{KEY_AT, Seal};
+use crate::records::erasure::Erasure;
+use crate::records::transaction::Context;
+use crate::records::transfer::Transfer;
+use crate::tables::account_details::AccountEntry;
+use crate::tables::intents::IntentHead;
+
+/// The erasures of any number of groups, as a [`Redactor`].
+#[derive(Clone, Debug, Default)]
+pub struct Redaction {
+    /// The bounds for each group and account.
+    bounds: BTreeMap<(u64, u128), Bound>,
+}
+
+/// The log index and the ledger's time before which an account's keys are erased.
+#[derive(Clone, Copy, Debug, Default)]
+struct Bound {
+    index: u64,
+    time: u64,
+}
+
+impl Redaction {
+    /// Adds erasures that `get_erasures` has returned for a group. They also cover the groups from which the
+    /// `directory` says that it was split.
+    ///
+    /// The lists in the backup cannot be used here, because they do not say in which log their indexes count.
+    pub fn add(&mut self, group: u64, directory: &Directory, erasures: &[Erasure]) {
+        let versions = 0..directory.version();
+        let mut ancestors = Vec::from_iter(versions.map(|at| directory.ancestor_at(group, at)));
+        ancestors.dedup();
+        ancestors.retain(|ancestor| *ancestor != group);
+        for erasure in erasures {
+            self.extend(group, erasure, erasure.log_end.get());
+            // The account never returns to an ancestor. But if the erasure is inherited, the ancestor's log may
+            // have a later key that is live.
+            let index = if erasure.log_end == 0 { 0 } else { u64::MAX };
+            for ancestor in &ancestors {
+                self.extend(*ancestor, erasure, index);
+            }
+        }
+    }
+
+    fn extend(&mut self, group: u64, erasure: &Erasure, index: u64) {
+        let place = (group, erasure.account.get());
+        let bound = self.bounds.entry(place).or_default();
+        bound.index = bound.index.max(index);
+        bound.time = bound.time.max(erasure.time.get());
+    }
+
+    fn bound(&self, group: u64, account: u128) -> Bound {
+        let bound = self.bounds.get(&(group, account));
+        bound.copied().unwrap_or_default()
+    }
+}
+
+impl Redactor for Redaction {
+    fn keys(&self, level: u8, operation: u8, payload: &[u8]) -> Vec<KeyPlace> {
+        let mut keys = Vec::new();
+        if !Features::of(level).encrypted_attachments {
+            return keys;
+        }
+        let (_, operation, body) = caller::split(operation, payload);
+        for part in Part::all_of(operation, body) {
+            for (at, own) in part.attachments() {
+                keys.extend(Seal::of(&own[0]).map(|_| KeyPlace {
+                    owner: own[0].id.get(),
+                    bytes: at + KEY_AT.start..at + KEY_AT.end,
+                }));
+            }
+        }
+        keys
+    }
+
+    fn erased_before(&self, group: u64, owner: u128) -> u64 {
+        self.bound(group, owner).index
+    }
+
+    fn owners(&self, group: u64) -> Vec<u128> {
+        let bounds = self.bounds.range((group, 0)..=(group, u128::MAX));
+        bounds.map(|((_, account), _)| *account).collect()
+    }
+
+    fn snapshot(&self, group: u64) -> Box<dyn SnapshotRedaction + '_> {
+        Box::new(Frames {
+            redaction: self,
+            group,
+            partial: Vec::new(),
+            frames: 0,
+            offset: 0,
+            is_redactable: false,
+            intent: IntentHead::default(),
+            elements_left: 0,
+            has_changed: false,
+            has_ended: false,
+        })
+    }
+}
+
+/// Redacts a snapshot frame by frame.
+struct Frames<'a> {
+    redaction: &'a Redaction,
+    group: u64,
+    /// The bytes of the frame that is not complete yet.
+    partial: Vec<u8>,
+    /// The number and the bytes of the frames before that one.
+    frames: u64,
+    offset: u64,
+    is_redactable: bool,
+    /// The latest intent, whose events and rule decision may continue in the next frame.
+    intent: IntentHead,
+    elements_left: usize,
+    has_changed: bool,
+    has_ended: bool,
+}
+
+impl SnapshotRedaction for Frames<'_> {
+    fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), RestoreError> {
+        let mut bytes = std::mem::take(&mut self.partial);
+        bytes.extend_from_slice(piece);
+        let mut done = 0;
+        while let Ok((head, rest)) = FrameHead::mut_from_prefix(&mut bytes[done..]) {
+            let length = head.bytes.get() as usize;
+            if length > FRAME_BYTES_MAX || self.has_ended {
+                return Err(RestoreError::Malformed(self.offset));
+            }
+            let Some(elements) = rest.get_mut(..length) else {
+                break;
+            };
+            (self.frame(head, elements)).ok_or(RestoreError::Malformed(self.offset))?;
+            done += size_of::<FrameHead>() + length;
+            self.offset += (size_of::<FrameHead>() + length) as u64;
+            self.frames += 1;
+        }
+        out.extend(bytes.drain(..done));
+        self.partial = bytes;
+        Ok(())
+    }
+
+    fn finish(&self) -> Result<bool, RestoreError> {
+        match self.has_ended && self.partial.is_empty() {
+            true => Ok(self.has_changed),
+            false => Err(RestoreError::Incomplete),
+        }
+    }
+}
+
+impl Frames<'_> {
+    /// Redacts one frame. Returns `None` if it is damaged.
+    fn frame(&mut self, head: &mut FrameHead, elements: &mut [u8]) -> Option<()> {
+        let section = head.section.get();
+        (head.checksum == frame_checksum(self.frames, section, elements)).then_some(())?;
+        let mut kinds = Section::ALL.into_iter();
+        let has_changed = match kinds.find(|one| *one as u32 == section)? {
+            Section::Head => {
+                let features = Head::ref_from_bytes(elements).ok()?.features();
+                self.is_redactable = features.encrypted_attachments;
+                false
+            }
+            Section::End => {
+                self.has_ended = true;
+                false
+            }
+            _ if !self.is_redactable => false,
+            Section::AccountDetails => self.details(FromBytes::mut_from_bytes(elements).ok()?),
+            Section::Intents => self.intents(FromBytes::mut_from_bytes(elements).ok()?),
+            _ => false,
+        };
+        if has_changed {
+            (head.checksum).set(frame_checksum(self.frames, section, elements));
+            self.has_changed = true;
+        }
+        Some(())
+    }
+
+    fn details(&self, entries: &mut [AccountEntry]) -> bool {
+        let mut has_changed = false;
+        for entry in entries.iter_mut().filter(|entry| entry.position != 0) {
+            has_changed |= self.zero(entry.account.get(), entry.changed_at.get(), &mut entry.key);
+        }
+        has_changed
+    }
+
+    fn intents(&mut self, elements: &mut [Transfer]) -> bool {
+        let mut has_changed = false;
+        for element in elements {
+            let decision_bytes = |intent: &IntentHead| intent.decision_bytes.get() as usize;
+            let after_events = |intent| decision_bytes(intent).div_ceil(size_of::<Transfer>());
+            if self.elements_left == 0 {
+                let intent: IntentHead = zerocopy::transmute!(*element);
+                self.elements_left = intent.held.get() as usize + after_events(&intent);
+                self.intent = intent;
+                continue;
+            }
+            let is_event = self.elements_left > after_events(&self.intent);
+            self.elements_left -= 1;
+            if is_event && self.intent.context.has(Context::ACCOUNTS) && Seal::of(element).is_some()
+            {
+                let (account, since) = (element.id.get(), self.intent.since.get());
+                has_changed |= self.zero(account, since, &mut element.as_mut_bytes()[KEY_AT]);
+            }
+        }
+        has_changed
+    }
+
+    /// Zeroes a key that an account has had since this time, if it was erased later. Returns whether that changed it.
+    fn zero(&self, account: u128, since: u64, key: &mut [u8]) -> bool {
+        let is_due = since < self.redaction.bound(self.group, account).time
+            && key.iter().any(|byte| *byte != 0);
+        if is_due {
+            key.fill(0);
+        }
+        is_due
+    }
+}

@@ -1,0 +1,83 @@
+//! Applies a state machine's [`Redactor`] to the requests of sessions, and to snapshots that begin with a session table.
+
+use std::sync::Arc;
+
+use net::tigerbeetle::batches::Batches;
+use raft::caller;
+use raft::redaction::{KeyPlace, Redactor, SnapshotRedaction};
+use raft::state_machine::RestoreError;
+
+use crate::limits::SESSIONS_MAX;
+use crate::sessions::snapshot::Restoring;
+use crate::sessions::table::Table;
+use crate::sessions::{Once, find_once};
+
+/// The redactor for the entries and snapshots of [`Sessions`](crate::sessions::Sessions).
+pub struct SessionRedactor {
+    inner: Arc<dyn Redactor>,
+    once: &'static [Once],
+}
+
+impl SessionRedactor {
+    /// Wraps the redactor of the inner state machine. `once` must be the list that the sessions have.
+    #[must_use]
+    pub fn new(inner: Arc<dyn Redactor>, once: &'static [Once]) -> Self {
+        Self { inner, once }
+    }
+}
+
+impl Redactor for SessionRedactor {
+    fn keys(&self, level: u8, operation: u8, payload: &[u8]) -> Vec<KeyPlace> {
+        let (_, unnamed, body) = caller::split(operation, payload);
+        let Some((once, batches, _)) = find_once(self.once, unnamed, body) else {
+            return self.inner.keys(level, operation, payload);
+        };
+        let (mut keys, mut start) = (Vec::new(), 0);
+        let Ok(batches) = Batches::parse(batches, once.event_bytes) else {
+            return keys;
+        };
+        for batch in batches.iter() {
+            for KeyPlace { owner, bytes } in self.inner.keys(level, once.inner, batch) {
+                let bytes = start + bytes.start..start + bytes.end;
+                keys.push(KeyPlace { owner, bytes });
+            }
+            start += batch.len();
+        }
+        keys
+    }
+
+    fn erased_before(&self, group: u64, owner: u128) -> u64 {
+        self.inner.erased_before(group, owner)
+    }
+
+    fn owners(&self, group: u64) -> Vec<u128> {
+        self.inner.owners(group)
+    }
+
+    fn snapshot(&self, group: u64) -> Box<dyn SnapshotRedaction + '_> {
+        Box::new(AfterTable {
+            restoring: Restoring::default(),
+            table: Table::new(SESSIONS_MAX, group == 0),
+            inner: self.inner.snapshot(group),
+        })
+    }
+}
+
+/// Copies the session table, which is parsed only to find its end, and redacts the rest.
+struct AfterTable<'a> {
+    restoring: Restoring,
+    table: Table,
+    inner: Box<dyn SnapshotRedaction + 'a>,
+}
+
+impl SnapshotRedaction for AfterTable<'_> {
+    fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), RestoreError> {
+        let rest = self.restoring.take(piece, &mut self.table)?;
+        out.extend_from_slice(&piece[..piece.len() - rest.len()]);
+        self.inner.push(rest, out)
+    }
+
+    fn finish(&self) -> Result<bool, RestoreError> {
+        self.inner.finish()
+    }
+}
