@@ -1,6 +1,7 @@
 //! The requests that an attempt sends in each of its steps.
 
 use ledger::instruction::operation;
+use ledger::pieces;
 use ledger::transaction::{CONCEALED, Context, DELEGATE, Reserve, Resolve, TELL, WITHDRAW};
 use ledger::transfer::Transfer;
 use zerocopy::IntoBytes;
@@ -219,9 +220,12 @@ impl CommitAttempt {
             });
         }
         let is_third_party = part.is_remote && !part.positions.contains(&event);
+        // The hash of an account's piece would let a reader of the log test a guess of the attachment.
+        let is_personal =
+            || self.intents.flags & Context::ACCOUNTS != 0 && pieces::is_piece(&self.events[event]);
         if is_third_party && is_confidential(status) {
             (resolve.event, resolve.status) = (0.into(), CONCEALED.into());
-        } else if status != 0 {
+        } else if status != 0 && !is_personal() {
             resolve = resolve.blaming(&self.events[event]);
         }
         self.resolving(at, &resolve)
