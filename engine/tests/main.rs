@@ -32,6 +32,7 @@ mod lost_replies;
 mod machines;
 mod one_time;
 mod ports;
+mod redaction;
 mod redirects;
 mod refusals;
 mod rest;

@@ -31,6 +31,7 @@ mod memory;
 mod periods;
 mod plain;
 mod queries;
+mod redaction;
 mod replay;
 mod rule_decisions;
 mod slices;

@@ -332,10 +332,11 @@ fn the_key_of_an_erased_attachment_leaves_the_disks_of_an_idle_cluster() {
     events.replacement(1, 1, b"Erika Mustermann", secret, 0);
     let mut client = cluster.client(1);
     (client.request(GroupId(1), PUT_ATTACHMENTS, events.bytes)).expect("it is answered");
-    // The key lies beside the secret in the entry, and a snapshot has only the key.
+    // The piece with the key ends with the ledger, the length 0, the flag `linked` and the tag of all pieces.
+    let end = [1, 1 << 16, 0, 0xDE7A_1150].map(u32::to_le_bytes).concat();
     let key_in = |log: Vec<u8>| {
-        let at = memchr::memmem::find(&log, &secret)?;
-        log[at + 24..].first_chunk::<16>().copied()
+        let at = memchr::memmem::find(&log, &end)?;
+        log[at - 24..].first_chunk::<16>().copied()
     };
     let mut key = None;
     until("the first log has the key", || {
@@ -346,6 +347,7 @@ fn the_key_of_an_erased_attachment_leaves_the_disks_of_an_idle_cluster() {
     let traces = [secret, key.expect("it was found")];
     let has_traces = |node: usize| has_bytes(&cluster.folder_of(node), &traces);
     until("all logs have the key", || (0..3).all(has_traces));
+    assert!(!has_bytes(&cluster.folder_of(0), &[secret]));
     let erased = Http::of(&cluster, 0).request("DELETE /v1/accounts/1/attachment", JSON, "");
     assert_eq!(erased.0, 200);
     until("no disk has the key", || !(0..3).any(has_traces));
