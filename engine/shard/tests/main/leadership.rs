@@ -2,6 +2,7 @@
 
 use net::request::Status;
 use raft::effects::Role;
+use raft::ids::{GroupId, NodeId};
 use wal::device::memory::Crash;
 
 use shard::metrics::notice::Notice;
@@ -260,4 +261,22 @@ fn a_leader_that_hears_fewer_sites_than_a_rule_demands_gives_way_to_one_that_hea
         (newest_leader(&world), transfers(&world)),
         (Some(2), before + 1)
     );
+}
+
+#[test]
+fn a_new_leader_encrypts_nothing_until_it_has_applied_an_entry_of_its_term() {
+    let mut world = led_by_the_first();
+    world.kill(1, Crash::Everything);
+    let leads = |world: &World, node| world.shard(node).leader_of(GroupId(0)) == Some(NodeId(node));
+    world.run_until(10 * SECOND, "an election", |world| {
+        leads(world, 2) || leads(world, 3)
+    });
+    let (leader, voter) = if leads(&world, 2) { (2, 3) } else { (3, 2) };
+    world.kill(voter, Crash::Everything);
+    let id = world.request(leader, 0, ADD, b"personal", false);
+    assert_eq!(world.await_reply(SECOND, id).0.status, Status::Busy);
+    world.start(1);
+    world.start(voter);
+    world.add(0, b"personal");
+    assert_eq!(world.settle(0), [b"PERSONAL"]);
 }

@@ -210,6 +210,10 @@ impl StateMachine for Tally {
         (operation == ADD).then(|| (ADD, payload.to_vec()))
     }
 
+    fn encrypt(&self, _: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        (payload == b"personal").then(|| payload.to_ascii_uppercase())
+    }
+
     /// Interprets the first eight bytes of an added payload as the timestamp that the request
     /// needs.
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
