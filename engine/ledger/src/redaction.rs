@@ -26,20 +26,18 @@ use crate::tables::intents::IntentHead;
 /// The erasures of any number of groups, as a [`Redactor`].
 #[derive(Clone, Debug, Default)]
 pub struct Redaction {
-    /// The bounds for each group and account.
-    bounds: BTreeMap<(u64, u128), Bound>,
-}
-
-/// The log index and the ledger's time before which an account's keys are erased.
-#[derive(Clone, Copy, Debug, Default)]
-struct Bound {
-    index: u64,
-    time: u64,
+    /// The index before which an account's keys are erased, for each group and account.
+    indexes: BTreeMap<(u64, u128), u64>,
+    /// The ledger's time before which they are erased, for each founding group and account. It holds for all groups
+    /// that descend from that one, because a new group's first snapshot has all accounts of its parent.
+    times: BTreeMap<(u64, u128), u64>,
+    /// The founding group from which each group descends.
+    founders: BTreeMap<u64, u64>,
 }
 
 impl Redaction {
-    /// Adds erasures that `get_erasures` has returned for a group. They also cover the groups from which the
-    /// `directory` says that it was split.
+    /// Adds erasures that `get_erasures` has returned for a group. They also cover the logs of its ancestors in the
+    /// `directory`, and the snapshots of all groups that share an ancestor with it.
     ///
     /// The lists in the backup cannot be used here, because they do not say in which log their indexes count.
     pub fn add(&mut self, group: u64, directory: &Directory, erasures: &[Erasure]) {
@@ -47,27 +45,28 @@ impl Redaction {
         let mut ancestors = Vec::from_iter(versions.map(|at| directory.ancestor_at(group, at)));
         ancestors.dedup();
         ancestors.retain(|ancestor| *ancestor != group);
+        let founder_of = |group| (group, directory.ancestor_at(group, 0));
+        let groups = (0..directory.groups()).chain([group]);
+        self.founders.extend(groups.map(founder_of));
         for erasure in erasures {
-            self.extend(group, erasure, erasure.log_end.get());
-            // The account never returns to an ancestor. But if the erasure is inherited, the ancestor's log may
-            // have a later key that is live.
-            let index = if erasure.log_end == 0 { 0 } else { u64::MAX };
-            for ancestor in &ancestors {
-                self.extend(*ancestor, erasure, index);
+            let raise = |bounds: &mut BTreeMap<_, u64>, group, bound: u64| {
+                let known = bounds.entry((group, erasure.account.get())).or_default();
+                *known = bound.max(*known);
+            };
+            raise(&mut self.times, self.founders[&group], erasure.time.get());
+            // If the erasure is inherited, an ancestor's log may have a later key that is live.
+            if erasure.log_end != 0 {
+                raise(&mut self.indexes, group, erasure.log_end.get());
+                // The account never returns to an ancestor.
+                for ancestor in &ancestors {
+                    raise(&mut self.indexes, *ancestor, u64::MAX);
+                }
             }
         }
     }
 
-    fn extend(&mut self, group: u64, erasure: &Erasure, index: u64) {
-        let place = (group, erasure.account.get());
-        let bound = self.bounds.entry(place).or_default();
-        bound.index = bound.index.max(index);
-        bound.time = bound.time.max(erasure.time.get());
-    }
-
-    fn bound(&self, group: u64, account: u128) -> Bound {
-        let bound = self.bounds.get(&(group, account));
-        bound.copied().unwrap_or_default()
+    fn founder_of(&self, group: u64) -> u64 {
+        self.founders.get(&group).copied().unwrap_or(group)
     }
 }
 
@@ -90,18 +89,19 @@ impl Redactor for Redaction {
     }
 
     fn erased_before(&self, group: u64, owner: u128) -> u64 {
-        self.bound(group, owner).index
+        self.indexes.get(&(group, owner)).copied().unwrap_or(0)
     }
 
     fn owners(&self, group: u64) -> Vec<u128> {
-        let bounds = self.bounds.range((group, 0)..=(group, u128::MAX));
+        let founder = self.founder_of(group);
+        let bounds = self.times.range((founder, 0)..=(founder, u128::MAX));
         bounds.map(|((_, account), _)| *account).collect()
     }
 
     fn snapshot(&self, group: u64) -> Box<dyn SnapshotRedaction + '_> {
         Box::new(Frames {
             redaction: self,
-            group,
+            founder: self.founder_of(group),
             partial: Vec::new(),
             frames: 0,
             offset: 0,
@@ -117,7 +117,7 @@ impl Redactor for Redaction {
 /// Redacts a snapshot frame by frame.
 struct Frames<'a> {
     redaction: &'a Redaction,
-    group: u64,
+    founder: u64,
     /// The bytes of the frame that is not complete yet.
     partial: Vec<u8>,
     /// The number and the bytes of the frames before that one.
@@ -222,8 +222,9 @@ impl Frames<'_> {
 
     /// Zeroes a key that an account has had since this time, if it was erased later. Returns whether that changed it.
     fn zero(&self, account: u128, since: u64, key: &mut [u8]) -> bool {
-        let is_due = since < self.redaction.bound(self.group, account).time
-            && key.iter().any(|byte| *byte != 0);
+        let erased_at = self.redaction.times.get(&(self.founder, account));
+        let is_due =
+            erased_at.is_some_and(|time| since < *time) && key.iter().any(|byte| *byte != 0);
         if is_due {
             key.fill(0);
         }

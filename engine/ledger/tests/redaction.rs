@@ -299,7 +299,7 @@ fn history(seed: u64) -> ([Group; 2], Directory, usize) {
 
 #[test]
 fn a_redacted_log_replays_like_the_original_and_lacks_the_erased_keys() {
-    for seed in 0..8 {
+    for seed in 0..16 {
         let (groups, directory, split) = history(seed);
         let mut all = Redaction::default();
         for (number, group) in (0..).zip(&groups) {
@@ -307,9 +307,9 @@ fn a_redacted_log_replays_like_the_original_and_lacks_the_erased_keys() {
         }
         let of_child = groups[1].ledger.redactor(0).expect("a ledger has one");
         assert_eq!(of_child.erased_before(0, 2), u64::MAX);
-        let inherited = redacted_snapshot(&all, 0, &groups[0].log[split - 1].snapshot);
+        let inherited = redacted_snapshot(&all, 1, &groups[0].log[split - 1].snapshot);
         let starts = [empty(0, 7), loaded(1, &inherited)];
-        let mut stored = Vec::new();
+        let mut stored = inherited.clone();
         for (number, (group, start)) in (0..).zip(groups.iter().zip(starts)) {
             stored.extend(group.replay(number, &all, start, 0));
             for (index, entry) in (1..).zip(&group.log).step_by(7) {

@@ -200,7 +200,9 @@ impl Books {
     ) {
         let ((terms, mut attachment), mut entry) =
             (pieces::decode(own), self.account_details.of(id));
-        if let Some(seal) = own.first().and_then(|piece| self.seal_of(piece)) {
+        if attachment.is_empty() && self.features.encrypted_attachments {
+            (entry.key, entry.fingerprint) = Default::default();
+        } else if let Some(seal) = own.first().and_then(|piece| self.seal_of(piece)) {
             (entry.key, entry.fingerprint) = (seal.key, seal.fingerprints[0]);
         } else {
             entry.key = key_for(id, &terms.secret, &attachment);
