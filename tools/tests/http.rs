@@ -3,6 +3,7 @@
 pub(crate) mod client;
 mod details;
 mod duplicates;
+mod erasures;
 mod lists;
 mod outages;
 mod regions;

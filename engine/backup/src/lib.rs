@@ -38,6 +38,7 @@ mod object;
 
 pub mod old_history;
 pub mod ownership;
+pub mod redaction;
 pub mod replay;
 pub mod retention;
 

@@ -13,6 +13,7 @@
 //! - Another node can request an immediate restore point by writing a barrier to group 0.
 //! - The maker removes no old objects from the store until it has stored a restore point of its own.
 //! - It scrubs the backup, and publishes no restore point that it knows to depend on a lost object.
+//! - It has the keys of erased attachments removed from the backup.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each restore point is correct by itself.
 
@@ -22,7 +23,9 @@ mod holdings;
 mod object;
 mod pace;
 mod publisher;
+mod redactor;
 mod report;
+mod requests;
 mod scrub;
 
 use std::cell::{Cell, RefCell};
@@ -35,11 +38,13 @@ use cold::offload::Policy;
 use futures_lite::future::or;
 use ledger::erasure::Erasure;
 use raft::ownership::Split;
+use shard::sessions::Once;
 use transaction::Ask;
 
 use self::barrier_writer::BarrierWriter;
 use self::damage::Damage;
 use self::holdings::Summary;
+use self::redactor::Erased;
 pub use self::report::{Obstacle, Report};
 use crate::catalog::newest_moment;
 use crate::error::ObjectError;
@@ -75,6 +80,8 @@ pub struct Settings {
     pub policy: Policy,
     /// The nanoseconds between two removals of old restore points, which is also the period of the scrub.
     pub thin_every: u64,
+    /// The operations of sessions, in whose entries a redaction must find keys too.
+    pub once: &'static [Once],
 }
 
 impl Settings {
@@ -89,6 +96,7 @@ impl Settings {
             state_every: 3_600 * SECOND,
             policy: Policy::Keep,
             thin_every: 3_600 * SECOND,
+            once: &[],
         }
     }
 }
@@ -105,9 +113,10 @@ struct Draft {
     marked_at: u64,
 }
 
-/// The data that the barrier writer and the publisher share.
+/// The data that the parts of the maker share.
 struct MakerState<'a> {
     store: Store,
+    groups: Groups,
     settings: Settings,
     /// The splits that have created further groups since the cluster was formatted.
     splits: Vec<Split>,
@@ -122,6 +131,7 @@ struct MakerState<'a> {
     damage: Damage,
     /// The erasures that the groups have reported and that the store may lack.
     erasures: RefCell<Vec<Erasure>>,
+    erased: Erased,
     /// The highest format level that a group has reported.
     level: Cell<u64>,
     report: &'a RefCell<Report>,
@@ -166,6 +176,7 @@ async fn make_until_split(
     let shared = MakerState {
         splits,
         store: store.with_attempts(ATTEMPTS),
+        groups,
         settings,
         drafts: RefCell::default(),
         published: Cell::new(None),
@@ -173,17 +184,19 @@ async fn make_until_split(
         snapshots_at: vec![Cell::new(0); count],
         damage: Damage::default(),
         erasures: RefCell::default(),
+        erased: Erased::default(),
         level: Cell::new(0),
         report,
         on_report,
     };
-    let mut barrier_writer = BarrierWriter::new(&shared, groups);
+    let mut barrier_writer = BarrierWriter::new(&shared);
     while let Err(obstacle) = prepare(&shared, &mut barrier_writer).await {
         shared.report(|report| report.of_barriers = Some(obstacle));
         store.pause(settings.every.min(2 * SECOND)).await;
     }
     let leaps = LeapWatch::after(shared.report.borrow().newest, store.now());
     let maintenance = or(tend(&shared), or(scrub::run(&shared), damage::run(&shared)));
+    let maintenance = or(maintenance, Box::pin(redactor::run(&shared)));
     // The publisher is polled after the barrier writer, so it sees a new draft in the same poll.
     or(barrier_writer.run(), async {
         match or(publisher::run(&shared, leaps), maintenance).await {}

@@ -29,7 +29,7 @@ fn read(ledger: &Ledger, operation: u8, body: &[u8]) -> Vec<u8> {
     reply
 }
 
-fn attachment(ledger: &Ledger, account: u128) -> Vec<u8> {
+pub(crate) fn attachment(ledger: &Ledger, account: u128) -> Vec<u8> {
     let mut lookup = DetailLookup::new([DetailKey::new(Subject::Account, account, 0)]);
     let reply = read(
         ledger,
@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     /// Stores the erasures that the ledger has recorded, and returns them.
-    fn store_erasures(&mut self) -> Vec<Erasure> {
+    pub(crate) fn store_erasures(&mut self) -> Vec<Erasure> {
         let all = recorded(self.machine.inner());
         (self
             .fixture
@@ -80,7 +80,7 @@ impl Cluster {
         all
     }
 
-    fn restored_to(&mut self, time: u64) -> Sessions<Ledger> {
+    pub(crate) fn restored_to(&mut self, time: u64) -> Sessions<Ledger> {
         let (route, disk) = (self.fixture.route(Some(time)).unwrap(), MemoryStore::new(0));
         let (restored, mut machine) = (self.restore(&route, &disk).unwrap(), empty(0));
         restore_one(

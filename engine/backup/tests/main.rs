@@ -14,6 +14,7 @@ mod fake_backup;
 mod maker;
 mod objects;
 mod old_history;
+mod redaction;
 mod replay;
 mod retention;
 mod simulated_time;

@@ -465,6 +465,31 @@ fn an_idle_group_whose_mark_is_lost_before_its_moment_is_marked_again() {
 }
 
 #[test]
+fn a_redaction_waits_for_its_restore_point_and_reports_what_it_cannot_read() {
+    for policy in [Policy::Keep, Policy::Lock(3_600)] {
+        let mut cluster = Cluster::new(1);
+        (cluster.settings.policy, cluster.settings.thin_every) = (policy, SECOND);
+        cluster.start_maker();
+        cluster.pass(5, &[0]);
+        cluster.groups[0].borrow_mut().uploads = false;
+        let (account, time) = cluster.write(0, 0);
+        for attachment in [&b"Erika"[..], b""] {
+            let body = crate::erasures::replacement(account.into(), attachment);
+            (cluster.groups[0].borrow_mut()).apply(time, op::PUT_ATTACHMENTS, &body);
+        }
+        cluster.pass(10, &[]);
+        assert_eq!(cluster.report().redaction_error, None);
+        // The entries of this cluster have no heads, so no redaction can read them.
+        cluster.groups[0].borrow_mut().uploads = true;
+        cluster.pass(10, &[]);
+        let has_tried = cluster.report().redaction_error.is_some();
+        assert_eq!(has_tried, policy == Policy::Keep);
+        let mut names = cluster.memory().objects().map(|(name, _)| name);
+        assert!(!names.any(|name| name.contains("/redactions/")));
+    }
+}
+
+#[test]
 fn the_store_has_an_erasure_before_its_restore_point_and_whichever_maker_runs() {
     let mut cluster = running(2);
     let mut erased = Vec::new();

@@ -210,7 +210,7 @@ impl Cluster {
         restored.map(|mut groups| groups.remove(0))
     }
 
-    fn fresh(&mut self, at: u64) -> RestoredGroup {
+    pub(crate) fn fresh(&mut self, at: u64) -> RestoredGroup {
         let route = self.fixture.route(Some(at)).unwrap();
         self.restore(&route, &MemoryStore::new(0)).unwrap()
     }

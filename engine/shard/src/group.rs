@@ -15,6 +15,7 @@ pub mod manifest;
 pub mod packing;
 pub(crate) mod prefetches;
 pub mod receipt;
+pub mod redaction;
 pub(crate) mod refetched;
 pub(crate) mod replay_time;
 pub mod replica;

@@ -47,6 +47,7 @@ use crate::config::archive::ColdOptions;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 use crate::service::background::thread::ServiceThread;
+use crate::service::gateway::once::LEDGER_ONCE;
 use crate::storage::keys::FolderKeys;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
@@ -233,7 +234,7 @@ impl RestorePoints {
         source.transfers_max = layout.limits.transfers_max;
         let mut settings = Settings::new(source, layout.groups);
         (settings.every, settings.light_every) = (self.periods.usual, self.periods.light);
-        settings.policy = self.cold.stay.policy();
+        (settings.policy, settings.once) = (self.cold.stay.policy(), LEDGER_ONCE);
         settings.thin_every = u64::try_from(self.cold.chores_every.as_nanos()).unwrap_or(u64::MAX);
         if let Policy::Expire(seconds) | Policy::Lock(seconds) = settings.policy {
             // The stored log expires only up to a stored snapshot, so a short retention needs frequent

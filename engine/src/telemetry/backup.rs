@@ -30,6 +30,9 @@ const AWAIT_SNAPSHOT: &str =
     "wait for the new snapshot that the cluster is storing; if this lasts, check the store";
 const PUT_BACK: &str = "`quorate backup verify` lists the times that can be restored; put the objects back from a replica of the store, or give the cluster a new store";
 
+/// The remedy for an object that cannot be redacted.
+const FREE_OBJECT: &str = "check that object, the keys and the node's rights in the store; the node tries again by itself, and at once after a restart";
+
 /// A handle to a node's knowledge of the backup. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct BackupAge(Arc<Mutex<Known>>);
@@ -63,6 +66,8 @@ struct Known {
     clear_previous: Option<Trouble>,
     /// The trouble to report while the bucket lacks the object lock that the retention needs.
     missing_locks: Option<Trouble>,
+    /// The trouble to report while this node fails to redact the backup.
+    unredacted: Option<Trouble>,
 }
 
 /// The progress of a node's wait for its final restore point.
@@ -94,6 +99,7 @@ impl BackupAge {
             clear_objects: None,
             clear_previous: None,
             missing_locks: None,
+            unredacted: None,
         })))
     }
 
@@ -119,6 +125,11 @@ impl BackupAge {
         }
         (known.is_maker, known.cause) = (true, report.obstacle().map(cause_of));
         (known.damage, known.is_broken) = (damage_of(report), report.is_broken());
+        known.unredacted = report.redaction_error.as_ref().map(|error| {
+            let text =
+                format!("the backup may still have the key of an erased attachment: {error}");
+            Trouble::warning(kinds::ERASURE_OVERDUE, text, FREE_OBJECT)
+        });
     }
 
     /// Records why this node cannot begin to create restore points.
@@ -139,7 +150,7 @@ impl BackupAge {
                 format!("node {leader} leads group 0 {text}"),
             ))
         };
-        known.is_maker = false;
+        (known.is_maker, known.unredacted) = (false, None);
         known.cause = match reported {
             None => leader("and does not answer"),
             Some(Value::Null) => leader("and has no --cold"),
@@ -184,6 +195,7 @@ impl BackupAge {
             &known.clear_objects,
             &known.clear_previous,
             &known.missing_locks,
+            &known.unredacted,
         ];
         let mut troubles = Vec::from_iter(all.into_iter().flatten().cloned());
         // `quorate status` shows only a node's first trouble of each kind, and a warning must hide no failure.

@@ -448,6 +448,7 @@ impl Session {
             };
             let damage = match self.finish(job) {
                 Ok(_) => None,
+                Err(JobError::Store(StoreError::NotFound)) if self.is_dropped(stored) => continue,
                 Err(error @ (JobError::Object { .. } | JobError::Store(StoreError::NotFound))) => {
                     Some(error.to_string())
                 }
@@ -470,6 +471,12 @@ impl Session {
         };
         self.conclude(&mut report, &groups, group, depth)?;
         Ok(report)
+    }
+
+    /// Returns whether a segment has left its manifest, because it was redacted, was merged or has expired.
+    fn is_dropped(&mut self, Stored { segment, .. }: &Stored) -> bool {
+        let manifest = self.manifest(segment.group, segment.first..=segment.last);
+        manifest.is_ok_and(|manifest| !manifest.names(segment))
     }
 
     /// Returns the Unix time in seconds until which the store locks a segment, or 0 if it does not.

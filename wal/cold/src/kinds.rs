@@ -57,6 +57,8 @@ pub enum Kind {
     Loss,
     /// A list of accounts whose attachments were erased, which a restore to an earlier time erases again.
     Erasures,
+    /// An empty object whose name says for which erasures a group's objects have been redacted.
+    Redaction,
 }
 
 /// The content of an object, as far as keys and residency are concerned.
@@ -186,6 +188,7 @@ table! {
     Split            "v2/splits/"            "{child}-{parent}-{chapter}-{volumes}" Plain None   Nobody    None   Anew;
     Loss             "v2/losses/"            "{name}"                          Plain  None      Nobody    None   Anew;
     Erasures         "v2/erasures/"          "{time}-{cluster}-{hash}-{copy}"  Ledger Longest   Nobody    Reader Anew;
+    Redaction        "v2/{group}/redactions/" "{hash}"                         Plain  None      Nobody    None   Anew;
 }
 
 impl Kind {

@@ -11,30 +11,23 @@ use std::cell::Cell;
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use futures_lite::future::or;
 use ledger::directory::Listing;
-use ledger::erasure::{Erasure, ErasurePage};
-use ledger::instruction::operation::{
-    CLOSE_TIME, GET_DIRECTORY, GET_ERASURES, GET_MARKS, MARK_MOMENT,
-};
+use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
 use raft::levels::Features;
 use raft::ownership::Split;
-use transaction::Ask;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
 use super::pace::Pace;
-use super::{Draft, Groups, MakerState, Obstacle, SECOND};
+use super::{Draft, MakerState, Obstacle, SECOND};
 use crate::moment::{Mark, Moment, StoredMoment};
 use crate::mutants::{Mutant, is_planted};
 use crate::runner::InOrder;
 
 /// The number of groups to which requests are sent concurrently.
 const AT_ONCE: usize = 256;
-/// The time after which a request to a group is given up.
-const REQUEST_TIMEOUT_NS: u64 = 10 * SECOND;
 /// The time between two restore points of an idle cluster.
 const IDLE_NS: u64 = 60 * SECOND;
 /// The time after which a snapshot that has not arrived is requested again.
@@ -77,7 +70,6 @@ impl Group {
 
 pub(super) struct BarrierWriter<'a> {
     shared: &'a MakerState<'a>,
-    port: Groups,
     groups: Vec<Group>,
     /// The time of the last draft, or of the store's newest restore point.
     last_time: u64,
@@ -94,10 +86,9 @@ pub(super) struct BarrierWriter<'a> {
 }
 
 impl<'a> BarrierWriter<'a> {
-    pub(super) fn new(shared: &'a MakerState<'a>, port: Groups) -> Self {
+    pub(super) fn new(shared: &'a MakerState<'a>) -> Self {
         Self {
             shared,
-            port,
             groups: vec![Group::default(); shared.summaries.len()],
             last_time: 0,
             drafted_at: 0,
@@ -232,14 +223,10 @@ impl<'a> BarrierWriter<'a> {
 
     /// Fails if a group was split before its barrier and the maker does not know the new group.
     async fn check_groups(&mut self) -> Result<(), Obstacle> {
-        let reply = self.request(0, GET_DIRECTORY, Vec::new()).await;
         let Listing {
             published,
             proposed,
-        } = reply
-            .as_deref()
-            .and_then(Listing::decode)
-            .ok_or(Obstacle::Silent(0))?;
+        } = self.shared.directory().await?;
         let (known, newest) = (
             self.shared.splits.len(),
             proposed.as_ref().unwrap_or(&published),
@@ -251,7 +238,7 @@ impl<'a> BarrierWriter<'a> {
             .map_or(Ok(()), |split| Err(Obstacle::Silent(split.child)))
     }
 
-    /// Passes the new erasures of the groups that have new barriers to the publisher.
+    /// Passes the new erasures of the groups that have new barriers to the publisher and the redactor.
     async fn read_erasures(&mut self) -> Result<(), Obstacle> {
         let is_due = |group: &usize| {
             let known = &self.groups[*group];
@@ -261,7 +248,10 @@ impl<'a> BarrierWriter<'a> {
         let due = Vec::from_iter((0..self.groups.len()).filter(is_due));
         let mut answers = Vec::new();
         {
-            let mut reads = InOrder::new(due.iter().map(|group| self.erasures_of(*group)), AT_ONCE);
+            let read = |&group: &usize| {
+                (self.shared).erasures_of(group as u64, self.groups[group].erased_at)
+            };
+            let mut reads = InOrder::new(due.iter().map(read), AT_ONCE);
             while let Some(answer) = reads.next_result().await {
                 answers.push(answer?);
             }
@@ -269,32 +259,10 @@ impl<'a> BarrierWriter<'a> {
         for (group, (newest, erasures)) in due.into_iter().zip(answers) {
             let known = &mut self.groups[group];
             (known.erased_at, known.erasures_upto) = (newest, known.barrier.index);
+            self.shared.erased.note(group as u64, &erasures);
             self.shared.erasures.borrow_mut().extend(erasures);
         }
         Ok(())
-    }
-
-    /// Returns a time up to which all of a group's erasures have been read, and those that are new.
-    async fn erasures_of(&self, group: usize) -> Result<(u64, Vec<Erasure>), Obstacle> {
-        let (after, silent) = (self.groups[group].erased_at, || {
-            Obstacle::Silent(group as u64)
-        });
-        let (mut newest, mut position, mut erasures) = (None, 0, Vec::new());
-        loop {
-            let body = [after, position].map(u64::to_le_bytes).concat();
-            let reply = self
-                .request(group as u64, GET_ERASURES, body)
-                .await
-                .ok_or_else(silent)?;
-            let (page, rest) = ErasurePage::read_from_prefix(&reply).map_err(|_| silent())?;
-            erasures.extend_from_slice(<[Erasure]>::ref_from_bytes(rest).map_err(|_| silent())?);
-            // An erasure between two pages may lie in a page that was read before it.
-            let newest = *newest.get_or_insert(page.newest.get());
-            position = page.next.get();
-            if position == 0 {
-                return Ok((newest, erasures));
-            }
-        }
     }
 
     /// Returns whether a cluster without changes can do without a new draft.
@@ -439,24 +407,8 @@ impl<'a> BarrierWriter<'a> {
     ) -> Result<A, Obstacle> {
         let group = group as u64;
         let body = Vec::from_iter(body.into_iter().flat_map(u64::to_le_bytes));
-        let reply = self.request(group, operation, body).await;
+        let reply = self.shared.request(group, operation, body).await;
         let answer = reply.and_then(|reply| A::read_from_bytes(&reply).ok());
         answer.ok_or(Obstacle::Silent(group))
-    }
-
-    async fn request(&self, group: u64, operation: u8, body: Vec<u8>) -> Option<Bytes> {
-        let timeout = async {
-            self.shared.store.pause(REQUEST_TIMEOUT_NS).await;
-            None
-        };
-        or(
-            self.port.ask(Ask {
-                group,
-                operation,
-                body,
-            }),
-            timeout,
-        )
-        .await
     }
 }

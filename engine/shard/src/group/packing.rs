@@ -43,6 +43,18 @@ pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
     ) {
         return None;
     }
+    let to = pack_rows(plain, packed, crc)?;
+    is_smaller(to.len(), plain.len()).then(|| to.into())
+}
+
+/// Packs a changed copy of a payload that was packed, however little that saves.
+pub(crate) fn repack(plain: &[u8]) -> Option<Vec<u8>> {
+    let (_, packed) = plain.as_chunks::<ROW_BYTES>().0.split_last()?;
+    pack_rows(plain, packed, crc32fast::hash(plain))
+}
+
+/// Returns the packed form of `plain`, which begins with the rows `packed`.
+fn pack_rows(plain: &[u8], packed: &[[u8; ROW_BYTES]], crc: u32) -> Option<Vec<u8>> {
     let mut to = Vec::new();
     to.extend_from_slice(&crc.to_le_bytes());
     to.extend_from_slice(&u32::try_from(plain.len()).ok()?.to_le_bytes());
@@ -55,7 +67,7 @@ pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
         }
     }
     to.extend_from_slice(&plain[size_of_val(packed)..]);
-    is_smaller(to.len(), plain.len()).then(|| to.into())
+    Some(to)
 }
 
 /// A view of a packed payload that borrows its bytes.

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use wal::archive::Name;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::group::entry::{EntryHead, EntryKind};
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
 
@@ -29,10 +30,12 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// Computes the fingerprint of an entry.
+    /// Computes the fingerprint of an entry. A command's payload does not count, because a redaction
+    /// may have changed it in one of the copies.
     #[must_use]
     pub fn of(term: u64, head: &[u8], payload_crc: u32) -> Self {
-        let checksum = xxh3_64_with_seed(head, payload_crc.into());
+        let is_command = EntryHead::parse(head).is_ok_and(|it| it.kind() == EntryKind::Command);
+        let checksum = xxh3_64_with_seed(head, if is_command { 0 } else { payload_crc.into() });
         Self { term, checksum }
     }
 }
@@ -207,4 +210,18 @@ pub enum Event {
     Old(u64, raft::old_history::FileAnswer),
     /// The answer to [`Order::Identify`]. It is sent only when it has changed.
     Identified(Standing),
+}
+
+#[test]
+fn a_redacted_command_has_the_fingerprint_of_its_original() {
+    use zerocopy::IntoBytes;
+
+    let of = |kind, time, payload_crc| {
+        let head = EntryHead::made(raft::ids::Index(1), time, kind);
+        Fingerprint::of(1, head.as_bytes(), payload_crc)
+    };
+    let (command, other) = (EntryKind::Command, EntryKind::Configuration);
+    assert_eq!(of(command, 5, 1), of(command, 5, 2));
+    assert_ne!(of(command, 5, 1), of(command, 6, 1));
+    assert_ne!(of(other, 0, 1), of(other, 0, 2));
 }

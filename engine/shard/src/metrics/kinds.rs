@@ -73,6 +73,7 @@ kinds! {
     OPEN_PORT = "open_port", Engine, "Anybody can use the ledger";
     PLAIN_TAKEN = "plain_taken", Engine, "Connections without TLS are accepted";
     CLEAR_DATA = "clear_data", Engine, "Data from before the encryption is still in clear";
+    ERASURE_OVERDUE = "erasure_overdue", Engine, "The backup may still have the key of an erased attachment";
     KEYS_MISSING = "keys_missing", Engine, "A node does not encrypt what its peers encrypt";
     KEYS_DIFFER = "keys_differ", Engine, "Nodes have different keys";
     SETTINGS_NOT_TAKEN = "settings_not_taken", Watch, "The settings file is not in force";

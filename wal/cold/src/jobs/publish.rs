@@ -18,18 +18,21 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use foundation::executor::Shared;
 
 use super::JobError;
 use super::opening::{OnDamage, Opener, read_checked, read_whole};
+use super::upload::UploadPlan;
 use crate::limits::{GONE_PER_EDIT, MANIFEST_BYTES_MAX, MANIFEST_SEGMENTS_MAX};
 use crate::manifest::page::Link;
 use crate::manifest::{
     Edit, Manifest, ManifestError, PageSizes, Retention, SNAPSHOT_EVERY, Stored,
 };
 use crate::merging::joinable;
-use crate::name::{self, ContentHash};
+use crate::name::{self, ContentHash, Segment};
 use crate::store_port::StorePort;
 
 /// A change to a group's manifest.
@@ -62,6 +65,8 @@ pub(crate) struct Bounds {
     /// The number of a manifest in which all segments that overlap the new one were found to be lost. In
     /// that manifest the new segment replaces them, whatever their ranges are.
     pub(crate) lost_in: Option<u64>,
+    /// A segment that the manifest must still reference. Otherwise the new segment is not added.
+    pub(crate) instead_of: Option<Segment>,
 }
 
 impl Bounds {
@@ -69,6 +74,7 @@ impl Bounds {
         expires_upto: u64::MAX,
         replaces: true,
         lost_in: None,
+        instead_of: None,
     };
 }
 
@@ -112,6 +118,7 @@ impl Change {
                 let lost = manifest.overlapping(stored.segment.first, stored.segment.last);
                 Some(manifest.edit(Some(*stored), lost.map(|one| one.first).collect()))
             }
+            Self::Put(_) if bounds.instead_of.is_some_and(|old| !manifest.names(&old)) => None,
             Self::Put(stored) if manifest.covers(&stored.segment) => None,
             Self::Put(stored) => Some(manifest.edit(Some(*stored), Vec::new())),
             Self::Expire(_) | Self::Truncate { .. } => {
@@ -230,6 +237,32 @@ impl StorePort {
             let is_of_edit = error != JobError::Confused;
             (error, reader.opener.last_edit.filter(|_| is_of_edit))
         })
+    }
+
+    /// Stores `file` in place of a segment with the same range, unless the newest manifest lacks that
+    /// segment. `known` is any earlier manifest. The old object is left to the sweep.
+    ///
+    /// # Errors
+    /// Fails if the manifest is damaged, or if the store or the key provider fails.
+    pub async fn replace_segment(
+        &self,
+        known: Manifest,
+        old: Stored,
+        file: Vec<u8>,
+        is_secret: bool,
+    ) -> Result<Manifest, JobError> {
+        let new = Segment {
+            bytes: file.len() as u64,
+            hash: ContentHash::of(&file),
+            ..old.segment
+        };
+        let segment = known.free_name(new, None);
+        let upload = UploadPlan::new(segment, Arc::new(file), is_secret);
+        Box::pin(upload.run(self.clone(), Shared::default())).await?;
+        let change = Change::Put(Stored { segment, ..old });
+        let mut publisher = Publisher::new(change, known, Wanted::Nothing, None);
+        publisher.bounds.instead_of = Some(old.segment);
+        Box::pin(publisher.run(self)).await
     }
 
     /// Changes a manifest, and returns the newest one. To add a segment, `known` must have been read

@@ -1,0 +1,158 @@
+//! Decides when the backup is [redacted](crate::redaction), and records in the store that it is.
+//!
+//! - An erasure is redacted only after a restore point has included it. Every restore then erases the attachment too.
+//! - A redaction reads much of the backup, so it takes all erasures that have come since the last one.
+//! - A locked backup is not redacted. Its objects expire when their locks end.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use cold::kinds::Kind;
+use cold::name::segments_of;
+use cold::offload::Policy;
+use cold::store::{StoreError, Task};
+use foundation::executor::until;
+use ledger::erasure::Erasure;
+use ledger::redaction::Redaction;
+use shard::sessions::redaction::SessionRedactor;
+use xxhash_rust::xxh3::Xxh3;
+use zerocopy::IntoBytes;
+
+use super::{MakerState, Obstacle, SECOND};
+use crate::error::ObjectError;
+use crate::redaction::{GroupRedaction, is_passing};
+
+/// The periods of maintenance between two redactions, which make a day by default.
+const PERIODS_BETWEEN: u64 = 24;
+/// The most passes over a group in one redaction.
+const PASSES_MAX: usize = 4;
+/// The longest pause after the store or a group could not be reached.
+const RETRY_NS: u64 = 60 * SECOND;
+
+/// The groups that have reported erasures.
+#[derive(Default)]
+pub(super) struct Erased {
+    groups: RefCell<BTreeSet<u64>>,
+    /// The time of the newest erasure.
+    newest: Cell<u64>,
+    is_due: Cell<bool>,
+}
+
+impl Erased {
+    pub(super) fn note(&self, group: u64, erasures: &[Erasure]) {
+        if let Some(time) = erasures.iter().map(|one| one.time.get()).max() {
+            self.groups.borrow_mut().insert(group);
+            self.newest.update(|newest| newest.max(time));
+            self.is_due.set(true);
+        }
+    }
+}
+
+/// The erasures of one redaction.
+struct Batch {
+    redactor: SessionRedactor,
+    /// The groups that may have their keys, each with the name of the object that records its redaction.
+    records: Vec<(u64, String)>,
+}
+
+pub(super) async fn run(shared: &MakerState<'_>) -> Infallible {
+    let (erased, settings) = (&shared.erased, &shared.settings);
+    let (is_locked, mut groups) = (matches!(settings.policy, Policy::Lock(_)), BTreeMap::new());
+    let retry_ns = settings.thin_every.min(RETRY_NS);
+    loop {
+        until(|| (!is_locked && erased.is_due.take()).then_some(())).await;
+        let newest = erased.newest.get();
+        let time = until(|| shared.published.get().filter(|time| *time >= newest)).await;
+        let Ok(batch) = erasures_until(shared, time).await else {
+            erased.is_due.set(true);
+            shared.store.pause(retry_ns).await;
+            continue;
+        };
+        let outcome = redact(shared, batch, &mut groups).await;
+        let pause = match &outcome {
+            Ok(false) => 0,
+            Err(error) if is_passing(error) => retry_ns,
+            _ => settings.thin_every.saturating_mul(PERIODS_BETWEEN),
+        };
+        erased.is_due.update(|is_due| is_due || outcome.is_err());
+        shared.report(|report| report.redaction_error = outcome.err());
+        shared.store.pause(pause).await;
+    }
+}
+
+/// Returns the erasures that the restore point of this time includes. They are read afresh, because an accepted loss
+/// may have undone one that the store never got, and its position would then cover live keys.
+async fn erasures_until(shared: &MakerState<'_>, time: u64) -> Result<Batch, Obstacle> {
+    let groups = shared.erased.groups.borrow().clone();
+    let (directory, mut redaction) = (shared.directory().await?.published, Redaction::default());
+    // A split copies all keys of a group, so an erasure concerns all groups with the same founding group.
+    let mut hashes = BTreeMap::<u64, Xxh3>::new();
+    for group in groups {
+        let (_, mut erasures) = shared.erasures_of(group, 0).await?;
+        erasures.retain(|one| one.time <= time);
+        erasures.sort_unstable_by_key(|one| one.account.get());
+        redaction.add(group, &directory, &erasures);
+        let hash = hashes.entry(directory.ancestor_at(group, 0)).or_default();
+        hash.update(erasures.as_bytes());
+    }
+    let record = |group| {
+        let hash = hashes.get(&directory.ancestor_at(group, 0))?.digest128();
+        Some((
+            group,
+            format!("{}{hash:032x}", Kind::Redaction.prefix(group)),
+        ))
+    };
+    Ok(Batch {
+        redactor: SessionRedactor::new(Arc::new(redaction), shared.settings.once),
+        records: Vec::from_iter((0..shared.summaries.len() as u64).filter_map(record)),
+    })
+}
+
+/// Redacts the groups for which the store lacks the record. Returns false if there is none.
+async fn redact(
+    shared: &MakerState<'_>,
+    batch: Batch,
+    groups: &mut BTreeMap<u64, GroupRedaction>,
+) -> Result<bool, ObjectError> {
+    let (store, redactor, mut due) = (&shared.store, &batch.redactor, Vec::new());
+    for (group, name) in batch.records {
+        if !store.has(&name).await? {
+            due.push((group, name));
+        }
+    }
+    let (had_work, mut obstacle) = (!due.is_empty(), None);
+    for nth in 0..PASSES_MAX {
+        if nth > 0 && !due.is_empty() {
+            // Merges and uploads that have begun before the last pass end in this time.
+            store.pause(shared.settings.thin_every).await;
+        }
+        for (group, name) in std::mem::take(&mut due) {
+            let redaction = groups.entry(group).or_default();
+            match redaction.pass(store, group, redactor).await {
+                Err(error) if is_passing(&error) => return Err(error),
+                Err(error) => obstacle = Some(error),
+                Ok(pass) if nth == 0 || pass.replaced > 0 => due.push((group, name)),
+                Ok(pass) if pass.obstacle.is_some() => obstacle = pass.obstacle,
+                Ok(_) => record(shared, name).await?,
+            }
+        }
+    }
+    if let Some((group, _)) = due.first() {
+        let cause = StoreError::Denied("objects with erased keys keep coming back".to_owned());
+        return Err(ObjectError::of_task(&segments_of(*group), cause));
+    }
+    obstacle.map_or(Ok(had_work), Err)
+}
+
+async fn record(shared: &MakerState<'_>, name: String) -> Result<(), ObjectError> {
+    let create = Task::Create {
+        name: name.clone(),
+        pieces: Vec::new(),
+    };
+    match shared.store.perform(create).await {
+        Ok(_) | Err(StoreError::Exists) => Ok(()),
+        Err(error) => Err(ObjectError::of_task(&name, error)),
+    }
+}

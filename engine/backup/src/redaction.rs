@@ -1,0 +1,74 @@
+//! Redaction, which replaces the stored segments that have keys of erased attachments by copies
+//! without those keys.
+//!
+//! - A replacement is stored and read back before anything refers to it. The reference then changes atomically,
+//!   and only if it still names the original. So a pass may be interrupted, and two may run at once.
+//! - Redaction deletes nothing. The sweep and retention delete the originals, as any unreferenced object.
+//! - An object that is locked, damaged or cannot be decrypted stays as it is, and the pass goes on.
+
+mod segments;
+
+use std::collections::BTreeMap;
+
+use cold::name::Segment;
+use cold::store::StoreError;
+use raft::redaction::Redactor;
+use shard::group::redaction::Owners;
+
+use crate::error::ObjectError;
+use crate::runner::Store;
+
+/// The result of one pass over a group's objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pass {
+    /// The number of segments that were replaced, by this pass or meanwhile by another writer.
+    pub replaced: u64,
+    /// The reason why the first object that may have an erased key was left as it is.
+    pub obstacle: Option<ObjectError>,
+}
+
+impl Pass {
+    /// Records the outcome for one object. Fails if the store or the key provider cannot be reached.
+    fn note(&mut self, is_replaced: Result<bool, ObjectError>) -> Result<(), ObjectError> {
+        match is_replaced {
+            Ok(is_replaced) => self.replaced += u64::from(is_replaced),
+            Err(error) if is_passing(&error) => return Err(error),
+            Err(error) => _ = self.obstacle.get_or_insert(error),
+        }
+        Ok(())
+    }
+}
+
+/// The redaction of one group, which remembers what its passes have read.
+#[derive(Debug, Default)]
+pub struct GroupRedaction {
+    owners: BTreeMap<Segment, Owners>,
+}
+
+impl GroupRedaction {
+    /// Redacts a group's segments. A merge or an upload in progress may store an erased key
+    /// again, so the caller repeats the pass until it replaces nothing.
+    ///
+    /// # Errors
+    /// Fails if the store or the key provider cannot be reached, or if the group's objects cannot be listed.
+    pub async fn pass(
+        &mut self,
+        store: &Store,
+        group: u64,
+        redactor: &dyn Redactor,
+    ) -> Result<Pass, ObjectError> {
+        store.read_clock().await?;
+        let mut pass = Pass::default();
+        segments::redact_all(store, group, redactor, &mut self.owners, &mut pass).await?;
+        Ok(pass)
+    }
+}
+
+pub(crate) fn is_passing(error: &ObjectError) -> bool {
+    matches!(error, ObjectError::Store { source, .. } if source.is_passing())
+}
+
+fn locked(name: &str) -> ObjectError {
+    ObjectError::of_task(name, StoreError::Denied("it is locked".to_owned()))
+}

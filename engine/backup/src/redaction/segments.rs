@@ -1,0 +1,149 @@
+//! Redacts the segments that a group's manifest references.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+
+use cold::manifest::{Manifest, Stored};
+use cold::name::Segment;
+use raft::redaction::Redactor;
+use sealed::{SegmentReader, SegmentWriter, Taken};
+use shard::group::redaction::{Owners, redact};
+
+use super::{Pass, locked};
+use crate::error::ObjectError;
+use crate::runner::Store;
+
+/// The bytes of entries after which the other procedures of the thread get a turn.
+const TURN_BYTES: usize = 4 << 20;
+
+/// Redacts the segments that may have erased keys. `known` has the owners of the segments that were read before.
+pub(super) async fn redact_all(
+    store: &Store,
+    group: u64,
+    redactor: &dyn Redactor,
+    known: &mut BTreeMap<Segment, Owners>,
+    pass: &mut Pass,
+) -> Result<(), ObjectError> {
+    let erased = Owners::erased(redactor, group);
+    let end = erased.end();
+    let listed = store.manifest(Manifest::empty(group), 0..=end).await?;
+    known.retain(|segment, _| listed.names(segment));
+    let mut log = Log {
+        store,
+        redactor,
+        manifest: listed.clone(),
+    };
+    let lines = listed.segments().iter();
+    for line in lines.take_while(|line| line.segment.first < end) {
+        let segment = line.segment;
+        if (known.get(&segment)).is_none_or(|owners| owners.may_have(&erased, segment.first)) {
+            let mut owners = Owners::default();
+            let is_replaced = log.redact(*line, &mut owners).await;
+            if is_replaced == Ok(false) {
+                known.insert(segment, owners);
+            }
+            pass.note(is_replaced)?;
+        }
+    }
+    Ok(())
+}
+
+struct Log<'a> {
+    store: &'a Store,
+    redactor: &'a dyn Redactor,
+    /// The newest known manifest.
+    manifest: Manifest,
+}
+
+impl Log<'_> {
+    /// Replaces a segment if it has erased keys. Returns true if the manifest has another in its place.
+    async fn redact(&mut self, line: Stored, owners: &mut Owners) -> Result<bool, ObjectError> {
+        let (store, segment, name) = (self.store, line.segment, line.segment.object());
+        let file = match store.segment(segment).await {
+            // The segment was merged, has expired or is lost.
+            Err(ObjectError::Missing(_)) => return Ok(!self.is_named(segment).await?),
+            file => file?,
+        };
+        let damaged = |cause| ObjectError::damaged(&name, cause);
+        let original = SegmentReader::open(file).map_err(|it| damaged(it.into()))?;
+        if !self.scan(&original, owners).await.map_err(damaged)? {
+            return Ok(false);
+        } else if line.retention.locked_at(store.second()).is_some() {
+            return Err(locked(&name));
+        }
+        let file = self.rewrite(&original).await.map_err(damaged)?;
+        self.compare(&original, &file).await.map_err(damaged)?;
+        if self.is_named(segment).await? {
+            let (known, is_secret) = (self.manifest.clone(), store.is_encrypted());
+            let newest = store.port.replace_segment(known, line, file, is_secret);
+            self.manifest = (newest.await).map_err(|error| ObjectError::of_job(&name, error))?;
+        }
+        Ok(true)
+    }
+
+    async fn is_named(&mut self, segment: Segment) -> Result<bool, ObjectError> {
+        let (known, indexes) = (self.manifest.clone(), segment.first..=segment.last);
+        self.manifest = self.store.manifest(known, indexes).await?;
+        Ok(self.manifest.names(&segment))
+    }
+
+    /// Returns whether a segment has erased keys.
+    async fn scan(
+        &self,
+        segment: &SegmentReader<Vec<u8>>,
+        owners: &mut Owners,
+    ) -> Result<bool, Box<dyn Error>> {
+        let mut spent = 0;
+        for entry in segment.entries(0) {
+            let mut entry = entry?;
+            if redact(self.redactor, self.manifest.group, &mut entry, owners)? {
+                return Ok(true);
+            }
+            self.spend(&mut spent, &entry.payload).await;
+        }
+        Ok(false)
+    }
+
+    async fn rewrite(&self, original: &SegmentReader<Vec<u8>>) -> Result<Vec<u8>, Box<dyn Error>> {
+        let mut writer = SegmentWriter::new(original.spec().clone(), original.first())?;
+        let (group, mut file, mut spent) = (self.manifest.group, Vec::new(), 0);
+        for entry in original.entries(0) {
+            let mut entry = entry?;
+            redact(self.redactor, group, &mut entry, &mut Owners::default())?;
+            while writer.append(&entry.borrow(), TURN_BYTES, &mut file)? == Taken::Part {}
+            self.spend(&mut spent, &entry.payload).await;
+        }
+        while !writer.finish(TURN_BYTES, &mut file)? {}
+        Ok(file)
+    }
+
+    /// Fails unless a reader finds all entries of the original in `file`, without their erased keys.
+    async fn compare(
+        &self,
+        original: &SegmentReader<Vec<u8>>,
+        file: &[u8],
+    ) -> Result<(), Box<dyn Error>> {
+        let (group, copy, mut spent) = (self.manifest.group, SegmentReader::open(file)?, 0);
+        let mut copies = copy.entries(0);
+        let mut is_equal = (copy.spec(), copy.last()) == (original.spec(), original.last());
+        for entry in original.entries(0) {
+            let mut entry = entry?;
+            redact(self.redactor, group, &mut entry, &mut Owners::default())?;
+            self.spend(&mut spent, &entry.payload).await;
+            is_equal &= copies.next().transpose()? == Some(entry);
+        }
+        match is_equal {
+            true => Ok(()),
+            false => Err("its redacted copy has other entries".into()),
+        }
+    }
+
+    async fn spend(&self, spent: &mut usize, payload: &[u8]) {
+        // A packed payload takes several times its bytes of work, and an empty one some.
+        *spent += 4 * payload.len() + 128;
+        if *spent >= TURN_BYTES {
+            *spent = 0;
+            self.store.pause(0).await;
+        }
+    }
+}
