@@ -10,7 +10,7 @@ use cold::jobs::download::Depth;
 use cold::key::DataKey;
 use cold::manifest::Manifest;
 use cold::name::{ContentHash, Segment};
-use cold::object::{Encoder, object_bytes, read_head};
+use cold::object::{Encoder, HEAD_BYTES_MAX, object_bytes, read_head};
 use cold::store::{Listed, StoreError, Task};
 
 use crate::error::ObjectError;
@@ -46,6 +46,55 @@ impl Store {
         content: &[u8],
         hash: ContentHash,
     ) -> Result<(), ObjectError> {
+        let pieces = self.encode(name, content, hash).await?;
+        let create = Task::Create {
+            name: self.stored_name(name),
+            pieces: pieces.clone(),
+        };
+        match self.perform(create).await {
+            Ok(_) | Err(StoreError::Exists) => {}
+            Err(error) => return Err(ObjectError::of_task(name, error)),
+        }
+        self.read_back(name, &pieces, content).await
+    }
+
+    /// Returns the start of an object, which [`Self::replace`] takes, and its verified content.
+    pub(crate) async fn get_with_start(&self, name: &str) -> Result<(Bytes, Vec<u8>), ObjectError> {
+        // In this order, a change between the reads makes the replacement fail.
+        let start = self.read_range(name, 0..HEAD_BYTES_MAX as u64).await?;
+        Ok((start, self.get(name).await?))
+    }
+
+    /// Overwrites an object, unless it is gone or has another start by now.
+    pub(crate) async fn replace(
+        &self,
+        name: &str,
+        start: Bytes,
+        content: &[u8],
+        hash: ContentHash,
+    ) -> Result<(), ObjectError> {
+        let object = Bytes::from(self.encode(name, content, hash).await?.concat());
+        // The store has no other copy, so prove that the replacement can be read.
+        let decoded = self.port.decode(name, None, object.clone(), Depth::Verify);
+        decoded.await.map_err(|error| failure(name, error))?;
+        let replace = Task::Replace {
+            name: self.stored_name(name),
+            start,
+            pieces: vec![object],
+        };
+        match self.perform(replace).await {
+            Ok(_) | Err(StoreError::NotFound) => Ok(()),
+            Err(error) => Err(ObjectError::of_task(name, error)),
+        }
+    }
+
+    /// Returns the pieces of the object with this content.
+    async fn encode(
+        &self,
+        name: &str,
+        content: &[u8],
+        hash: ContentHash,
+    ) -> Result<Vec<Bytes>, ObjectError> {
         let key = match self.is_encrypted() {
             false => None,
             true => Some((self.port.key(Task::NewKey).await).map_err(|it| failure(name, it))?),
@@ -60,16 +109,7 @@ impl Store {
         };
         let mut encoder = Encoder::new(&envelope, key.as_ref().map(|key| (&key.0, &key.1)));
         while !encoder.step(content, content.len()) {}
-        let pieces = encoder.finish();
-        let create = Task::Create {
-            name: self.stored_name(name),
-            pieces: pieces.clone(),
-        };
-        match self.perform(create).await {
-            Ok(_) | Err(StoreError::Exists) => {}
-            Err(error) => return Err(ObjectError::of_task(name, error)),
-        }
-        self.read_back(name, &pieces, content).await
+        Ok(encoder.finish())
     }
 
     /// Checks that an object has this content. It counts as damaged only if two reads in a row show the

@@ -1,4 +1,4 @@
-//! Redaction, which replaces the stored segments that have keys of erased attachments by copies
+//! Redaction, which replaces the stored segments and snapshots that have keys of erased attachments by copies
 //! without those keys.
 //!
 //! - A replacement is stored and read back before anything refers to it. The reference then changes atomically,
@@ -7,8 +7,9 @@
 //! - An object that is locked, damaged or cannot be decrypted stays as it is, and the pass goes on.
 
 mod segments;
+mod snapshots;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cold::name::Segment;
 use cold::store::StoreError;
@@ -16,13 +17,14 @@ use raft::redaction::Redactor;
 use shard::group::redaction::Owners;
 
 use crate::error::ObjectError;
+use crate::name::StateName;
 use crate::runner::Store;
 
 /// The result of one pass over a group's objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pass {
-    /// The number of segments that were replaced, by this pass or meanwhile by another writer.
+    /// The number of segments and stored snapshots that were replaced, by this pass or meanwhile by another writer.
     pub replaced: u64,
     /// The reason why the first object that may have an erased key was left as it is.
     pub obstacle: Option<ObjectError>,
@@ -44,10 +46,17 @@ impl Pass {
 #[derive(Debug, Default)]
 pub struct GroupRedaction {
     owners: BTreeMap<Segment, Owners>,
+    /// The stored snapshots that have none of the present redactor's erased keys.
+    clean: BTreeSet<StateName>,
 }
 
 impl GroupRedaction {
-    /// Redacts a group's segments. A merge or an upload in progress may store an erased key
+    /// Prepares for a redactor with further erasures.
+    pub fn restart(&mut self) {
+        self.clean.clear();
+    }
+
+    /// Redacts a group's segments and stored snapshots. A merge or an upload in progress may store an erased key
     /// again, so the caller repeats the pass until it replaces nothing.
     ///
     /// # Errors
@@ -61,6 +70,14 @@ impl GroupRedaction {
         store.read_clock().await?;
         let mut pass = Pass::default();
         segments::redact_all(store, group, redactor, &mut self.owners, &mut pass).await?;
+        for state in crate::state::list(store, group).await? {
+            if !self.clean.contains(&state) {
+                let is_replaced = snapshots::redact(store, state, redactor).await;
+                self.clean
+                    .extend((is_replaced == Ok(false)).then_some(state));
+                pass.note(is_replaced)?;
+            }
+        }
         Ok(pass)
     }
 }

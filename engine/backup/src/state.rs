@@ -8,6 +8,8 @@
 //! A snapshot's blocks are compressed, and are named after their compressed bytes. Nodes with different
 //! compressors therefore store different blocks, and stored snapshots are compared by their files' hashes.
 
+use std::borrow::Cow;
+
 use cold::name::ContentHash;
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -24,6 +26,9 @@ pub const BLOCK_BYTES: usize = 8 << 20;
 /// The number of names under which a block is tried, if damaged objects have taken the first ones.
 pub(crate) const COPIES_MAX: u8 = 16;
 
+/// The lowest copy number of a block that a redaction has stored.
+pub(crate) const REDACTED_COPY_MIN: u8 = COPIES_MAX;
+
 /// One row of the table of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -37,7 +42,7 @@ pub struct Block {
     /// The block's position in its file, counted from 0.
     pub part: u32,
     /// The copy number, with which the object's name ends. It is 0 unless the block had to be stored
-    /// again.
+    /// again, or is redacted.
     pub copy: u8,
 }
 
@@ -113,6 +118,10 @@ impl State {
             && adds_up(&state.snapshot)
             && state.chapters.iter().all(adds_up))
         .then_some(state)
+    }
+
+    pub(crate) fn decode(content: &[u8]) -> Option<Self> {
+        rkyv::deserialize::<Self, Failure>(Self::access(content)?).ok()
     }
 
     /// Writes the stored snapshot's object and reads it back. All its blocks must be in the store.
@@ -201,18 +210,8 @@ impl Block {
         (owner, part): (Owner, u32),
         bytes: &[u8],
     ) -> Result<Self, ObjectError> {
-        let compressed =
-            matches!(owner, Owner::Snapshot(_)).then(|| lz4_flex::block::compress(bytes));
-        let compressed = compressed.filter(|compressed| compressed.len() < bytes.len());
-        let content = compressed.as_deref().unwrap_or(bytes);
-        let hash = ContentHash::of(content);
-        let mut block = Self {
-            hash: hash.0,
-            bytes: bytes.len() as u32,
-            stored_bytes: content.len() as u32,
-            part,
-            copy: 0,
-        };
+        let (mut block, content) = Self::encode(owner, part, bytes);
+        let (content, hash) = (&*content, ContentHash(block.hash));
         loop {
             let name = block.object(group, owner);
             let is_replaceable = |error: &ObjectError| {
@@ -234,6 +233,57 @@ impl Block {
                 result => return result.map(|()| block),
             }
             block = next;
+        }
+    }
+
+    /// Stores a redacted block of a snapshot. It takes an unused name, because retention may be about to remove
+    /// an unreferenced block that an interrupted redaction has left.
+    pub(crate) async fn put_redacted(
+        store: &Store,
+        state: StateName,
+        part: u32,
+        bytes: &[u8],
+    ) -> Result<Self, ObjectError> {
+        let owner = Owner::Snapshot(state.index);
+        let (block, content) = Self::encode(owner, part, bytes);
+        for copy in REDACTED_COPY_MIN..=u8::MAX {
+            let block = Self { copy, ..block };
+            let name = block.object(state.group, owner);
+            if !store.has(&name).await? {
+                store.put(&name, &content, ContentHash(block.hash)).await?;
+                return match block.get(store, state.group, owner).await? == bytes {
+                    true => Ok(block),
+                    false => Err(ObjectError::damaged(&name, "it has other bytes")),
+                };
+            }
+        }
+        let cause = "all names for its redacted block are taken";
+        Err(ObjectError::damaged(&state.object(), cause))
+    }
+
+    /// Returns the first copy of the block for these bytes, and the content of its object.
+    fn encode(owner: Owner, part: u32, bytes: &[u8]) -> (Self, Cow<'_, [u8]>) {
+        let compressed =
+            matches!(owner, Owner::Snapshot(_)).then(|| lz4_flex::block::compress(bytes));
+        let compressed = compressed.filter(|compressed| compressed.len() < bytes.len());
+        let content = compressed.map_or(Cow::Borrowed(bytes), Cow::Owned);
+        let block = Self {
+            hash: ContentHash::of(&content).0,
+            bytes: bytes.len() as u32,
+            stored_bytes: content.len() as u32,
+            part,
+            copy: 0,
+        };
+        (block, content)
+    }
+
+    /// Returns false if the stored snapshot is gone, or a redaction has replaced this block of its snapshot file.
+    pub(crate) async fn is_in(self, store: &Store, state: StateName) -> Result<bool, ObjectError> {
+        match StoredState::get(store, state).await {
+            Ok(stored) => Ok(stored.archive().snapshot.rows().any(|row| row == self)),
+            Err(ObjectError::Missing(_)) => Ok(false),
+            Err(error) if error.is_permanent() => Ok(true),
+            Err(error) => Err(error),
         }
     }
 

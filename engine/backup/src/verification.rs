@@ -1,8 +1,8 @@
 //! Reads every restore point, stored snapshot, block and file of old history of a backup, and
 //! checks all their hashes.
 //!
-//! It never writes. Retention may run at the same time, so an object counts as missing only if the
-//! stored snapshot that names it still exists.
+//! It never writes. Retention and redaction may run at the same time, so an object counts as missing
+//! only if a stored snapshot still names it.
 
 mod old_history;
 
@@ -243,18 +243,19 @@ impl<'a> Verification<'a> {
                 }
                 read => read.map(|bytes| Link::at_end_of(&bytes)),
             };
-            (owner, link)
+            (owner, block, link)
         });
         let (mut checks, own) = (
             InOrder::new(checks, BLOCKS_AT_ONCE),
             [state.object()].into(),
         );
-        while let Some((owner, link)) = checks.next_result().await {
+        while let Some((owner, block, link)) = checks.next_result().await {
             if let Owner::Chapter(number) = owner {
                 chapters.insert(number, link.clone().unwrap_or_default());
             }
             let is_removed = matches!(link, Err(ObjectError::Missing(_)))
-                && !(store.missing(&name::states_of(group), &own).await?).is_empty();
+                && (!(store.missing(&name::states_of(group), &own).await?).is_empty()
+                    || matches!(owner, Owner::Snapshot(_)) && !block.is_in(store, state).await?);
             if !is_removed {
                 self.blocks += 1;
                 self.note(link.map(drop))?;

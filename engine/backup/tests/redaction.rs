@@ -2,10 +2,13 @@
 
 use std::task::Poll;
 
+use backup::name::Owner;
 use backup::redaction::{GroupRedaction, Pass};
-use backup::state;
+use backup::retention::thin_group;
+use backup::state::{self, StoredState};
 use cold::jobs::publish::Change;
 use cold::manifest::{Manifest, Retention, Stored};
+use cold::offload::Policy;
 use ledger::instruction::operation as op;
 use ledger::pieces::Events;
 use raft::state_machine::StateMachine;
@@ -14,7 +17,7 @@ use shard::group::entry::{EntryHead, EntryKind};
 use shard::group::packing::Packed;
 
 use crate::erasures::attachment;
-use crate::fake_backup::FakeBackup;
+use crate::fake_backup::{DAY, FakeBackup};
 use crate::replay::Cluster;
 
 type Key = Vec<u8>;
@@ -98,6 +101,23 @@ impl Cluster {
         (bytes, packed)
     }
 
+    /// Returns the files of all stored snapshots, and the names of their blocks.
+    fn stored_snapshots(&mut self) -> (Vec<u8>, Vec<String>) {
+        self.fixture.run(async |store| {
+            let (mut bytes, mut names) = (Vec::new(), Vec::new());
+            for name in state::list(store, 0).await.unwrap() {
+                let stored = StoredState::get(store, name).await.unwrap();
+                let owner = Owner::Snapshot(name.index);
+                for block in stored.archive().snapshot.rows() {
+                    bytes.extend(block.get(store, 0, owner).await.unwrap());
+                    names.push(block.object(0, owner));
+                }
+            }
+            names.sort();
+            (bytes, names)
+        })
+    }
+
     /// Checks the attachments after a restore to each time, which also compares the ledger's digests.
     fn assert_restores(&mut self, past: &Past) {
         for (time, expected) in past.times.into_iter().zip([["", "Max"], ["Emil", "Max"]]) {
@@ -135,6 +155,28 @@ fn the_stored_log_loses_the_erased_keys_and_restores_the_same_ledger() {
 }
 
 #[test]
+fn stored_snapshots_lose_the_erased_keys_and_retention_removes_the_old_blocks() {
+    for fixture in [FakeBackup::new(1), FakeBackup::encrypted("key")] {
+        let (mut cluster, past) = Cluster::with_erasure(fixture);
+        assert_eq!(count(&cluster.stored_snapshots().0, &past.erased), 1);
+        cluster.fixture.wall += 10 * DAY;
+        assert_eq!(
+            cluster.redact(&mut GroupRedaction::default()).obstacle,
+            None
+        );
+        let (bytes, blocks) = cluster.stored_snapshots();
+        let found = [&past.erased, &past.kept].map(|keys| count(&bytes, keys));
+        assert_eq!(found, [0, 2]);
+        assert_ne!(cluster.fixture.names(&backup::name::blocks_of(0)), blocks);
+        cluster.fixture.wall += 10 * DAY;
+        let thinned = (cluster.fixture).run(async |store| thin_group(store, 0, Policy::Keep).await);
+        thinned.unwrap();
+        assert_eq!(cluster.fixture.names(&backup::name::blocks_of(0)), blocks);
+        cluster.assert_restores(&past);
+    }
+}
+
+#[test]
 fn a_redaction_that_stops_at_any_step_loses_nothing_and_the_next_completes_it() {
     for steps in 1.. {
         let (mut cluster, past) = Cluster::with_erasure(FakeBackup::new(1));
@@ -157,6 +199,7 @@ fn a_redaction_that_stops_at_any_step_loses_nothing_and_the_next_completes_it() 
             None
         );
         assert_eq!(count(&cluster.stored_log().0, &past.erased), 0);
+        assert_eq!(count(&cluster.stored_snapshots().0, &past.erased), 0);
         cluster.assert_restores(&past);
         if has_ended {
             return assert!(steps > 20);
@@ -201,6 +244,7 @@ fn a_later_redaction_reads_only_the_segments_with_keys_of_its_accounts() {
     let first = cluster.manifest().segments()[0].segment.object();
     cluster.fixture.damage(&first);
     cluster.attach_encrypted(&[(2, "")]);
+    redaction.restart();
     let pass = cluster.redact(&mut redaction);
     assert!(pass.obstacle.is_none() && pass.replaced > 0, "{pass:?}");
 }

@@ -61,7 +61,7 @@ fn the_key_of_an_erased_attachment_leaves_the_store() {
         cluster
             .path("store/v2/0000000000000000/redactions")
             .exists()
-            && !has_key("v1")
+            && !has_key("")
     });
     until("the backup is verified", || {
         (cluster.local()).succeeds("backup verify --cold @store --replay")

@@ -284,6 +284,10 @@ impl<S> Enforced<S> {
             (Some(row), Task::Delete { .. }) if row.deleter == Deleter::Nobody => {
                 "must never be deleted"
             }
+            // A redaction replaces the table of a stored snapshot's blocks.
+            (Some(row), Task::Replace { .. }) if row.kind == Kind::State && !self.is_encrypted => {
+                return None;
+            }
             (_, Task::Replace { pieces, .. }) if !holds_ledger(name) || !has_key(pieces) => {
                 "may be replaced only by its encrypted form"
             }

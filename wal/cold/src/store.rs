@@ -43,7 +43,7 @@ pub enum Task {
         /// The object's content as a list of consecutive pieces.
         pieces: Vec<Bytes>,
     },
-    /// Overwrites an object with the encrypted form of its content. Fails with `NotFound` unless the
+    /// Overwrites an object with its encrypted or redacted form. Fails with `NotFound` unless the
     /// object still exists and begins with `start`.
     Replace {
         /// The object's name.

@@ -119,7 +119,7 @@ impl Object {
         }
     }
 
-    /// Returns false if retention, a merge or a repair has done away with the object.
+    /// Returns false if retention, a merge, a redaction or a repair has done away with the object.
     async fn is_needed(self, store: &Store, defect: &ObjectError) -> Result<bool, ObjectError> {
         match self {
             // Only a listing names these, so a missing one cannot be told from one that was removed.
@@ -138,7 +138,7 @@ impl Object {
             Self::Block(state, Owner::Chapter(_), _) => {
                 Ok(state::list(store, state.group).await?.last() == Some(&state))
             }
-            Self::Block(state, ..) => store.has(&state.object()).await,
+            Self::Block(state, _, block) => block.is_in(store, state).await,
         }
     }
 }

@@ -119,6 +119,7 @@ async fn redact(
     let (store, redactor, mut due) = (&shared.store, &batch.redactor, Vec::new());
     for (group, name) in batch.records {
         if !store.has(&name).await? {
+            groups.entry(group).or_default().restart();
             due.push((group, name));
         }
     }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use cold::kinds::copy_of;
 use cold::object::object_bytes;
 use cold::offload::{GRACE, Policy};
+use cold::store::Listed;
 
 use super::{Ages, Cutoff, DAY, HOUR, MINUTE, MONTH, SECOND};
 use super::{cutoff, locks, period_of, recorded_losses, remove, remove_all};
@@ -14,7 +15,7 @@ use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
 use crate::name::{self, StateName};
 use crate::runner::Store;
-use crate::state::{BLOCK_BYTES, StoredState};
+use crate::state::{BLOCK_BYTES, REDACTED_COPY_MIN, StoredState};
 
 /// The number of newest stored snapshots that are not thinned.
 const NEWEST_KEPT: usize = 2;
@@ -212,6 +213,7 @@ async fn has_chapters(
 
 /// Removes the blocks of snapshots that are past the grace period and that none of `states` names.
 /// Blocks from the newest stored snapshot's index on stay, because a resumed upload may use them.
+/// No upload can use those that a redaction has replaced.
 async fn remove_blocks(
     store: &Store,
     group: u64,
@@ -225,19 +227,20 @@ async fn remove_blocks(
     let (now, mut by_index) = (store.second(), BTreeMap::<u64, Vec<_>>::new());
     for block in store.list_all(&name::blocks_of(group)).await? {
         if let Some(index) = name::index_of_block(group, &block.name)
-            && index < newest.index
+            && index <= newest.index
             && block.written.saturating_add(grace) < now
         {
             by_index.entry(index).or_default().push(block);
         }
     }
+    by_index.retain(|index, blocks| *index < newest.index || blocks.iter().any(is_redacted));
     let mut doomed = Vec::new();
     for (index, mut blocks) in by_index {
         for state in states.iter().filter(|state| state.index == index) {
-            // Unreferenced blocks at the index of a stored snapshot are rare. So its table of
-            // blocks is read only during the first day after their grace period.
+            // Unreferenced blocks at the index of a stored snapshot are rare, unless it is redacted. So
+            // otherwise its table of blocks is read only during the first day after their grace period.
             let day_ago = now.saturating_sub(DAY / SECOND);
-            if blocks.iter().all(|block| block.written + grace < day_ago) {
+            if (blocks.iter()).all(|block| block.written + grace < day_ago && !is_redacted(block)) {
                 blocks.clear();
                 break;
             }
@@ -247,6 +250,8 @@ async fn remove_blocks(
                     let named = named.map(|(owner, block)| block.object(group, owner));
                     let named = BTreeSet::from_iter(named);
                     blocks.retain(|block| !named.contains(&block.name));
+                    // A redaction may be about to name its new blocks, however short the grace period is.
+                    blocks.retain(|block| !is_redacted(block) || block.written + GRACE < now);
                 }
                 Err(error) if error.is_permanent() => blocks.clear(),
                 Err(error) => return Err(error),
@@ -255,4 +260,9 @@ async fn remove_blocks(
         doomed.extend(blocks.into_iter().map(|block| block.name));
     }
     remove_all(store, doomed, policy).await
+}
+
+fn is_redacted(block: &Listed) -> bool {
+    let copy = block.name.rsplit('-').next().map(str::parse::<u8>);
+    matches!(copy, Some(Ok(REDACTED_COPY_MIN..)))
 }
