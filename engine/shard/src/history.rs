@@ -13,6 +13,7 @@ pub mod orders;
 mod origin;
 mod peer_stores;
 pub(crate) mod reader;
+pub(crate) mod redacting;
 pub(crate) mod retention;
 pub(crate) mod sealing;
 pub(crate) mod segment_builder;

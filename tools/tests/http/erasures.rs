@@ -72,3 +72,17 @@ fn the_key_of_an_erased_attachment_leaves_the_store() {
     let rows = format!("{rows:?}");
     assert!(rows.contains("Max") && !rows.contains("Erika"), "{rows}");
 }
+
+#[test]
+fn the_key_of_an_erased_attachment_leaves_a_log_archive_without_a_store() {
+    let flags = "--log-archive-max 1GiB --cold-compression none";
+    let cluster = Cluster::of(1).flags(flags).with_http().started();
+    let key = describe_accounts(&cluster);
+    erase(&cluster);
+    until("no file has the key", || {
+        !has_bytes(&cluster.folder_of(0), &key)
+    });
+    cluster.remote().await_health();
+    let kept = Http::of(&cluster, 0).get("/v1/accounts/2?details=true");
+    assert_eq!(kept["description"], "Max");
+}

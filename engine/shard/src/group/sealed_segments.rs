@@ -14,12 +14,14 @@ mod index_ranges;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use sealed::{Codec, Damage, OwnedEntry, SegmentReader};
 use wal::archive::{Contents, FileKind, Name};
 
 pub use self::index_ranges::IndexRanges;
 use crate::group::group_files::Lent;
+use crate::group::redaction::Owners;
 
 /// The options with which a core keeps truncated log entries in sealed segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,8 @@ pub struct SealedSegment {
     pub newest: u64,
     /// The contents of the file, which are read in place.
     pub contents: Contents,
+    /// The owners of the segment's keys, once a redaction has scanned it.
+    pub(crate) owners: Option<Arc<Owners>>,
 }
 
 impl fmt::Debug for SealedSegment {
@@ -94,6 +98,7 @@ impl SealedSegment {
             bytes: segment.file_bytes(),
             newest: segment.time_range().1,
             contents,
+            owners: None,
         })
     }
 
@@ -219,6 +224,12 @@ impl SealedSegments {
                 .is_some_and(|other| other.first == file.first),
         );
         self.files.splice(nth..nth + same, [file]);
+    }
+
+    /// Returns the list's record of this very file, unless it was replaced or deleted.
+    pub(crate) fn same_file(&mut self, file: &SealedSegment) -> Option<&mut SealedSegment> {
+        let mut files = self.files.iter_mut();
+        files.find(|other| Arc::ptr_eq(&other.contents, &file.contents))
     }
 
     /// Removes the file that begins with the entry `first` from the list, and returns it.
@@ -376,8 +387,6 @@ pub(crate) const fn sealed_segment_name(group: u64, first: u64) -> Name {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     fn file(first: u64, last: u64) -> SealedSegment {
@@ -387,6 +396,7 @@ mod tests {
             bytes: 10,
             newest: 0,
             contents: Arc::new(Vec::new()),
+            owners: None,
         }
     }
 

@@ -24,6 +24,7 @@ use crate::group::fault::{Fault, FaultKind};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::{History, SealCounts, SealedSegment};
 use crate::history::ArchivedLogs;
+use crate::history::redacting::Redactions;
 use crate::history::segment_builder::{BuildStep, SegmentBuilder};
 use crate::io::LogRead;
 use crate::limits;
@@ -39,6 +40,7 @@ pub(crate) struct Sealing {
     pub(crate) options: Option<History>,
     pub(crate) wanted: VecDeque<u32>,
     pub(crate) builder: Option<SegmentBuilder>,
+    pub(crate) redactions: Redactions,
     /// The token of the log read in progress. Results with other tokens are stale.
     token: Option<u64>,
     next_token: u64,
@@ -64,7 +66,7 @@ impl Sealing {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.builder.is_none() && self.wanted.is_empty()
+        self.builder.is_none() && self.wanted.is_empty() && self.redactions.is_idle()
     }
 
     /// Returns whether a segment of this group is being built from its log or from other segments.
@@ -247,6 +249,14 @@ impl ArchivedLogs {
         };
         loop {
             if self.sealing.builder.is_none() {
+                if self.sealing.wanted.is_empty() && !self.sealing.redactions.is_idle() {
+                    if slice.bytes == 0 || now() >= slice.until {
+                        return NextRun::Again;
+                    }
+                    let bytes = self.redaction_step(context, &options);
+                    slice.bytes = slice.bytes.saturating_sub(bytes.max(1));
+                    continue;
+                }
                 if self.sealing.wanted.is_empty() {
                     self.sealing.builder = self.next_backfill(context, &options, is_installing);
                     if self.sealing.builder.is_none() {
@@ -392,6 +402,7 @@ impl ArchivedLogs {
         let (slot, name) = (builder.slot, builder.name);
         if builder.is_backfill() {
             self.backfill.look_at = now;
+            self.redact_backfill(&context.groups[slot]);
         }
         let replica = &mut context.groups[slot];
         let options = self.sealing.options.as_ref();

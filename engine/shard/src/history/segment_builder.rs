@@ -1,6 +1,6 @@
 //! Builds a sealed segment from a range of entries in small steps.
 //!
-//! - The entries come from the log, from local sealed segments that are split or merged, or from
+//! - The entries come from the log, from local sealed segments that are split, merged or redacted, or from
 //!   peers.
 //! - One step compresses about 64 KiB of entries, which bounds how long it delays the event loop.
 //! - A segment ends before an entry that cannot be read. If that is its first entry, the segment is
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft::ids::Time;
+use raft::redaction::Redactor;
 use sealed::{
     Entry, SegmentEntries, SegmentError, SegmentReader, SegmentSpec, SegmentWriter, Taken,
 };
@@ -19,6 +20,7 @@ use wal::archive::{Archive, Name, Place};
 
 use crate::group::entry::EntryHead;
 use crate::group::group_files::Lent;
+use crate::group::redaction::{Owners, redact};
 use crate::group::sealed_segments::{History, SealedSegment, sealed_segment_name};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
@@ -55,7 +57,7 @@ impl PendingEntry {
     }
 }
 
-type Walk = SegmentEntries<Arc<SegmentReader<Lent>>, Lent>;
+pub(super) type Walk = SegmentEntries<Arc<SegmentReader<Lent>>, Lent>;
 
 /// The source of a segment's entries.
 enum Source {
@@ -94,6 +96,7 @@ pub(crate) struct SegmentBuilder {
     file_bytes: u64,
     writer: SegmentWriter,
     source: Source,
+    redactor: Option<Arc<dyn Redactor>>,
     entries: VecDeque<PendingEntry>,
     /// The latest timestamp so far, which is also given to entries that have none.
     time: u64,
@@ -137,6 +140,7 @@ impl SegmentBuilder {
             file_bytes,
             writer: SegmentWriter::new(spec, first)?,
             source,
+            redactor: None,
             entries: VecDeque::new(),
             time: 0,
             next: first,
@@ -158,6 +162,12 @@ impl SegmentBuilder {
         let mut backfilled = Self::new(slot, group, range.0, range.1, Vec::new(), options)?;
         backfilled.source = Source::Peers;
         Ok(backfilled)
+    }
+
+    /// Makes the builder zero the erased keys in the entries that it reads from files.
+    pub(crate) fn redacting(self, redactor: Arc<dyn Redactor>) -> Self {
+        let redactor = Some(redactor);
+        Self { redactor, ..self }
     }
 
     /// Returns whether the entries come from peers.
@@ -251,6 +261,8 @@ impl SegmentBuilder {
                 self.entries.pop_front();
                 self.has_ended = index >= self.last || self.writer.bytes() >= self.file_bytes;
             }
+            // A redacted segment replaces its original, so it must not end early.
+            Err(_) if self.redactor.is_some() => return BuildStep::Fails,
             Err(SegmentError::Full | SegmentError::Payload { .. }) if index > self.first => {
                 self.has_ended = true;
             }
@@ -267,7 +279,13 @@ impl SegmentBuilder {
             Source::Files { next, walk } => (next, walk),
         };
         match walk.as_mut().and_then(Iterator::next) {
-            Some(Ok(entry)) if entry.index == self.next => {
+            Some(Ok(mut entry)) if entry.index == self.next => {
+                let (group, owners) = (self.name.group, &mut Owners::default());
+                if let Some(redactor) = &self.redactor
+                    && redact(&**redactor, group, &mut entry, owners).is_err()
+                {
+                    return BuildStep::Fails;
+                }
                 self.next += 1;
                 let bytes = entry.payload.len();
                 self.entries.push_back(PendingEntry {

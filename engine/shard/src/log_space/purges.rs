@@ -7,6 +7,7 @@ use raft::ids::Time;
 use raft::state_machine::StateMachine;
 
 use crate::context::{Context, Interfaces};
+use crate::history::ArchivedLogs;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 
@@ -40,7 +41,12 @@ pub(crate) struct Purges {
 
 impl Purges {
     /// Begins a purge if one is due. It is called at every heartbeat.
-    pub(crate) fn tend<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+    pub(crate) fn tend<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        archived_log: &mut ArchivedLogs,
+        now: Time,
+    ) {
         let mut secrets = Secrets::default();
         for discards in context
             .groups
@@ -53,6 +59,10 @@ impl Purges {
         }
         if self.is_due(secrets, now) {
             context.io.wal.begin_purge();
+            archived_log.purge_began(context);
+        }
+        if !context.io.wal.is_purging() {
+            archived_log.sealing.redactions.purge_ended();
         }
         // Without regular snapshots, nothing else would ask for a truncation.
         context.turn.look_at_log |= context.io.wal.is_purging();

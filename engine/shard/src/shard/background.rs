@@ -219,6 +219,6 @@ impl Background {
         snapshots.tidy_up(context, now);
         snapshots.old.tick(context, &archived_log.offloading, now);
         archived_log.look_for_gaps(context, now);
-        self.log_space.purges.tend(context, now);
+        self.log_space.purges.tend(context, archived_log, now);
     }
 }

@@ -1,0 +1,183 @@
+//! Rebuilds the local sealed segments that have erased keys, on a node without an object store.
+//!
+//! ```text
+//! log purged -> each segment is scanned -> one with erased keys is rebuilt under its name, like a merge
+//! ```
+//!
+//! - With an object store, the segments leave the node, and the backup is redacted there.
+//! - A group's erasures are taken when the purge begins. By its end the log has released the entries that they
+//!   cover. If the repair of a log block gets a redacted entry all the same, the block's checksums refuse it.
+//! - A segment is scanned once after a start, and again only if it has a key of a newly erased owner.
+//! - A damaged segment stays as it is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raft::redaction::Redactor;
+use raft::state_machine::StateMachine;
+use sealed::SegmentReader;
+
+use crate::context::{Context, Interfaces};
+use crate::group::redaction::{Erased, Owners, redact};
+use crate::group::replica::Replica;
+use crate::group::sealed_segments::{History, SealedSegment, SealedSegments};
+use crate::history::ArchivedLogs;
+use crate::history::segment_builder::{SegmentBuilder, Walk};
+
+/// The redactions of one shard's sealed segments, by group.
+#[derive(Default)]
+pub(crate) struct Redactions {
+    /// Those that wait for the end of the purge.
+    waiting: BTreeMap<u64, GroupRedaction>,
+    due: BTreeMap<u64, GroupRedaction>,
+}
+
+struct GroupRedaction {
+    redactor: Arc<dyn Redactor>,
+    erased: Erased,
+    /// The index before which all segments are done.
+    next: u64,
+    scan: Option<Scan>,
+}
+
+/// The reading of one segment.
+struct Scan {
+    file: SealedSegment,
+    walk: Walk,
+    owners: Owners,
+    has_erased_keys: bool,
+}
+
+/// The outcome of one step of a group's redaction.
+enum Step {
+    /// It has read about this many bytes.
+    Continues(usize),
+    Rebuild(SealedSegment),
+    Done,
+}
+
+impl Redactions {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.due.is_empty()
+    }
+
+    /// Starts the redactions that have waited for the log's purge.
+    pub(crate) fn purge_ended(&mut self) {
+        self.due.append(&mut self.waiting);
+    }
+}
+
+impl GroupRedaction {
+    /// Returns `None` if the group's log has no erased keys.
+    fn of(replica: &Replica<impl StateMachine>) -> Option<Self> {
+        let redactor = replica.machine.redactor(0)?;
+        let erased = Owners::erased(&*redactor, replica.group.0);
+        (erased.end() > 0).then_some(Self {
+            redactor,
+            erased,
+            next: 0,
+            scan: None,
+        })
+    }
+
+    fn step(&mut self, group: u64, sealed: &mut SealedSegments) -> Step {
+        let Some(scan) = &mut self.scan else {
+            return self.begin_scan(sealed);
+        };
+        let redactor = &*self.redactor;
+        let read = scan.walk.next().map(|entry| {
+            let mut entry = entry.ok()?;
+            scan.has_erased_keys |= redact(redactor, group, &mut entry, &mut scan.owners).ok()?;
+            Some(entry.head.len() + entry.payload.len())
+        });
+        if let Some(Some(bytes)) = read {
+            return Step::Continues(bytes);
+        }
+        let (scan, is_intact) = (self.scan.take().expect("just seen"), read.is_none());
+        // A segment that was merged or deleted meanwhile is passed over, and a rebuilt one is scanned again.
+        match sealed.same_file(&scan.file) {
+            None => {}
+            Some(_) if is_intact && scan.has_erased_keys => return Step::Rebuild(scan.file),
+            Some(file) => {
+                file.owners = is_intact.then(|| Arc::new(scan.owners));
+                self.next = file.last + 1;
+            }
+        }
+        Step::Continues(0)
+    }
+
+    fn begin_scan(&mut self, sealed: &SealedSegments) -> Step {
+        let (erased, end) = (&self.erased, self.erased.end());
+        let is_due = |file: &&SealedSegment| {
+            (file.last >= self.next && file.first < end)
+                && (file.owners.as_ref()).is_none_or(|owners| owners.may_have(erased, file.first))
+        };
+        let Some(file) = sealed.files().iter().find(is_due) else {
+            return Step::Done;
+        };
+        match file.segment() {
+            Err(_) => self.next = file.last + 1,
+            Ok(segment) => {
+                self.scan = Some(Scan {
+                    file: file.clone(),
+                    walk: SegmentReader::walk(Arc::new(segment), 0),
+                    owners: Owners::default(),
+                    has_erased_keys: false,
+                });
+            }
+        }
+        Step::Continues(0)
+    }
+}
+
+impl ArchivedLogs {
+    const fn redacts(&self) -> bool {
+        self.sealing.options.is_some() && !self.offloading.has_store()
+    }
+
+    /// Takes the erasures of all groups, because a purge of the log begins.
+    pub(crate) fn purge_began<I: Interfaces>(&mut self, context: &Context<'_, I>) {
+        if self.redacts() {
+            let redactions = (context.groups.replicas.iter())
+                .filter_map(|replica| Some((replica.group.0, GroupRedaction::of(replica)?)));
+            self.sealing.redactions.waiting.extend(redactions);
+        }
+    }
+
+    /// Redacts a group's segments again, because a peer may have sent it entries with erased keys.
+    pub(crate) fn redact_backfill(&mut self, replica: &Replica<impl StateMachine>) {
+        if self.redacts()
+            && let Some(redaction) = GroupRedaction::of(replica)
+        {
+            (self.sealing.redactions.due).insert(replica.group.0, redaction);
+        }
+    }
+
+    /// Performs one step of a redaction, which may start a builder. Returns the bytes that it has read.
+    pub(crate) fn redaction_step<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        options: &History,
+    ) -> usize {
+        let Some(mut due) = self.sealing.redactions.due.first_entry() else {
+            return 0;
+        };
+        let (group, is_sound) = (*due.key(), |slot: &u32| !context.groups[*slot].is_void);
+        let Some(slot) = context.groups.slot_of(group).filter(is_sound) else {
+            due.remove();
+            return 0;
+        };
+        match (due.get_mut()).step(group, &mut context.groups[slot].files.sealed) {
+            Step::Continues(bytes) => return bytes,
+            Step::Done => _ = due.remove(),
+            Step::Rebuild(file) => {
+                let (first, last, redactor) = (file.first, file.last, due.get().redactor.clone());
+                match SegmentBuilder::new(slot, group, first, last, vec![file], options) {
+                    Ok(builder) => self.sealing.builder = Some(builder.redacting(redactor)),
+                    Err(_) => _ = due.remove(),
+                }
+            }
+        }
+        0
+    }
+}
