@@ -15,12 +15,13 @@
 
 mod barriers;
 mod callers;
-pub(crate) mod encryption;
+mod encryption;
 mod lost_rows;
 mod memory_share;
 mod old_history;
 mod ownership;
 mod reads;
+pub mod redaction;
 mod residency;
 mod row_prefetch;
 mod transfer_rows;

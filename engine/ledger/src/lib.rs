@@ -31,7 +31,6 @@ pub mod operations;
 mod persist;
 mod query;
 mod records;
-pub mod redaction;
 mod replay;
 mod seen;
 mod tables;
@@ -54,4 +53,4 @@ pub use crate::volumes::PageCache;
 pub use crate::volumes::inventory;
 pub use records::customers;
 
-pub use crate::ledger::Ledger;
+pub use crate::ledger::{Ledger, redaction};

@@ -7,12 +7,12 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::instruction::operation::{CREATE_ACCOUNTS, PUT_ATTACHMENTS, RESERVE};
 use crate::ledger::Ledger;
+use crate::ledger::redaction::Redaction;
 use crate::records::directory::Directory;
 use crate::records::encryption::encrypt;
 use crate::records::pieces::{self, Subject};
 use crate::records::transaction::{Context, Framed, Reserve, Reserves, hash_of};
 use crate::records::transfer::Transfer;
-use crate::redaction::Redaction;
 
 impl Ledger {
     /// Sets the random secret from which this replica derives the keys of attachments while it leads. Each replica
