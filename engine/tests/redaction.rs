@@ -16,6 +16,7 @@ const GROUP: u64 = 1;
 
 fn machine() -> impl StateMachine {
     let mut machine = bank(GroupId(GROUP), Limits::default());
+    machine.assign_group(GROUP, 2);
     machine.raise(7);
     machine
 }
