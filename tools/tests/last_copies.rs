@@ -21,8 +21,8 @@ use crate::shell::trouble;
 /// volume are old history, which may be evicted from the disk.
 const TRANSFERS: u128 = 26 * CHAPTER_ROWS;
 const VOLUME_ROWS: u64 = 8 * CHAPTER_ROWS as u64;
-/// The number of transfers in the first volume, whose other two rows have the accounts' attachments.
-const VOLUME_TRANSFERS: u128 = VOLUME_ROWS as u128 - 2;
+/// The number of transfers in the first volume, whose other rows have the two attachments and their changes.
+const VOLUME_TRANSFERS: u128 = VOLUME_ROWS as u128 - 4;
 
 /// Waits until the status reports a trouble with these words, and checks that the cluster is never
 /// healthy until then.

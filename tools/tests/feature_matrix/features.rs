@@ -286,9 +286,11 @@ fn transact(bank: &Bank, operation: u8, body: &[u8]) -> Option<State> {
 }
 
 pub(super) fn void_the_transaction(bank: &mut Bank) {
-    let open = bank.deployment.shell(SHOP).json("payments transactions");
     let expected = usize::from(bank.memory.transaction.is_some());
-    assert_eq!(list(&open["transactions"]).count(), expected, "{open}");
+    // The transactions of a running load are open for a moment too.
+    (bank.deployment.shell(SHOP)).until("payments transactions", |_, open| {
+        list(&open["transactions"]).count() == expected
+    });
     if let Some(number) = bank.memory.transaction.take() {
         let void = Resolve {
             number: number.into(),
