@@ -101,9 +101,6 @@ pub struct Ledger {
     undo_log: UndoLog,
     snapshot: Option<Box<Snapshot>>,
     pub(crate) restore: Option<Box<Restore>>,
-    /// The input collected so far for the next chapter (an immutable file of history), and the row
-    /// index at which collection continues.
-    gathering: Option<(Box<Gathered>, usize)>,
     /// The writer of the next chapter, used when the work is not handed to another thread.
     writer: Option<Box<ChapterWriter>>,
     /// Free buffers for the next chapter writer.
@@ -177,7 +174,6 @@ impl Ledger {
             snapshot: None,
             restore: None,
             writer: None,
-            gathering: None,
             pool: Pool::default(),
             making: VecDeque::new(),
             source: None,
@@ -516,29 +512,20 @@ impl Ledger {
         (finished.count() > shape.count() && can_be_read).then_some(name)
     }
 
-    /// Takes one step of collecting the next chapter's input. When the input is complete, it
-    /// returns a writer that is independent of the ledger.
+    /// Begins the next chapter, if one is due, and returns a writer that is independent of the ledger.
     fn gather_chapter(&mut self) -> Option<Box<ChapterWriter>> {
-        let rows = self.books.transfers.rows();
-        let (mut gathered, first) = match self.gathering.take() {
-            Some(gathering) => gathering,
-            None => {
-                let chain = || Previous::Known(rows.chapter_set().chain());
-                let last = self.making.back();
-                let previous = last.map_or_else(chain, |last| Previous::Coming(Arc::clone(last)));
-                let gathered = Gathered::begin(rows, self.next_chapter()?, previous, &self.pool);
-                (Box::new(gathered), 0)
-            }
+        let name = self.next_chapter()?;
+        let rows = self.books.transfers.rows_mut();
+        let previous = match self.making.back() {
+            Some(last) => Previous::Coming(Arc::clone(last)),
+            None => Previous::Known(rows.chapter_set().chain()),
         };
-        if let Some(next) = gathered.take(rows, first) {
-            self.gathering = Some((gathered, next));
-            return None;
-        }
+        let gathered = Gathered::of(rows, name, previous);
         let finished_footer = Arc::<OnceLock<Footer>>::default();
         self.making.push_back(Arc::clone(&finished_footer));
         let pool = self.pool.clone();
         Some(Box::new(ChapterWriter::new(
-            *gathered,
+            gathered,
             finished_footer,
             pool,
         )))
@@ -1052,9 +1039,7 @@ impl StateMachine for Ledger {
             return true;
         }
         if self.writer.is_none() {
-            if self.gathering.is_none() {
-                self.making.clear();
-            }
+            self.making.clear();
             self.writer = self.gather_chapter();
         }
         let Some(writer) = &mut self.writer else {
@@ -1068,14 +1053,12 @@ impl StateMachine for Ledger {
     }
 
     fn take_back_chapters(&mut self) {
-        self.gathering = None;
         self.making.clear();
     }
 
     fn hand_over_chapter(&mut self) -> Handover {
         match self.gather_chapter() {
             Some(writer) => Handover::Ready(writer),
-            None if self.gathering.is_some() => Handover::Later,
             None => Handover::Never,
         }
     }
@@ -1106,8 +1089,6 @@ impl StateMachine for Ledger {
         }
         self.books.attach_chapter(bytes)?;
         self.making.pop_front();
-        self.gathering
-            .take_if(|(gathered, _)| gathered.name == name);
         self.writer.take_if(|writer| writer.name() == name);
         Ok(())
     }

@@ -1,5 +1,5 @@
 //! Tests that a ledger's memory does not grow with its history, and that transfers with increasing
-//! ids never read that history.
+//! ids never read that history. Also tests that it lends its rows to the writers of chapters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,10 +9,12 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use raft::state_machine::{ChapterBytes, StateMachine};
+use raft::state_machine::{ChapterBytes, Handover, StateMachine};
+use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::IntoBytes;
 
 use crate::commands::{self, attach_due};
+use crate::history::scattered;
 
 const BATCH: u128 = 1024;
 
@@ -129,4 +131,38 @@ fn ids_that_rise_are_known_to_be_new_without_a_look_at_history() {
     let odd = transfers(1, |n| 2 * n + 1);
     apply(&mut ledger, operation::CREATE_TRANSFERS, odd.as_bytes());
     assert!(reads.load(Ordering::Relaxed) > before);
+}
+
+#[test]
+fn a_chapter_is_handed_over_in_one_step_and_written_without_the_ledger() {
+    let (mut ledger, mut works) = (open(8_192), Vec::new());
+    for batch in 0..25 {
+        let mut events = transfers(1 + batch * BATCH, scattered);
+        match batch {
+            // The second chapter is the first with packed rows, and the third ends with wide balances.
+            3 => ledger.raise(1),
+            21 => events[700].amount = (1 << 70).into(),
+            _ => {}
+        }
+        let payload = events.as_bytes();
+        apply(&mut ledger, operation::CREATE_TRANSFERS, payload);
+        if let Handover::Ready(work) = ledger.hand_over_chapter() {
+            works.push(work);
+        }
+    }
+    drop(ledger);
+    let writer = std::thread::spawn(move || {
+        Vec::from_iter(works.into_iter().map(|mut work| {
+            let mut bytes = Vec::new();
+            while !work.next_piece(1 << 16, &mut bytes) {}
+            (bytes.len(), xxh3_64(&bytes))
+        }))
+    });
+    // Replicas of all versions must write the same bytes.
+    let expected = [
+        (1_278_530, 13_464_728_178_983_959_908),
+        (396_610, 9_663_598_753_854_536_634),
+        (452_484, 9_581_699_132_655_482_578),
+    ];
+    assert_eq!(writer.join().unwrap(), expected);
 }

@@ -8,12 +8,11 @@
 
 use core::ops::Range;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::memory::account_state::AccountState;
-use crate::memory::pages::{ChunkSource, Pages};
-use crate::memory::prefetch::prefetch;
+use crate::memory::pages::{ChunkSource, Loan, Pages};
 use crate::records::account::AccountBalance;
-use crate::records::row::TransferRow;
 
 /// Selects the debit account or the credit account of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,15 +83,14 @@ impl Both {
 /// The balances of the rows that are in memory.
 pub(crate) struct BalanceLines {
     lines: Pages<[u64; 8]>,
-    /// The full balances of rows in which a balance exceeds 64 bits, keyed by row number.
-    wide: BTreeMap<u64, Both>,
+    wide: Wide,
 }
 
 impl BalanceLines {
     pub(crate) const fn new() -> Self {
         Self {
             lines: Pages::new(),
-            wide: BTreeMap::new(),
+            wide: Wide(BTreeMap::new()),
         }
     }
 
@@ -125,32 +123,27 @@ impl BalanceLines {
     #[cold]
     fn widen(&mut self, both: Both) {
         let row = self.lines.len() as u64 - 1;
-        self.wide.insert(row, both);
+        self.wide.push(row, both);
     }
 
     /// Returns the balances after a row that is in memory. `wide` is the value that `push` returned
     /// for that row.
     pub(crate) fn get(&self, row: u64, wide: bool) -> Both {
         if wide {
-            return self.wide[&row];
+            return self.wide.get(row).expect("`push` has stored it");
         }
         Both(self.lines.get(row as usize).map(u128::from))
     }
 
-    /// Returns the balances of these rows as one slice, if they are contiguous in memory and all
-    /// fit into 64 bits.
-    pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<&[[u64; 8]]> {
-        let numbers = TransferRow::new(rows.start).0..TransferRow::new(rows.end).0;
-        let is_wide = self.wide.range(numbers).next().is_some();
-        self.lines.contiguous(rows).filter(|_| !is_wide)
-    }
-
-    /// Prefetches the balances of a row into the CPU cache. Does nothing if the row does not exist
-    /// yet.
-    #[inline]
-    pub(crate) fn prefetch(&self, row: usize) {
-        if row < self.lines.len() {
-            prefetch(self.lines.get(row));
+    /// Lends the balances of a chapter's rows; see [`Pages::lend`].
+    pub(crate) fn lend(&mut self, rows: Range<usize>) -> LentBalances {
+        let first = rows.start as u64;
+        let blocks = self.wide.blocks(first..rows.end as u64);
+        let blocks = blocks.map(|(number, block)| (*number, Arc::clone(block)));
+        LentBalances {
+            first,
+            wide: Wide(blocks.collect()),
+            lines: self.lines.lend(rows),
         }
     }
 
@@ -158,20 +151,20 @@ impl BalanceLines {
     pub(crate) fn pop(&mut self) {
         self.lines.pop();
         let row = self.lines.len() as u64;
-        self.wide.remove(&row);
+        self.wide.pop(row);
     }
 
     /// Empties the table and makes `row` its next row. The balances of earlier rows are in
     /// chapters.
     pub(crate) fn start_at(&mut self, row: usize) {
         self.lines.start_at(row);
-        self.wide.clear();
+        self.wide.0.clear();
     }
 
     /// Frees the balances of the rows before `row`.
     pub(crate) fn release_before(&mut self, row: u64) {
         self.lines.release_before(row as usize);
-        self.wide = self.wide.split_off(&row);
+        self.wide.0 = self.wide.0.split_off(&(row / Wide::BLOCK_ROWS));
     }
 
     /// Prefaults the memory for the balances of the first `rows` rows.
@@ -184,7 +177,66 @@ impl BalanceLines {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.lines.bytes() + self.wide.len() * size_of::<(u64, Both)>()
+        let wide: usize = self.wide.0.values().map(|block| block.len()).sum();
+        self.lines.bytes() + wide * size_of::<(u64, Both)>()
+    }
+}
+
+/// The balances of one chapter's rows, which any thread may read. Positions count from its first row.
+pub(crate) struct LentBalances {
+    first: u64,
+    lines: Loan<[u64; 8]>,
+    wide: Wide,
+}
+
+impl LentBalances {
+    /// Returns the lines at these positions, or `None` if a wide row may be among them.
+    pub(crate) fn narrow(&self, positions: Range<usize>) -> Option<&[[u64; 8]]> {
+        let rows = self.first + positions.start as u64..self.first + positions.end as u64;
+        let is_narrow = self.wide.blocks(rows).next().is_none();
+        is_narrow.then(|| &(*self.lines).as_ref()[positions])
+    }
+
+    pub(crate) fn get(&self, position: usize) -> Both {
+        let wide = self.wide.get(self.first + position as u64);
+        wide.unwrap_or_else(|| Both((*self.lines).as_ref()[position].map(u128::from)))
+    }
+}
+
+/// The numbers and the full balances of a block's wide rows, in ascending order.
+type WideBlock = Arc<Vec<(u64, Both)>>;
+
+/// The wide rows, keyed by the number of their block. A loan shares whole blocks, so it is quick even if
+/// every row is wide.
+struct Wide(BTreeMap<u64, WideBlock>);
+
+impl Wide {
+    const BLOCK_ROWS: u64 = 512;
+
+    fn push(&mut self, row: u64, both: Both) {
+        let block = self.0.entry(row / Self::BLOCK_ROWS).or_default();
+        Arc::make_mut(block).push((row, both));
+    }
+
+    /// Removes the table's newest row, if that is wide.
+    fn pop(&mut self, row: u64) {
+        if let Some(mut block) = self.0.last_entry() {
+            Arc::make_mut(block.get_mut()).pop_if(|last| last.0 == row);
+            if block.get().is_empty() {
+                block.remove();
+            }
+        }
+    }
+
+    fn get(&self, row: u64) -> Option<Both> {
+        let block = self.0.get(&(row / Self::BLOCK_ROWS))?;
+        let at = block.binary_search_by_key(&row, |one| one.0).ok()?;
+        Some(block[at].1)
+    }
+
+    /// Returns the blocks that overlap these rows.
+    fn blocks(&self, rows: Range<u64>) -> impl Iterator<Item = (&u64, &WideBlock)> {
+        (self.0).range(rows.start / Self::BLOCK_ROWS..rows.end.div_ceil(Self::BLOCK_ROWS))
     }
 }
 
@@ -208,5 +260,20 @@ mod tests {
         assert_eq!(lines.get(1, false), narrow);
         lines.release_before(1);
         assert_eq!(lines.get(1, false), narrow);
+    }
+
+    #[test]
+    fn a_loan_has_the_wide_balances_of_its_rows() {
+        let both = |row: usize| Both([(row as u128) << (64 * usize::from(row % 1_500 == 7)); 8]);
+        let mut lines = BalanceLines::new();
+        (0..3_008).for_each(|row| _ = lines.push(&both(row)));
+        lines.pop();
+        lines.push(&both(1));
+        let loan = lines.lend(1_024..3_008);
+        lines.release_before(3_008);
+        assert!((1_024..3_007).all(|row| loan.get(row - 1_024) == both(row)));
+        assert_eq!(loan.get(3_007 - 1_024), both(1));
+        assert!(loan.narrow(483..484).is_none());
+        assert_eq!(loan.narrow(512..1_984).unwrap()[0], [1_536; 8]);
     }
 }

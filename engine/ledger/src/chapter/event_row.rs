@@ -333,7 +333,7 @@ impl EventRow {
         zerocopy::transmute!(bytes)
     }
 
-    #[inline]
+    #[cfg(test)]
     pub(crate) fn to_bytes(self) -> [u8; 128] {
         zerocopy::transmute!(self)
     }

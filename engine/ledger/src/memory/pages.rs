@@ -16,6 +16,7 @@
 //! - A table may take its chunks from a source of prefaulted memory, or from memory-mapped spill
 //!   files that the operating system pages in and out. If the source is empty, the table maps
 //!   anonymous memory.
+//! - Finished rows can be lent to another thread. A freed chunk is not reused while it has lent rows.
 
 mod chunk;
 
@@ -39,6 +40,9 @@ const SPARE_CHUNKS_MIN: usize = 2;
 /// A provider of memory for rows, such as spill files or prefaulted chunks. It returns a zeroed
 /// mapping of the requested size that nothing else writes to, or `None` if it has no space.
 pub type ChunkSource = Arc<dyn Fn(usize) -> Option<MmapMut> + Send + Sync>;
+
+/// Consecutive rows of a table, which any thread may read whatever happens to the table.
+pub(crate) type Loan<T> = Box<dyn AsRef<[T]> + Send + Sync>;
 
 /// A growable array of rows of type `T`, whose size must be a power of two.
 pub(crate) struct Pages<T> {
@@ -165,14 +169,19 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         &self.chunks[row / Self::CHUNK - self.given_up].rows()[row % Self::CHUNK]
     }
 
-    /// Returns these rows as one slice, if they are contiguous in memory.
-    pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<&[T]> {
+    /// Lends rows that lie in one chunk. Neither they nor earlier rows may be changed afterwards.
+    pub(crate) fn lend(&mut self, rows: Range<usize>) -> Loan<T>
+    where
+        T: Copy + Send + Sync + 'static,
+    {
+        assert!(rows.end <= self.len, "only stored rows are lent");
         if rows.start < self.head_rows {
-            return self.head.get(rows);
+            // These few rows move when the table grows, so the borrower gets a copy.
+            return Box::new(self.head[rows].to_vec());
         }
         let start = rows.start % Self::CHUNK;
-        let chunk = &self.chunks[rows.start / Self::CHUNK - self.given_up];
-        chunk.rows().get(start..start + rows.len())
+        let chunk = &mut self.chunks[rows.start / Self::CHUNK - self.given_up];
+        Box::new(chunk.lend(start..start + rows.len()))
     }
 
     #[inline(always)]
@@ -180,7 +189,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         if row < self.head_rows {
             return &mut self.head[row];
         }
-        &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut()[row % Self::CHUNK]
+        &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut(row % Self::CHUNK)[0]
     }
 
     /// Returns two rows for writing, or `None` if they are the same.
@@ -200,15 +209,15 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         let indexes = [one % Self::CHUNK, other % Self::CHUNK];
         if chunks[0] == chunks[1] {
             return self.chunks[chunks[0]]
-                .rows_mut()
+                .rows_mut(0)
                 .get_disjoint_mut(indexes)
                 .ok()
                 .map(Into::into);
         }
         let [one, other] = self.chunks.get_disjoint_mut(chunks).ok()?;
         Some((
-            &mut one.rows_mut()[indexes[0]],
-            &mut other.rows_mut()[indexes[1]],
+            &mut one.rows_mut(indexes[0])[0],
+            &mut other.rows_mut(indexes[1])[0],
         ))
     }
 
@@ -221,7 +230,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         chunk.map_or(&[], |chunk| &chunk.rows()[row % Self::CHUNK..])
     }
 
-    /// Lends the unused memory after the last row for writing. It has `wanted` rows or more, unless a chunk
+    /// Returns the unused memory after the last row for writing. It has `wanted` rows or more, unless a chunk
     /// ends before. The next call must be [`Self::extend`].
     #[inline(always)]
     pub(crate) fn unused(&mut self, wanted: usize) -> &mut [T] {
@@ -233,10 +242,10 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         if row / Self::CHUNK == self.given_up + self.chunks.len() {
             self.grow();
         }
-        &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut()[row % Self::CHUNK..]
+        self.chunks[row / Self::CHUNK - self.given_up].rows_mut(row % Self::CHUNK)
     }
 
-    /// Appends the first `count` rows that [`Self::unused`] has lent.
+    /// Appends the first `count` rows that [`Self::unused`] has returned.
     #[inline(always)]
     pub(crate) fn extend(&mut self, count: usize) {
         self.len += count;
@@ -269,12 +278,13 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
     }
 
     fn add_chunk(&mut self) {
-        let chunk = self.spare.pop();
+        let free = self.spare.iter_mut().rposition(Chunk::take_back);
+        let chunk = free.map(|free| self.spare.remove(free));
         let mut chunk = chunk.unwrap_or_else(|| Chunk::of(self.map_chunk()));
         // Move the rows of `head` into the chunk. With rows in both places, random accesses would
         // often mispredict the branch between them.
         let head = core::mem::take(&mut self.head);
-        chunk.rows_mut()[..head.len()]
+        chunk.rows_mut(0)[..head.len()]
             .as_mut_bytes()
             .copy_from_slice(head.as_bytes());
         self.head_rows = 0;

@@ -1,8 +1,8 @@
-//! The incremental writer that turns collected rows or lower-tier indexes into a chapter file.
+//! The incremental writer that turns lent rows or lower-tier indexes into a chapter file.
 //!
 //! The writer does not access the ledger, so it can run on any thread.
 //!
-//! - Each step handles one block of rows or one slice of an index.
+//! - Each step handles a few blocks of rows or one slice of an index.
 //! - The output depends only on immutable rows, and not on the timing of the steps.
 
 pub(crate) mod room;
@@ -10,22 +10,26 @@ pub(crate) mod room;
 use std::sync::{Arc, OnceLock};
 
 use raft::state_machine::ChapterWork;
-use rows::widest;
-use rows::{BLOCK_ROWS, SLACK};
+use rows::{BLOCK_ROWS, widest};
 use xxhash_rust::xxh3::Xxh3;
-use zerocopy::{FromBytes, FromZeros, IntoBytes, little_endian::U128};
+use zerocopy::{FromZeros, IntoBytes, little_endian::U128};
 
-use crate::chapter::event_row::EventRow;
+use self::room::Room;
+use crate::chapter::balance_stream;
 use crate::chapter::hash_index::{Shape, write_directory};
-use crate::chapter::packed_rows::PackedRows;
 use crate::chapter::{
     CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, CHAPTER_VERSION_SPARSE,
     FOOTER_BYTES, Footer, MAGIC, Name, Section, position_bits,
 };
-use crate::persist::gathering::{Buffers, Gathered, Pool};
+use crate::persist::gathering::{Gathered, Pool};
 
-/// The number of bytes of rows or balances that one step outputs.
-const STEP_BYTES: usize = 64 << 10;
+/// The number of rows that one step writes, and the number whose balances it writes. Either usually
+/// makes about 50 KB.
+const STEP_ROWS: usize = 2 * BLOCK_ROWS;
+const STEP_BALANCES: usize = 4 * BLOCK_ROWS;
+
+/// The number of bytes that each step costs the budget, besides its output.
+const STEP_COST_BYTES: usize = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Index {
@@ -36,14 +40,14 @@ enum Index {
 /// The next step of a chapter writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChapterStage {
-    /// Collect the index entries of the block that starts at this row of the chapter.
-    Keys(usize),
     /// For a top-tier index, read ahead the ids that are needed to sort hash collisions. The value
     /// counts the steps taken.
     Collisions(usize),
-    /// Write the rows, starting at this byte offset.
+    /// Write the rows from this one on, and collect their index entries.
     Rows(usize),
-    /// Write the balances, starting at this byte offset, and then their offset table.
+    /// Write the offset table of the packed blocks.
+    BlockStarts,
+    /// Write the balances from this row on, and then their offset table.
     Balances(usize),
     Slice(Index, usize),
     Directory(Index),
@@ -53,6 +57,7 @@ enum ChapterStage {
 
 pub(crate) struct ChapterWriter {
     from: Gathered,
+    room: Room,
     shape: Shape,
     stage: ChapterStage,
     footer: Footer,
@@ -70,8 +75,7 @@ pub(crate) struct ChapterWriter {
 
 impl Drop for ChapterWriter {
     fn drop(&mut self) {
-        let buffers: Buffers = core::mem::take(&mut self.from.buffers);
-        self.pool.give_back(buffers);
+        self.pool.give_back(core::mem::take(&mut self.room));
     }
 }
 
@@ -81,7 +85,7 @@ impl ChapterWork for ChapterWriter {
         // takes time.
         let mut left = budget.max(1);
         loop {
-            let room = &mut self.from.buffers.writing;
+            let room = &mut self.room;
             if piece.is_empty() && self.handed == 0 && room.out.len() <= budget {
                 core::mem::swap(piece, &mut room.out);
                 left = left.saturating_sub(piece.len());
@@ -100,12 +104,12 @@ impl ChapterWork for ChapterWriter {
             room.out.clear();
             self.handed = 0;
             self.step();
-            let out = &self.from.buffers.writing.out;
+            let out = &self.room.out;
             self.written += out.len() as u64;
             if self.stage != ChapterStage::Done {
                 self.hasher.update(out);
             }
-            left = left.saturating_sub(STEP_BYTES / 8).max(1);
+            left = left.saturating_sub(STEP_COST_BYTES).max(1);
         }
     }
 }
@@ -116,12 +120,8 @@ impl ChapterWriter {
     }
 
     /// Creates a writer for the collected input. The writer stores the finished footer in `finished_footer`,
-    /// and returns its buffers to `pool` when it is dropped.
-    pub(crate) fn new(
-        mut from: Gathered,
-        finished_footer: Arc<OnceLock<Footer>>,
-        pool: Pool,
-    ) -> Self {
+    /// and uses buffers from `pool` until it is dropped.
+    pub(crate) fn new(from: Gathered, finished_footer: Arc<OnceLock<Footer>>, pool: Pool) -> Self {
         let (name, row_bits) = (from.name, from.row_bits);
         let shape = Shape {
             position_bits: position_bits(row_bits, name.tier),
@@ -144,11 +144,12 @@ impl ChapterWriter {
         footer.common_values = u32::from(from.has_common_values()).into();
         footer.id_min = U128::new(u128::MAX);
         let slices = if name.tier == 0 { shape.slices() } else { 0 };
-        from.buffers.writing.clear(slices);
+        let mut room = pool.take();
+        room.clear(slices);
         // Chapters above tier 0 have no rows or balances, so they start with an index. Tier 1 needs
         // no read-ahead of ids, because its rows are recent enough to be cached.
         let stage = match name.tier {
-            0 => ChapterStage::Keys(0),
+            0 => ChapterStage::Rows(0),
             _ if from.merge.omits_ids => ChapterStage::Slice(Index::Fields, 0),
             2 if !from.merge.ids_rise(shape) => ChapterStage::Collisions(0),
             _ => ChapterStage::Slice(Index::Ids, 0),
@@ -157,6 +158,7 @@ impl ChapterWriter {
             shape,
             stage,
             from,
+            room,
             footer,
             finished_footer,
             written: 0,
@@ -169,10 +171,10 @@ impl ChapterWriter {
 
     fn step(&mut self) {
         self.stage = match self.stage {
-            ChapterStage::Keys(position) => self.gather_keys(position),
             ChapterStage::Collisions(step) => self.read_ids(step),
-            ChapterStage::Rows(byte) => self.write_rows(byte),
-            ChapterStage::Balances(byte) => self.write_balances(byte),
+            ChapterStage::Rows(first) => self.write_rows(first),
+            ChapterStage::BlockStarts => self.write_block_starts(),
+            ChapterStage::Balances(first) => self.write_balances(first),
             ChapterStage::Slice(index, slice) => self.write_slice(index, slice),
             ChapterStage::Directory(index) => self.write_directory(index),
             ChapterStage::Footer => self.write_footer(),
@@ -183,95 +185,67 @@ impl ChapterWriter {
     /// Records in the footer that this section ends at the current offset, where the next section
     /// starts.
     fn end_section(&mut self, section: usize) {
-        let end = self.written + self.from.buffers.writing.out.len() as u64;
+        let end = self.written + self.room.out.len() as u64;
         self.footer.sections[section] = Section::between(self.section, end);
         self.section = end;
     }
 
-    fn packed(&self) -> PackedRows<'_> {
-        let bytes = &self.from.buffers.rows;
-        PackedRows {
-            bytes,
-            section: 0..bytes.len() - SLACK,
-            row_bits: self.from.row_bits,
-        }
-    }
-
-    /// Returns the collected row at index `position` of a tier-0 chapter.
-    fn row(&self, position: usize) -> EventRow {
-        let gathered = if self.from.is_packed {
-            self.packed().row(position)
-        } else {
-            let start = position * size_of::<EventRow>();
-            EventRow::read_from_prefix(&self.from.buffers.rows[start..])
-                .ok()
-                .map(|(row, _)| row)
-        };
-        gathered.expect("what was gathered here can be read")
-    }
-
-    fn gather_keys(&mut self, first: usize) -> ChapterStage {
-        let end = (1 << self.from.row_bits).min(first + BLOCK_ROWS);
-        let mut block = core::mem::take(&mut self.from.buffers.writing.block);
-        block.resize((end - first) * size_of::<EventRow>(), 0);
-        if self.from.is_packed {
-            let number = first / BLOCK_ROWS;
-            let rows = self.packed().block(number);
-            let rows = rows.expect("what was gathered here can be read");
-            rows.unpack(&mut block);
-        } else {
-            let bytes = first * size_of::<EventRow>()..end * size_of::<EventRow>();
-            block.copy_from_slice(&self.from.buffers.rows[bytes]);
-        }
-        let events = <[EventRow]>::ref_from_bytes(&block).expect("whole rows at any address");
-        let (shape, room) = (self.shape, &mut self.from.buffers.writing);
-        let is_packed = self.from.is_packed;
-        let (least, largest) = widest!(room.enter(shape, first, events, is_packed));
-        self.footer.id_min = self.footer.id_min.get().min(least).into();
-        self.footer.id_max = self.footer.id_max.get().max(largest).into();
-        room.block = block;
-        if end < 1 << self.from.row_bits {
-            ChapterStage::Keys(end)
-        } else {
-            ChapterStage::Rows(0)
-        }
-    }
-
     fn write_rows(&mut self, first: usize) -> ChapterStage {
-        let buffers = &mut self.from.buffers;
-        let bytes = buffers.rows.len() - SLACK;
-        let end = bytes.min(first + STEP_BYTES);
-        buffers
-            .writing
-            .out
-            .extend_from_slice(&buffers.rows[first..end]);
-        if end < bytes {
-            return ChapterStage::Rows(end);
+        let (all, is_packed) = (self.from.lent().rows(), self.from.is_packed);
+        let (shape, room, end) = (self.shape, &mut self.room, all.len().min(first + STEP_ROWS));
+        for (number, block) in all[first..end].chunks(BLOCK_ROWS).enumerate() {
+            if is_packed {
+                let start = (self.written + room.out.len() as u64) as u32;
+                room.starts.extend_from_slice(&start.to_le_bytes());
+                rows::pack(block.as_bytes().as_chunks().0, &mut room.out);
+            } else {
+                room.out.extend_from_slice(block.as_bytes());
+            }
+            let position = first + number * BLOCK_ROWS;
+            let (least, largest) = widest!(room.enter(shape, position, block, is_packed));
+            self.footer.id_min = self.footer.id_min.get().min(least).into();
+            self.footer.id_max = self.footer.id_max.get().max(largest).into();
         }
+        if end < all.len() {
+            ChapterStage::Rows(end)
+        } else {
+            ChapterStage::BlockStarts
+        }
+    }
+
+    fn write_block_starts(&mut self) -> ChapterStage {
+        self.room.out.append(&mut self.room.starts);
         self.end_section(0);
         ChapterStage::Balances(0)
     }
 
     fn write_balances(&mut self, first: usize) -> ChapterStage {
-        let buffers = &mut self.from.buffers;
-        let end = buffers.balances.len().min(first + STEP_BYTES);
-        buffers
-            .writing
-            .out
-            .extend_from_slice(&buffers.balances[first..end]);
-        if end < buffers.balances.len() {
+        let (balances, count) = (&self.from.lent().balances, 1 << self.from.row_bits);
+        let (Room { out, starts, .. }, end) = (&mut self.room, (first + STEP_BALANCES).min(count));
+        let known = starts.len();
+        match balances.narrow(first..end) {
+            Some(lines) => balance_stream::append_lines(lines, first, out, starts),
+            None => (first..end).for_each(|position| {
+                balance_stream::append(&balances.get(position), position, out, starts);
+            }),
+        }
+        // The new offsets count from the start of this step's output, but must count from the section's.
+        let before = (self.written - self.section) as u32;
+        for start in starts[known..].as_chunks_mut().0 {
+            *start = (u32::from_le_bytes(*start) + before).to_le_bytes();
+        }
+        if end < count {
             return ChapterStage::Balances(end);
         }
         self.end_section(1);
-        let buffers = &mut self.from.buffers;
-        buffers.writing.out.extend_from_slice(&buffers.starts);
+        self.room.out.append(&mut self.room.starts);
         self.end_section(2);
         ChapterStage::Slice(Index::Ids, 0)
     }
 
     fn write_slice(&mut self, index: Index, slice: usize) -> ChapterStage {
         let start = self.written - self.section;
-        let room = &mut self.from.buffers.writing;
+        let room = &mut self.room;
         if slice == 0 {
             room.slices.clear();
         }
@@ -289,7 +263,7 @@ impl ChapterWriter {
 
     #[inline(always)]
     fn write_entries(&mut self, index: Index, slice: usize) {
-        let room = &mut self.from.buffers.writing;
+        let room = &mut self.room;
         let mut entries = core::mem::take(&mut room.slice);
         let shape = self.shape;
         if self.from.name.tier == 0 {
@@ -304,18 +278,20 @@ impl ChapterWriter {
         entries.sort(shape);
         if index == Index::Ids && self.from.name.part().is_none() {
             entries.each_collision(shape, |same| match self.from.name.tier {
-                0 => same
-                    .sort_by_cached_key(|entry| self.row(shape.position(*entry)).fields().id.get()),
+                0 => {
+                    let rows = self.from.lent().rows();
+                    same.sort_by_key(|entry| rows[shape.position(*entry)].fields().id.get());
+                }
                 _ => self.from.merge.sort_collision(shape, same),
             });
         }
-        let room = &mut self.from.buffers.writing;
+        let room = &mut self.room;
         entries.write(&mut room.out);
         room.slice = entries;
     }
 
     fn read_ids(&mut self, step: usize) -> ChapterStage {
-        let entries = &mut self.from.buffers.writing.slice;
+        let entries = &mut self.room.slice;
         match self.from.merge.read_ids(self.shape, step, entries) {
             true => ChapterStage::Collisions(step + 1),
             false => ChapterStage::Slice(Index::Ids, 0),
@@ -324,7 +300,7 @@ impl ChapterWriter {
 
     fn write_directory(&mut self, index: Index) -> ChapterStage {
         let end = self.written - self.section;
-        let room = &mut self.from.buffers.writing;
+        let room = &mut self.room;
         room.slices.push(end);
         write_directory(&room.slices, &mut room.out);
         match index {
@@ -346,7 +322,7 @@ impl ChapterWriter {
             footer.id_min = footer.id_min.get().min(lower.id_min.get()).into();
             footer.id_max = footer.id_max.get().max(lower.id_max.get()).into();
         }
-        let time = |position| self.row(position).fields().timestamp;
+        let time = |position: usize| self.from.lent().rows()[position].fields().timestamp;
         (self.footer.timestamp_first, self.footer.timestamp_last) = match &self.from.merge.lower[..]
         {
             [first, .., last] => (first.footer().timestamp_first, last.footer().timestamp_last),
@@ -355,7 +331,7 @@ impl ChapterWriter {
         self.footer.previous = self.from.previous.checksum().into();
         self.footer.content = self.hasher.digest128().into();
         self.footer.checksum = self.footer.sum().into();
-        let out = &mut self.from.buffers.writing.out;
+        let out = &mut self.room.out;
         out.extend_from_slice(self.footer.as_bytes());
         debug_assert_eq!(out.len(), FOOTER_BYTES);
         self.finished_footer.get_or_init(|| self.footer);

@@ -14,18 +14,18 @@ use core::ops::Range;
 use std::sync::Arc;
 
 use raft::state_machine::RestoreError;
-use rows::Row;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::chapter::Chapter;
-use crate::chapter::balances::{BalanceLines, Both};
+use crate::chapter::balances::{BalanceLines, Both, LentBalances};
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::{EventRow, RowRef};
 use crate::memory::account_state::AccountState;
-use crate::memory::pages::{ChunkSource, Pages};
+use crate::memory::pages::{CHUNK_BYTES, ChunkSource, Loan, Pages};
 use crate::memory::prefetch::prefetch;
 use crate::records::account::AccountFlags;
 use crate::records::filter::Period;
+use crate::records::limits::CHAPTER_ROW_BITS;
 use crate::records::row::TransferRow;
 use crate::records::transfer::TransferFlags;
 use crate::tables::horizon::OldRows;
@@ -35,6 +35,21 @@ use crate::volumes::names::CHILDREN;
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C, align(64))]
 struct Aligned(EventRow);
+
+// A chapter's rows lie in one chunk, so that they can be lent as one slice.
+const _: () = assert!(CHUNK_BYTES.is_multiple_of(size_of::<Aligned>() << *CHAPTER_ROW_BITS.end()));
+
+/// The rows of one chapter and the balances after them, which any thread may read.
+pub(crate) struct LentRows {
+    rows: Loan<Aligned>,
+    pub(crate) balances: LentBalances,
+}
+
+impl LentRows {
+    pub(crate) fn rows(&self) -> &[EventRow] {
+        <[EventRow]>::ref_from_bytes((*self.rows).as_ref().as_bytes()).expect("whole rows")
+    }
+}
 
 pub(crate) struct EventRows {
     chapter_set: ChapterSet,
@@ -187,16 +202,6 @@ impl EventRows {
         self.rows.get(row).0.fields().id.get()
     }
 
-    /// Prefetches a row and its balances into the CPU cache, unless the row is in a chapter.
-    #[inline]
-    pub(crate) fn prefetch(&self, row: TransferRow) {
-        let number = row.0 as usize;
-        if number >= self.attached && number < self.rows.len() {
-            prefetch(self.rows.get(number));
-            self.balances.prefetch(number);
-        }
-    }
-
     /// Prefetches a row's id into the CPU cache, unless the row is in a chapter.
     #[inline]
     pub(crate) fn prefetch_id(&self, row: TransferRow) {
@@ -206,12 +211,12 @@ impl EventRows {
         }
     }
 
-    /// Returns these in-memory rows and their balances as slices, if they are contiguous and all
-    /// balances are below 2^64.
-    pub(crate) fn contiguous(&self, rows: Range<usize>) -> Option<(&[Row], &[[u64; 8]])> {
-        let lines = self.balances.contiguous(rows.clone())?;
-        let rows = self.rows.contiguous(rows)?.as_bytes();
-        Some((rows.as_chunks().0, lines))
+    /// Lends the rows of a chapter that is complete and not yet attached.
+    pub(crate) fn lend(&mut self, rows: Range<usize>) -> LentRows {
+        LentRows {
+            rows: self.rows.lend(rows.clone()),
+            balances: self.balances.lend(rows),
+        }
     }
 
     /// Returns the balances of both accounts after a row.

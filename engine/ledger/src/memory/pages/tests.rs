@@ -106,3 +106,41 @@ fn chunks_that_are_prefaulted_come_first_and_stay_and_without_them_it_goes_on() 
     rows.release_before(12_000);
     assert_eq!(rows.chunks.len() + rows.spare.len(), 6, "all stay");
 }
+
+/// Returns a table of 2,048 rows to a chunk, in which each of the first `count` rows repeats its number.
+fn numbered(count: u64) -> Pages<[u64; 512]> {
+    let mut rows = Pages::new();
+    (0..count).for_each(|n| rows.push([n; 512]));
+    rows
+}
+
+#[test]
+fn lent_rows_are_not_copied_and_stay_whatever_happens_to_the_table() {
+    let mut rows = numbered(1_000);
+    let loan = rows.lend(500..1_000);
+    assert!(core::ptr::eq(&raw const (*loan).as_ref()[0], rows.get(500)));
+    for n in 1_000..7_000 {
+        rows.push([n; 512]);
+        rows.release_before(n as usize);
+    }
+    drop(rows);
+    assert!((*loan).as_ref().iter().map(|row| row[3]).eq(500..1_000));
+}
+
+#[test]
+fn a_chunk_is_reused_once_its_rows_are_no_longer_lent() {
+    let mut rows = numbered(2_048);
+    let first = core::ptr::from_ref(rows.get(0));
+    drop(rows.lend(0..2_048));
+    rows.release_before(2_048);
+    rows.push([7; 512]);
+    assert!(core::ptr::eq(rows.get(2_048), first));
+}
+
+#[test]
+#[should_panic = "a lent row never changes"]
+fn a_lent_row_cannot_be_changed() {
+    let mut rows = numbered(100);
+    let _loan = rows.lend(40..60);
+    rows.get_mut(59)[0] = 0;
+}

@@ -11,8 +11,9 @@ use crate::tables::common_values;
 pub(crate) struct Room {
     /// Output bytes that the caller has not yet received.
     pub(super) out: Vec<u8>,
-    /// The unpacked rows of the current block.
-    pub(super) block: Vec<u8>,
+    /// The table of offsets that follows the section being written: that of the packed blocks, or that
+    /// of the balances.
+    pub(super) starts: Vec<u8>,
     /// For a tier-0 chapter, the entries of the id index and of the field index, grouped by slice.
     pub(super) ids: Vec<Vec<u64>>,
     pub(super) fields: Vec<Vec<u64>>,
@@ -26,6 +27,7 @@ impl Room {
     /// Empties the buffers and prepares entry lists for `slices` index slices.
     pub(super) fn clear(&mut self, slices: usize) {
         self.out.clear();
+        self.starts.clear();
         for entries in [&mut self.ids, &mut self.fields] {
             entries.resize_with(slices.max(entries.len()), Vec::new);
             entries.iter_mut().for_each(Vec::clear);
@@ -63,7 +65,7 @@ impl Room {
     pub(crate) fn bytes(&self) -> usize {
         let entries = [&self.ids, &self.fields].into_iter().flatten();
         let words: usize = entries.chain([&self.slices]).map(Vec::capacity).sum();
-        let bytes = self.out.capacity() + self.block.capacity() + self.slice.bytes();
+        let bytes = self.out.capacity() + self.starts.capacity() + self.slice.bytes();
         words * size_of::<u64>() + bytes
     }
 }
