@@ -185,6 +185,9 @@ impl fmt::Debug for Completion {
 /// [`PIECE_BYTES_MAX`], and returns true if that piece was the last.
 pub type Maker = Box<dyn FnMut(&mut Vec<u8>) -> bool + Send>;
 
+/// A few milliseconds of computation; see [`Archive::offer`].
+pub type Work = Box<dyn FnOnce() + Send>;
+
 /// The position of a piece in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
@@ -312,6 +315,12 @@ pub trait Archive {
     /// Produces and writes a file in the background by calling `maker`. The completion `Finished`
     /// or `Failed` follows.
     fn make(&mut self, now_ns: u64, name: Name, maker: Maker);
+
+    /// Offers work to a background thread, which runs it when it is free and then wakes the core. No
+    /// completion follows. Returns false if there is no such thread, as the default does.
+    fn offer(&mut self, _work: Work) -> bool {
+        false
+    }
 
     /// Sets whether background work is urgent. Urgent work runs even if it takes processor time
     /// from requests.

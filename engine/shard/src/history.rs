@@ -7,6 +7,7 @@
 mod answer;
 pub(crate) mod backfill;
 mod barriers;
+mod compression;
 pub mod merge;
 pub mod offload;
 pub mod orders;

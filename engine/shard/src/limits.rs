@@ -206,6 +206,14 @@ pub(crate) const PINS_MAX: usize = 64;
 /// millisecond.
 pub(crate) const SEAL_SLICE_BYTES: usize = 64 * 1024;
 
+/// The minimum bytes of entries that sealing offers to a background thread. Compressing them takes many
+/// times as long as waking that thread.
+pub(crate) const SEAL_OFFER_BYTES_MIN: usize = 4 * SEAL_SLICE_BYTES;
+
+/// The time after which the core compresses the offered entries itself if the background thread has not
+/// begun, in nanoseconds.
+pub(crate) const SEAL_OFFER_NS: u64 = 5_000_000;
+
 /// The approximate size in bytes of the pieces in which a sealed segment is written to the local file
 /// archive.
 pub(crate) const SEALED_PIECE_BYTES: usize = 256 * 1024;

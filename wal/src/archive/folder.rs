@@ -44,7 +44,7 @@ use crate::archive::leaving::Departures;
 use crate::archive::retired;
 use crate::archive::{
     Archive, ArchiveError, Completion, Contents, FileKind, Inheritance, Maker, Name,
-    PIECE_BYTES_MAX, Place, QUEUE_BYTES_MAX, READS_MAX,
+    PIECE_BYTES_MAX, Place, QUEUE_BYTES_MAX, READS_MAX, Work,
 };
 use crate::cipher::DataKeys;
 use crate::cipher::file::{Decryptor, EncryptedFile, clear_bytes};
@@ -488,6 +488,11 @@ impl Archive for FolderArchive {
         self.send_to_producer(ProducerCommand::Make(Arc::clone(&self.state), name, maker));
     }
 
+    fn offer(&mut self, work: Work) -> bool {
+        self.send_to_producer(ProducerCommand::Run(Arc::clone(&self.state), work));
+        true
+    }
+
     fn hurry(&mut self, hurries: bool) {
         self.state.hurries.store(hurries, Ordering::Relaxed);
     }
@@ -909,6 +914,17 @@ mod tests {
                 .map(|name| name.into_string().expect("ASCII"))
                 .collect()
         }
+    }
+
+    #[test]
+    fn offered_work_runs_on_the_producer_thread_which_then_wakes_the_core() {
+        let (mut bench, (sender, ran)) = (bench(), mpsc::channel());
+        let work = move || _ = sender.send(thread::current().name().map(str::to_owned));
+        assert!(bench.archive.offer(Box::new(work)));
+        // This waits for the end of the threads.
+        drop(bench.archive);
+        assert_eq!(ran.try_recv(), Ok(Some("chapters-0".to_owned())));
+        assert_eq!(bench.woken.try_recv(), Ok(()));
     }
 
     #[test]

@@ -311,6 +311,7 @@ impl ArchivedLogs {
                 None
             }
             BuildStep::Waits => Some(NextRun::Wait(None)),
+            BuildStep::Offers(until) => Some(NextRun::Wait(Some(until))),
             BuildStep::Backfill(next, last) => {
                 self.request_backfill(context, next, last, is_installing, now)
             }

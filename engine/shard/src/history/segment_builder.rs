@@ -3,59 +3,27 @@
 //! - The entries come from the log, from local sealed segments that are split, merged or redacted, or from
 //!   peers.
 //! - One step compresses about 64 KiB of entries, which bounds how long it delays the event loop.
+//! - Long runs of entries from the log are offered to a background thread. The core compresses them itself
+//!   if that thread does not begin soon, or if there is none.
 //! - A segment ends before an entry that cannot be read. If that is its first entry, the segment is
 //!   not built.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 
-use bytes::Bytes;
 use raft::ids::Time;
 use raft::redaction::Redactor;
-use sealed::{
-    Entry, SegmentEntries, SegmentError, SegmentReader, SegmentSpec, SegmentWriter, Taken,
-};
+use sealed::{SegmentEntries, SegmentError, SegmentReader, SegmentSpec, SegmentWriter};
 use wal::OwnedRecord;
-use wal::archive::{Archive, Name, Place};
+use wal::archive::{Archive, Name, Place, Work};
 
 use crate::group::entry::EntryHead;
 use crate::group::group_files::Lent;
 use crate::group::redaction::{Owners, redact};
 use crate::group::sealed_segments::{History, SealedSegment, sealed_segment_name};
+use crate::history::compression::{Compression, PendingEntry};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
-
-/// The byte range of the timestamp in an entry's head.
-const TIME_AT: std::ops::Range<usize> = 8..16;
-
-/// An entry that was read and waits to be written to the segment.
-struct PendingEntry {
-    index: u64,
-    term: u64,
-    head: Bytes,
-    payload: Bytes,
-    payload_crc: u32,
-}
-
-impl PendingEntry {
-    /// Returns the leader's wall-clock time when it proposed the entry, or 0 for entries without a
-    /// time, such as configurations.
-    fn time(&self) -> u64 {
-        let time = self.head.get(TIME_AT).and_then(|time| time.first_chunk());
-        time.map_or(0, |time| u64::from_le_bytes(*time))
-    }
-
-    fn borrow(&self, time: u64) -> Entry<'_> {
-        Entry {
-            index: self.index,
-            term: self.term,
-            time,
-            head: &self.head,
-            payload: &self.payload,
-            payload_crc: self.payload_crc,
-        }
-    }
-}
 
 pub(super) type Walk = SegmentEntries<Arc<SegmentReader<Lent>>, Lent>;
 
@@ -78,8 +46,10 @@ pub(crate) enum BuildStep {
     /// The builder needs the entries between these indexes from peers.
     Backfill(u64, u64),
     /// The builder waits for the archive (the core's local file store) to accept a piece or to finish
-    /// the file.
+    /// the file, or for its thread to finish compressing.
     Waits,
+    /// The builder waits until this time for the archive's thread to begin compressing.
+    Offers(Time),
     /// The segment's first entry, which has this index, cannot be read.
     Unreadable(u64),
     /// The segment cannot be built from these entries.
@@ -93,21 +63,19 @@ pub(crate) struct SegmentBuilder {
     pub(crate) first: u64,
     /// The index of the last entry to seal. The file ends earlier if it reaches `file_bytes`.
     pub(crate) last: u64,
-    file_bytes: u64,
-    writer: SegmentWriter,
+    /// The background thread holds this lock while it compresses. The core gives the builder no entries
+    /// meanwhile, so it never waits for that.
+    compression: Arc<Mutex<Compression>>,
+    /// True if the entries that were read last are worth offering to the background thread.
+    may_offer: bool,
     source: Source,
     redactor: Option<Arc<dyn Redactor>>,
-    entries: VecDeque<PendingEntry>,
-    /// The latest timestamp so far, which is also given to entries that have none.
-    time: u64,
     /// The index of the next entry to read.
     next: u64,
-    out: Vec<u8>,
     /// A piece that the local file archive could not accept yet, and whether it is the file's last
     /// piece.
     refused: Option<(Vec<u8>, bool)>,
     has_begun: bool,
-    has_ended: bool,
     /// True once the local file archive has accepted all pieces.
     is_whole: bool,
 }
@@ -132,22 +100,19 @@ impl SegmentBuilder {
             let next = files.into();
             (Source::Files { next, walk: None }, u64::MAX)
         };
+        let compression = Compression::new(SegmentWriter::new(spec, first)?, file_bytes);
         Ok(Self {
             slot,
             name: sealed_segment_name(group, first),
             first,
             last,
-            file_bytes,
-            writer: SegmentWriter::new(spec, first)?,
+            compression: Arc::new(Mutex::new(compression)),
+            may_offer: false,
             source,
             redactor: None,
-            entries: VecDeque::new(),
-            time: 0,
             next: first,
-            out: Vec::new(),
             refused: None,
             has_begun: false,
-            has_ended: false,
             is_whole: false,
         })
     }
@@ -183,8 +148,11 @@ impl SegmentBuilder {
     /// Queues entries that were read from the log or received from a peer. Stops at the first one
     /// that is out of order.
     pub(crate) fn take(&mut self, records: Vec<OwnedRecord>) {
+        let bytes: usize = records.iter().map(|record| record.payload.len()).sum();
+        self.may_offer = !self.is_backfill() && bytes >= limits::SEAL_OFFER_BYTES_MIN;
+        let mut compression = lock(&self.compression);
         for record in records {
-            if record.index != self.next || self.has_ended {
+            if record.index != self.next || compression.has_ended {
                 return;
             }
             self.next += 1;
@@ -194,7 +162,7 @@ impl SegmentBuilder {
                 other[std::mem::offset_of!(EntryHead, operation)] ^= 1;
                 head = other.into();
             }
-            self.entries.push_back(PendingEntry {
+            compression.entries.push_back(PendingEntry {
                 index: record.index,
                 term: record.term,
                 head,
@@ -213,66 +181,79 @@ impl SegmentBuilder {
 
     /// Performs one bounded step of reading, compressing or writing.
     pub(crate) fn step(&mut self, archive: &mut dyn Archive, now: Time) -> BuildStep {
+        self.offer(now, |work| archive.offer(work));
         if let Some((piece, is_last)) = self.refused.take() {
             return self.hand_over(piece, is_last, archive, now);
         }
         if self.is_whole {
             return BuildStep::Waits;
         }
-        if self.out.len() >= limits::SEALED_PIECE_BYTES {
-            let piece = std::mem::take(&mut self.out);
+        let shared = Arc::clone(&self.compression);
+        let compression = &mut *match shared.try_lock() {
+            Ok(compression) => compression,
+            Err(TryLockError::WouldBlock) => return BuildStep::Waits,
+            Err(TryLockError::Poisoned(_)) => return BuildStep::Fails,
+        };
+        compression.offered_until.take_if(|until| now >= *until);
+        if let Some(until) = compression.offered_until {
+            return BuildStep::Offers(until);
+        }
+        if let Some(piece) = compression.pieces.pop_front() {
             return self.hand_over(piece, false, archive, now);
         }
-        if self.has_ended || self.writer.next_index() > self.last {
-            self.has_ended = true;
-            return match self
-                .writer
-                .finish(limits::SEALED_PIECE_BYTES, &mut self.out)
-            {
-                Ok(true) => {
-                    let piece = std::mem::take(&mut self.out);
-                    self.hand_over(piece, true, archive, now)
-                }
-                Ok(false) => BuildStep::Continues(limits::SEAL_SLICE_BYTES),
-                Err(_) => BuildStep::Fails,
-            };
+        if compression.has_ended || compression.writer.next_index() > self.last {
+            return self.finish(compression, archive, now);
         }
-        if !self.entries.is_empty() {
-            return self.append();
+        if !compression.entries.is_empty() {
+            return self.append(compression);
         }
-        self.read_on()
+        self.read_on(&mut compression.entries)
     }
 
-    fn append(&mut self) -> BuildStep {
-        let Some(entry) = self.entries.front() else {
-            return BuildStep::Waits;
-        };
-        let index = entry.index;
-        self.time = self.time.max(entry.time());
-        let bytes = entry.payload.len().min(limits::SEAL_SLICE_BYTES) + entry.head.len();
-        let appended = self.writer.append(
-            &entry.borrow(self.time),
-            limits::SEAL_SLICE_BYTES,
-            &mut self.out,
-        );
-        match appended {
-            Ok(Taken::Part) => {}
-            Ok(Taken::Whole) => {
-                self.entries.pop_front();
-                self.has_ended = index >= self.last || self.writer.bytes() >= self.file_bytes;
+    /// Offers the entries that were read last through `to`, at most once.
+    fn offer(&mut self, now: Time, to: impl FnOnce(Work) -> bool) {
+        if std::mem::take(&mut self.may_offer) {
+            let (shared, last) = (Arc::clone(&self.compression), self.last);
+            lock(&shared).offered_until = Some(now.plus(limits::SEAL_OFFER_NS));
+            if !to(Box::new(move || lock(&shared).accept_offer(last))) {
+                lock(&self.compression).offered_until = None;
             }
+        }
+    }
+
+    fn append(&self, compression: &mut Compression) -> BuildStep {
+        let index = compression.writer.next_index();
+        match compression.append(self.last) {
+            Ok(bytes) => BuildStep::Continues(bytes),
             // A redacted segment replaces its original, so it must not end early.
-            Err(_) if self.redactor.is_some() => return BuildStep::Fails,
+            Err(_) if self.redactor.is_some() => BuildStep::Fails,
             Err(SegmentError::Full | SegmentError::Payload { .. }) if index > self.first => {
-                self.has_ended = true;
+                compression.has_ended = true;
+                BuildStep::Continues(0)
             }
-            Err(SegmentError::Payload { .. }) => return BuildStep::Unreadable(index),
-            Err(_) => return BuildStep::Fails,
+            Err(SegmentError::Payload { .. }) => BuildStep::Unreadable(index),
+            Err(_) => BuildStep::Fails,
         }
-        BuildStep::Continues(bytes)
     }
 
-    fn read_on(&mut self) -> BuildStep {
+    fn finish(
+        &mut self,
+        compression: &mut Compression,
+        archive: &mut dyn Archive,
+        now: Time,
+    ) -> BuildStep {
+        compression.has_ended = true;
+        match (compression.writer).finish(limits::SEALED_PIECE_BYTES, &mut compression.out) {
+            Ok(true) => self.hand_over(std::mem::take(&mut compression.out), true, archive, now),
+            Ok(false) => {
+                compression.cut_piece();
+                BuildStep::Continues(limits::SEAL_SLICE_BYTES)
+            }
+            Err(_) => BuildStep::Fails,
+        }
+    }
+
+    fn read_on(&mut self, entries: &mut VecDeque<PendingEntry>) -> BuildStep {
         let (next, walk) = match &mut self.source {
             Source::Log => return BuildStep::Reads(self.next, self.last),
             Source::Peers => return BuildStep::Backfill(self.next, self.last),
@@ -288,7 +269,7 @@ impl SegmentBuilder {
                 }
                 self.next += 1;
                 let bytes = entry.payload.len();
-                self.entries.push_back(PendingEntry {
+                entries.push_back(PendingEntry {
                     index: entry.index,
                     term: entry.term,
                     head: entry.head.into(),
@@ -336,9 +317,14 @@ impl SegmentBuilder {
     }
 }
 
+fn lock(compression: &Mutex<Compression>) -> MutexGuard<'_, Compression> {
+    compression.lock().expect("compressing does not panic")
+}
+
 #[cfg(test)]
 mod tests {
-    use sealed::Codec;
+    use bytes::Bytes;
+    use sealed::{Codec, Entry};
     use wal::archive::memory::MemoryStore;
 
     use super::*;
@@ -374,7 +360,90 @@ mod tests {
             let mut builder = SegmentBuilder::new(0, 0, first, last, files, &options).unwrap();
             let mut archive = MemoryStore::new(0).archive();
             while let BuildStep::Continues(_) = builder.step(&mut archive, Time(0)) {}
-            assert_eq!(builder.writer.next_index(), last + 1, "{first}..={last}");
+            assert_eq!(compressed(&builder), last, "{first}..={last}");
         }
+    }
+
+    /// Returns the index of the last entry that was compressed completely.
+    fn compressed(builder: &SegmentBuilder) -> u64 {
+        lock(&builder.compression).writer.next_index() - 1
+    }
+
+    /// Returns a builder that has read `count` entries of 100,000 bytes from the log. The one with the
+    /// index `corrupt` has a wrong checksum.
+    fn having_read(count: u64, corrupt: u64) -> SegmentBuilder {
+        let options = History {
+            codec: Codec::Plain,
+            file_bytes: 1 << 30,
+            ..History::of(1)
+        };
+        let mut builder = SegmentBuilder::new(0, 0, 1, count, Vec::new(), &options).unwrap();
+        builder.take(Vec::from_iter((1..=count).map(|index| {
+            let payload = Bytes::from(vec![index as u8; 100_000]);
+            OwnedRecord {
+                group: 0,
+                kind: wal::Kind::Entry,
+                index,
+                term: 1,
+                head: Bytes::new(),
+                payload_crc: crc32fast::hash(&payload) ^ u32::from(index == corrupt),
+                payload,
+            }
+        })));
+        builder
+    }
+
+    fn offered(builder: &mut SegmentBuilder) -> Option<Work> {
+        let mut offered = None;
+        builder.offer(Time(0), |work| offered.replace(work).is_none());
+        offered
+    }
+
+    /// Lets the core take all remaining steps at this time, and returns the file.
+    fn completed(mut builder: SegmentBuilder, now: Time) -> Vec<u8> {
+        let (mut archive, mut ended) = (MemoryStore::new(0).archive(), Vec::new());
+        while let BuildStep::Continues(_) = builder.step(&mut archive, now) {}
+        archive.poll(u64::MAX, &mut ended);
+        let file = archive.open_now(builder.name).expect("it is finished");
+        (*file).as_ref().to_vec()
+    }
+
+    #[test]
+    fn the_background_thread_makes_the_same_file_as_the_core() {
+        for (corrupt, last) in [(0, 20), (15, 14)] {
+            let mut builder = having_read(20, corrupt);
+            offered(&mut builder).unwrap()();
+            assert_eq!(compressed(&builder), last);
+            assert!(offered(&mut builder).is_none());
+            let own = completed(having_read(20, corrupt), Time(0));
+            assert!(completed(builder, Time(0)) == own);
+        }
+    }
+
+    #[test]
+    fn the_core_takes_back_an_offer_that_is_not_accepted_in_time() {
+        let (mut builder, mut archive) = (having_read(20, 0), MemoryStore::new(0).archive());
+        let (work, end) = (offered(&mut builder).unwrap(), Time(limits::SEAL_OFFER_NS));
+        let step = builder.step(&mut archive, Time(end.0 - 1));
+        assert!(matches!(step, BuildStep::Offers(until) if until == end));
+        let step = builder.step(&mut archive, end);
+        assert!(matches!(step, BuildStep::Continues(_)));
+        work();
+        assert_eq!(compressed(&builder), 0);
+        assert!(completed(builder, end) == completed(having_read(20, 0), end));
+    }
+
+    #[test]
+    fn the_core_does_not_block_while_the_background_thread_compresses() {
+        let (mut builder, mut archive) = (having_read(20, 0), MemoryStore::new(0).archive());
+        let (_work, shared) = (offered(&mut builder), Arc::clone(&builder.compression));
+        let _compressing = lock(&shared);
+        let step = builder.step(&mut archive, Time(limits::SEAL_OFFER_NS));
+        assert!(matches!(step, BuildStep::Waits));
+    }
+
+    #[test]
+    fn a_few_entries_are_not_offered() {
+        assert!(offered(&mut having_read(2, 0)).is_none());
     }
 }

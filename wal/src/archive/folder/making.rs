@@ -4,6 +4,8 @@
 //! - Groups are served round-robin. The files of one group are produced one after the other.
 //! - Steps run only on idle processors, so that requests come first, unless a core has declared its
 //!   work urgent.
+//! - Work that a core offers runs between two pieces. It runs at normal priority, because the core cannot
+//!   take it back once it has begun.
 //! - Only a few pieces are in flight at a time, and their buffers are reused.
 //! - The command to discard a file is queued after the file's last produced piece, so that no piece
 //!   arrives after it.
@@ -14,7 +16,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 use super::idle::Idle;
 use super::{Command, FolderState, Job};
-use crate::archive::{Maker, Name, PIECE_BYTES_MAX, Place};
+use crate::archive::{Maker, Name, PIECE_BYTES_MAX, Place, Work};
 
 /// The size in bytes at which a piece is complete. Smaller writes cost much more for each byte.
 const PIECE_BYTES: usize = PIECE_BYTES_MAX;
@@ -29,6 +31,7 @@ const PIECES: usize = 3;
 pub(super) enum ProducerCommand {
     Make(Arc<FolderState>, Name, Maker),
     Abandon(Arc<FolderState>, Name),
+    Run(Arc<FolderState>, Work),
 }
 
 /// A piece of a file. Dropping it returns its buffers to the producer thread.
@@ -104,6 +107,10 @@ impl GroupQueues {
                 // The send cannot fail, because the I/O thread outlives this thread.
                 let _ = disk.send(Job { state, command });
             }
+            ProducerCommand::Run(state, work) => {
+                work();
+                state.notify_core(None);
+            }
         }
     }
 
@@ -162,7 +169,7 @@ pub(super) fn work(commands: &Receiver<ProducerCommand>, disk: &Sender<Job>, idl
             }
         }
         if lanes.0.is_empty() {
-            // All files were abandoned, so the buffers go back unused.
+            // There is no file to produce, so the buffers go back unused.
             let _ = back.send(parts);
         } else {
             lanes.go_on(parts, &back, disk, idle);
