@@ -38,6 +38,9 @@ const GROUPS: usize = 1 << GROUP_BITS;
 /// The prefetch distance, in rows.
 const ROWS_AHEAD: usize = 16;
 
+/// The prefetch distance of a search, in blocks.
+const BLOCKS_AHEAD: isize = 2;
+
 /// The fields by which transfers are indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
@@ -225,6 +228,29 @@ impl FindBlocks {
         })
     }
 
+    /// Prefetches what a search reads in the blocks that follow this one. It finds a group's entries by
+    /// their offset, so the offset is prefetched twice as far ahead.
+    fn prefetch_beyond(&self, block: usize, key: Key, reversed: bool) {
+        let step = if reversed {
+            -BLOCKS_AHEAD
+        } else {
+            BLOCKS_AHEAD
+        };
+        let ahead = |distance| {
+            let position = (block - self.given_up).checked_add_signed(distance)?;
+            self.blocks.get(position)?.get()
+        };
+        let group = group(key.entry(0));
+        if let Some(far) = ahead(2 * step) {
+            prefetch(&far.starts[group]);
+        }
+        if let Some(near) = ahead(step)
+            && let Some(entry) = near.entries.get(usize::from(near.starts[group]))
+        {
+            prefetch(entry);
+        }
+    }
+
     /// Discards all blocks and restarts at the block that contains `row`.
     pub(crate) fn start_at(&mut self, row: usize) {
         *self = Self {
@@ -269,6 +295,7 @@ impl FindBlocks {
         }
         newest.extend(newest_end..range.end);
         let in_blocks = blocks.flat_map(|block| {
+            self.prefetch_beyond(block, key, reversed);
             let rows = self
                 .built(block, &row)
                 .positions(key)
