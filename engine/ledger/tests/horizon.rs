@@ -1,12 +1,15 @@
 //! Tests that keeping old history (the rows below the *horizon*) out of memory changes no answer, and
 //! needs bounded space.
 
-use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
+use ledger::filter::AccountFilter;
+use ledger::instruction::operation::{
+    CREATE_ACCOUNTS, CREATE_TRANSFERS, GET_ACCOUNT_TRANSFERS, LOOKUP_TRANSFERS,
+};
 use ledger::limits::{HORIZON_LEVEL, Limits, SPARSE_LEVEL};
 use ledger::transfer::Transfer;
 use raft::old_history::INDEX_FILES;
 use raft::state_machine::StateMachine;
-use zerocopy::IntoBytes;
+use zerocopy::{FromZeros, IntoBytes};
 
 use crate::aged::{Aged, Busy};
 use crate::history::{LIMITS, Past, scattered};
@@ -142,6 +145,32 @@ fn random_ids_are_looked_up_without_the_indexes_in_the_order_of_their_creation()
     assert!(0 < in_order && in_order < 1_500, "{in_order}");
     ids.reverse();
     assert!(cache_hits(&ids) > 4 * in_order);
+}
+
+#[test]
+fn a_short_statement_does_not_load_the_older_chapters_of_its_account() {
+    let mut life = Life::new(rising, 64 * MIB, None);
+    // Account 1 occurs in each chapter of the first seven volumes, and in none of the later ones.
+    for chapter in 0..12 * 8_u128 {
+        let payer = if chapter < 7 * 8 { 1 } else { 3 };
+        let payment = |nth: u128| {
+            Transfer::new(16 * chapter + nth, 1, 1)
+                .between(payer, 2)
+                .with_amount(1)
+        };
+        let body = Vec::from_iter((1..=16).map(payment));
+        life.send(body.as_bytes()).expect("the store is there");
+    }
+    life.aged.settle();
+    let mut filter = AccountFilter::new_zeroed();
+    (filter.account_id, filter.limit) = (1.into(), 2.into());
+    filter.flags = (AccountFilter::DEBITS | AccountFilter::REVERSED).into();
+    let before = life.aged.report().disk_reads;
+    let reply = (life.aged).compare_query(GET_ACCOUNT_TRANSFERS, filter.as_bytes());
+    assert_eq!(reply, Ok(2 * size_of::<Transfer>()));
+    // Most of the reads are for the volumes on the way to the newest of the 56 chapters.
+    let reads = life.aged.report().disk_reads - before;
+    assert!((1..=20).contains(&reads), "{reads}");
 }
 
 #[test]

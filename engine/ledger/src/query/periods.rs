@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::chapter::balances::Side;
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{Field, Key};
-use crate::query::walk::Walk;
+use crate::query::walk::{Left, Walk};
 use crate::query::{SEARCH, cursor, known};
 use crate::records::filter::Period;
 use crate::records::limits::{RESULTS_MAX, SUMS_VISITS_MAX, TIMESTAMP_MAX};
@@ -113,12 +113,9 @@ impl LastChange {
         let key = Key::new(Field::Account, account);
         if let Some((walk, current)) = &mut self.later {
             let mut has_changed = false;
-            let is_done = walk.by_key(slice, key, |row, _| {
+            let is_done = walk.first_by_key(slice, key, &mut Left::of(1), |row, _| {
                 has_changed = side(&transfers.event(row), account).is_some();
-                match has_changed {
-                    true => ControlFlow::Break(()),
-                    false => ControlFlow::Continue(()),
-                }
+                has_changed
             });
             match (is_done, has_changed) {
                 (false, _) => return false,
@@ -126,15 +123,17 @@ impl LastChange {
                 (true, false) => (sums, changed, self.walk.rows) = (*current, 0, 0..0),
             }
         }
-        let is_done = self.walk.by_key(slice, key, |row, _| {
-            let event = transfers.event(row);
-            let Some(side) = side(&event, account) else {
-                return ControlFlow::Continue(());
-            };
-            sums = transfers.balances(row).side(side);
-            changed = event.fields().timestamp.get();
-            ControlFlow::Break(())
-        });
+        let is_done = self
+            .walk
+            .first_by_key(slice, key, &mut Left::of(1), |row, _| {
+                let event = transfers.event(row);
+                let Some(side) = side(&event, account) else {
+                    return false;
+                };
+                sums = transfers.balances(row).side(side);
+                changed = event.fields().timestamp.get();
+                true
+            });
         if is_done {
             let balance = BalanceAt {
                 account_id: instant.account_id,

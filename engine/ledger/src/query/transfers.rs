@@ -1,21 +1,21 @@
 //! The lookups and queries for transfers, and for the balances after them.
 //!
-//! A query returns at most [`RESULTS_MAX`] results, in ascending or descending order of time.
+//! A query returns at most [`RESULTS_MAX`](crate::records::limits::RESULTS_MAX) results, in ascending
+//! or descending order of time.
 
-use core::ops::{ControlFlow, RangeInclusive};
+use core::ops::RangeInclusive;
 
 use rules::rights::Right;
-use zerocopy::little_endian::{U32, U128};
+use zerocopy::little_endian::U128;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chapter::balances::Side;
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{Field, Key};
-use crate::query::walk::{BlockWalk, Walk};
+use crate::query::walk::{BlockWalk, Left, Walk};
 use crate::query::{ROW, cursor, known};
 use crate::records::account::AccountFlags;
 use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
-use crate::records::limits::RESULTS_MAX;
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::Permit;
@@ -188,17 +188,14 @@ fn search_account(
         rows: books.transfers.range_within(period),
         reversed: filter.reversed(),
     };
-    let mut left = Left::of(filter.limit);
+    let mut left = Left::of(filter.limit.get());
     cursor(move |slice| {
         let books = slice.books;
-        walk.by_key(slice, key, |row, reply| {
-            match transfer_in(&books.transfers.event(row)) {
-                Some(transfer) if filter.selects(&transfer) => {
-                    append(books, row, &transfer, reply);
-                    left.count()
-                }
-                _ => ControlFlow::Continue(()),
-            }
+        walk.first_by_key(slice, key, &mut left, |row, reply| {
+            transfer_in(&books.transfers.event(row))
+                .filter(|transfer| filter.selects(transfer))
+                .inspect(|transfer| append(books, row, transfer, reply))
+                .is_some()
         })
     })
 }
@@ -249,49 +246,34 @@ fn search(
         }
         wanted.0.push(keys);
     }
-    let mut left = Left::of(filter.limit);
-    let mut take = move |event: &EventRow, reply: &mut Vec<u8>| match transfer_in(event) {
+    let mut left = Left::of(filter.limit.get());
+    let take = move |event: &EventRow, reply: &mut Vec<u8>| match transfer_in(event) {
         Some(one)
             if filter.selects_transfer(&one)
                 && amounts.contains(&one.amount.get())
                 && permit.shows(one.ledger.get()) =>
         {
             reply.extend_from_slice(one.as_bytes());
-            left.count()
+            true
         }
-        _ => ControlFlow::Continue(()),
+        _ => false,
     };
     let Some(key) = filter.key() else {
         let mut walk = BlockWalk::new(walk, wanted);
-        return cursor(move |slice| walk.advance(slice, &mut take));
+        return cursor(move |slice| {
+            walk.advance(slice, |event, reply| left.count(take(event, reply)))
+        });
     };
     cursor(move |slice| {
         let transfers = &slice.books.transfers;
-        walk.by_key(slice, key, |row, reply| take(&transfers.event(row), reply))
+        walk.first_by_key(slice, key, &mut left, |row, reply| {
+            take(&transfers.event(row), reply)
+        })
     })
 }
 
 fn transfer_in(event: &EventRow) -> Option<Transfer> {
     (event.kind() == RowKind::Transfer).then(|| event.transfer())
-}
-
-/// The number of results that a query may still return, which is never 0 at first.
-#[derive(Clone)]
-struct Left(usize);
-
-impl Left {
-    fn of(limit: U32) -> Self {
-        Self(RESULTS_MAX.min(limit.get() as usize))
-    }
-
-    /// Counts a result, and breaks if it was the last one.
-    const fn count(&mut self) -> ControlFlow<()> {
-        self.0 -= 1;
-        match self.0 {
-            0 => ControlFlow::Break(()),
-            _ => ControlFlow::Continue(()),
-        }
-    }
 }
 
 impl QueryFilter {

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use crate::chapter::event_row::EventRow;
 use crate::chapter::find_blocks::{Key, each};
 use crate::query::{ROW, SEARCH};
+use crate::records::limits::RESULTS_MAX;
 use crate::records::row::TransferRow;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
@@ -17,6 +18,41 @@ use crate::volumes::reader::OldChapter;
 
 /// The number of adjacent rows that one step of a scan reads.
 pub(super) const STEP_ROWS: usize = 128;
+
+/// The number of results that a search may still return, which is never 0 at first.
+#[derive(Clone)]
+pub(super) struct Left {
+    results: usize,
+    /// The number of rows that the search has read in vain.
+    rejected: usize,
+}
+
+impl Left {
+    pub(super) fn of(limit: u32) -> Self {
+        Self {
+            results: RESULTS_MAX.min(limit as usize),
+            rejected: 0,
+        }
+    }
+
+    /// Counts a row that was read, and breaks if it was the last result.
+    pub(super) const fn count(&mut self, is_result: bool) -> ControlFlow<()> {
+        match is_result {
+            true => self.results -= 1,
+            false => self.rejected += 1,
+        }
+        match self.results {
+            0 => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    }
+
+    /// Returns the number of rows that are worth loading at once. If the search rejects most rows, the
+    /// number doubles with each load, so that it waits for few loads.
+    const fn worth_loading(&self) -> usize {
+        self.results + self.rejected
+    }
+}
 
 /// The rows that a search has not passed yet, and its direction.
 #[derive(Clone)]
@@ -74,6 +110,34 @@ impl Walk {
         let rows = self.within(first..first + STEP_ROWS);
         self.pass(&rows);
         rows
+    }
+
+    /// Acts as [`Self::by_key`], but ends once `take` has returned true for as many rows as are `left`.
+    ///
+    /// A search goes on after a cache miss, to find further pages that can be loaded in parallel. The
+    /// rows that it misses are no results yet, so without a limit on its misses it would load the key's
+    /// whole history for the sake of a few rows.
+    pub(super) fn first_by_key(
+        &mut self,
+        slice: &mut Slice<'_>,
+        key: Key,
+        left: &mut Left,
+        mut take: impl FnMut(TransferRow, &mut Vec<u8>) -> bool,
+    ) -> bool {
+        let reader = &slice.books.transfers.rows().old().reader;
+        let misses = reader.misses();
+        reader.limit_misses(Some(left.worth_loading()));
+        let is_done = self.by_key(slice, key, |row, reply| {
+            let is_result = take(row, reply);
+            // After a miss, a row may only seem to be rejected.
+            if is_result || reader.misses() == misses {
+                left.count(is_result)?;
+                reader.limit_misses(Some(left.worth_loading()));
+            }
+            ControlFlow::Continue(())
+        });
+        reader.limit_misses(None);
+        is_done
     }
 
     /// Passes each row that may match the key to `visit` once, together with the reply. Returns

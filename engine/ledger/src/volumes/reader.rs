@@ -57,6 +57,8 @@ pub(crate) struct Reader {
     pub(super) loader: RefCell<Loader>,
     missed: RefCell<Missed>,
     misses_max: usize,
+    /// The number of missed page ranges at which an attempt stops. It is at most `misses_max`.
+    misses_enough: Cell<usize>,
     /// The numbers of cache misses and of cache hits.
     misses: Cell<u64>,
     pub(super) hits: Cell<u64>,
@@ -71,6 +73,7 @@ impl Reader {
         let misses_max = (cache.lock().bytes_max / CACHE_BYTES_PER_MISS).clamp(1, MISSES_MAX);
         Self {
             misses_max,
+            misses_enough: Cell::new(misses_max),
             cache,
             owner,
             row_bits,
@@ -135,7 +138,16 @@ impl Reader {
     /// Returns whether this attempt to read has had so many cache misses that it should stop.
     pub(crate) fn is_saturated(&self) -> bool {
         let missed = self.missed.borrow();
-        missed.parts.len() >= self.misses_max || missed.chapters.is_some() || missed.is_lost
+        missed.parts.len() >= self.misses_enough.get()
+            || missed.chapters.is_some()
+            || missed.is_lost
+    }
+
+    /// Makes attempts stop once they have missed this many page ranges, because the search needs few
+    /// rows. `None` lifts the limit.
+    pub(crate) fn limit_misses(&self, ranges: Option<usize>) {
+        let ranges = ranges.unwrap_or(usize::MAX);
+        self.misses_enough.set(ranges.clamp(1, self.misses_max));
     }
 
     /// Begins an attempt that [`Self::afresh`] may repeat. It drops the copy of a block, whose pages may
