@@ -107,8 +107,8 @@ pub(crate) const GROUPS: &[Group] = groups! {
     }
     [SMALL, "--with small-chapters --faults quiet-corruption,transfer --all-on",
         "--rate 200 --minutes 0.3"] {
-        "chapters-are-read-from-the-disk": Log(L::ChaptersMapped), 1;
-        "chapters-stay-damaged": Turn(T::ChapterUnrepaired), 0;
+        "chapters-are-read-from-the-disk": Log(L::ChaptersMapped), 3;
+        "chapters-stay-damaged": Turn(T::ChapterUnrepaired), 1;
     }
     [SMALL, STORM, "--workload register"] {
         "demands-read-before-the-quorums-entries": Turn(T::QuorumReadTooEarly), 1;
@@ -158,7 +158,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "turn-believes-its-own-clock": Turn(T::OwnClockBelieved), 45;
     }
     [SMALL, CLOCKS, "--faults clock-step,blackout,blackout,blackout --rate 100 --storm"] {
-        "start-believes-its-own-clock": Turn(T::ClockUncheckedAtStart), 1;
+        "start-believes-its-own-clock": Turn(T::ClockUncheckedAtStart), 24;
     }
     [SMALL, ACTIONS, "--faults transfer,transfer,transfer,transfer,transfer,power"] {
         "foreign-node-joins": Turn(T::FoundingUnchecked), 0;
