@@ -9,6 +9,7 @@
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
 mod amendments;
+mod cut;
 mod directory;
 pub mod discovery;
 mod leaders;

@@ -41,3 +41,4 @@ mod server;
 mod skipping;
 mod slow_reads;
 mod test_ledger;
+mod whole_chains;

@@ -10,6 +10,7 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 pub use crate::operations::OPERATIONS;
 use crate::operations::records::*;
 use crate::records::customers::{Customer, WhoHas};
+use crate::records::cut::CutStep;
 use crate::records::directory::NextVersion;
 use crate::records::payment::{Numbers, Since};
 use crate::records::regime::{EventId, Signed, Trail, VersionNumber};

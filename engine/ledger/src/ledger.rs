@@ -13,6 +13,7 @@
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
+mod awaited;
 mod barriers;
 mod callers;
 mod encryption;
@@ -658,6 +659,18 @@ fn after(request: &Write<'_>, time: u64) -> u64 {
 }
 
 impl HeldCommands for Ledger {
+    fn awaited_by(&self, operation: u8, payload: &[u8]) -> Vec<u128> {
+        match is_planted(Mutant::ReadsPassIntents) {
+            true => Vec::new(),
+            false => self.intents_before(operation, payload),
+        }
+    }
+
+    fn is_open(&self, number: u128) -> bool {
+        let intent = self.books.transactions.intents.get(number);
+        intent.is_some_and(|intent| intent.may_post())
+    }
+
     fn note_held(&mut self, command: Command<'_>) {
         let (books, events) = (&self.books, command.payload);
         let first = match command.operation {

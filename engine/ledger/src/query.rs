@@ -2,7 +2,7 @@
 //!
 //! - A read changes nothing, and never sees a partly executed command.
 //! - Its reply reflects the state at a single instant, however many time slices the read takes. The exceptions are the
-//!   reads of details and of open holds. Each of their results reflects a single instant, but different results may
+//!   reads of details, of open holds and of the parts of a cut. Each of their results reflects a single instant, but different results may
 //!   reflect different instants.
 //! - A step takes a time that does not grow with the tables.
 
@@ -11,6 +11,7 @@ pub mod audit;
 pub(crate) mod changes;
 pub(crate) mod credit_limits;
 pub(crate) mod customers;
+pub(crate) mod cut;
 pub(crate) mod details;
 pub(crate) mod holds;
 pub(crate) mod payments;

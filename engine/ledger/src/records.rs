@@ -7,6 +7,7 @@ pub mod amendment;
 pub mod change;
 pub mod credit_limit;
 pub mod customers;
+pub mod cut;
 pub mod detail_lookup;
 pub mod details;
 pub mod directory;

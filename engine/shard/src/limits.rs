@@ -68,6 +68,10 @@ pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// in nanoseconds. It is then disconnected.
 pub const READ_DEAF_NS: u64 = 2_000_000_000;
 
+/// The longest time for which a read waits for open transactions. It is then refused as unavailable, because its
+/// replica may be cut off from their ends, and its client tries again.
+pub(crate) const READ_HELD_NS: u64 = 1_000_000_000;
+
 /// The minimum time budget for reads in one turn while the core also handles writes, in nanoseconds. A
 /// write needs about three turns on its leader, and reads may delay each of them by this much.
 pub(crate) const READ_SLICE_NS: u64 = 50_000;

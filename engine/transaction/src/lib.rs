@@ -23,12 +23,14 @@
 //! - [`sequence::IntentCoordinator`] gives a request's chains the results that they would have in a
 //!   single group. A chain may take several attempts, each of which is a transaction with its own
 //!   number ([`numbers`]).
+//! - [`cut::CutSearch`] finds the rows of all groups that make one instant, for a reader.
 //! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
 //! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
 
 pub mod address;
 mod attempt;
 pub mod border;
+pub mod cut;
 pub mod decisions;
 #[cfg(feature = "testing")]
 pub mod fuzz;

@@ -80,6 +80,8 @@ pub enum Mutant {
     UnknownOutcomeDenied,
     /// The deciding group posts at once although an event has failed in another group.
     LastAgentOverrules,
+    /// A lookup that has found only some of its ids is not repeated.
+    LookupUnconfirmed,
 }
 
 foundation::mutant_switch!(pub);

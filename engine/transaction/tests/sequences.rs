@@ -3,6 +3,7 @@
 
 mod cluster;
 mod concurrent;
+mod cuts;
 mod escrow;
 mod events;
 mod last_agent;

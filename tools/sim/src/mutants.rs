@@ -72,6 +72,8 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "chains-post-before-the-decision": Chains(X::PostsUndecided), 0;
         "chains-are-voided-alone": Chains(X::VoidsAlone), 0;
         "books-share-timestamps": Books(B::LanesShared), 0;
+        "reads-pass-intents": Books(B::ReadsPassIntents), 0;
+        "lookups-are-not-confirmed": Chains(X::LookupUnconfirmed), 0;
         "books-forget-a-post": Books(B::PostForgotten), 0;
         "books-decide-again": Books(B::DecidedAgain), 0;
         "books-forget-failed-ids": Books(B::FailedIdForgotten), 0;

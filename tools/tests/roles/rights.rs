@@ -130,6 +130,13 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
                 .to_vec(),
             true,
         ),
+        READ_CUT => {
+            let (time, late) = (u64::MAX, Vec::new());
+            (
+                ledger::cut::GroupCut { time, late }.accounts(&[HIDDEN]),
+                true,
+            )
+        }
         PUT_ATTACHMENTS => write(&changes_of_details()),
         GET_OPEN_HOLDS | GET_ACCOUNT_TRANSFERS | GET_ACCOUNT_BALANCES => filter!(
             AccountFilter,

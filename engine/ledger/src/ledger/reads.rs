@@ -19,8 +19,8 @@ use crate::ledger::Ledger;
 use crate::ledger::callers::may_read;
 use crate::operations::{Body, Operation};
 use crate::query::{
-    accounts, audit, changes, credit_limits, customers, details, holds, known, payments, periods,
-    trail, transactions, transfers,
+    accounts, audit, changes, credit_limits, customers, cut, details, holds, known, payments,
+    periods, trail, transactions, transfers,
 };
 use crate::records::customers::{MARKED_PAGE_ROWS, Marked, TotalUsage};
 use crate::records::mutants::{Mutant, is_planted};
@@ -69,6 +69,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::GetMarked(_), _) => (MARKED_PAGE_ROWS + 1) * size_of::<Marked>(),
         (Read::GetTotals(_), _) => RULES_MAX * size_of::<TotalUsage>(),
         (Read::TracePayment(_), _) => 1,
+        (Read::ReadCut(step), _) => step.reply_bytes_max(),
         (Read::LookupDetails(keys), _) => keys.len(),
         (Read::GetTransactionStates(requests), _) => requests.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
@@ -146,6 +147,7 @@ impl Ledger {
                 known(customers::totals(books, filter, &permit, self.timestamp))
             }
             Read::LookupAccounts(_) => accounts::lookup(books, permit),
+            Read::ReadCut(step) => cut::begin(books, step, permit, self.timestamp),
             Read::LookupDetails(_) => details::lookup(permit, self.group == 0),
             Read::GetOpenHolds(filter) => holds::open(books, **filter),
             Read::LookupTransfers(_) => transfers::lookup(books, permit),

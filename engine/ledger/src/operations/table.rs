@@ -127,6 +127,9 @@ macro_rules! operation_table {
                 /// Returns the newest payments with other regions; see [`crate::partners`].
                 215 GET_PARTNER_PAYMENTS GetPartnerPayments () => (PartnerPayment) {}
                     by [Client Auditor Operator];
+                /// Takes one step towards a consistent cut through all groups, or returns accounts as
+                /// they are at such a cut; see [`crate::cut`].
+                217 READ_CUT ReadCut {CutStep} => (u8) {} by [Client Auditor];
                 /// Returns this group's posted parts of payments between regions, newest first; see
                 /// [`crate::payment`].
                 218 GET_POSTED_PAYMENTS GetPostedPayments {Since} => (PaymentPart) {}

@@ -151,7 +151,7 @@ impl LastChange {
 }
 
 /// Returns the side, debit or credit, on which the row has the account, or `None` if it is on neither.
-fn side(row: &EventRow, account: u128) -> Option<Side> {
+pub(super) fn side(row: &EventRow, account: u128) -> Option<Side> {
     let fields = row.fields();
     if row.kind() == RowKind::Spent {
         None

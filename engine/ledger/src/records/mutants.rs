@@ -119,6 +119,8 @@ pub enum Mutant {
     DetailsDropped,
     /// A condition on an account's version does not keep other writes away while its transaction is open.
     ConditionNotHeld,
+    /// A read does not wait for the open intents whose posts would change its reply.
+    ReadsPassIntents,
 }
 
 foundation::mutant_switch!(pub(crate));

@@ -144,6 +144,11 @@ impl Intents {
         self.open.get(&number)
     }
 
+    /// Returns the open intents, in no particular order.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Intent> {
+        self.open.values()
+    }
+
     pub(crate) fn get_mut(&mut self, number: u128) -> Option<&mut Intent> {
         self.open.get_mut(&number)
     }
@@ -224,6 +229,11 @@ impl Intents {
 }
 
 impl Intent {
+    /// Returns false if the group knows that the transaction will be voided.
+    pub(crate) fn may_post(&self) -> bool {
+        !self.head.objects() && self.head.decision().is_none_or(|one| one == Decision::Post)
+    }
+
     /// Returns the transfers that the intent stores if its transaction commits.
     pub(crate) fn transfers(&self) -> &[Transfer] {
         match self.head.objects() || self.head.context.has(Context::ACCOUNTS) {

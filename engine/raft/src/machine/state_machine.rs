@@ -528,8 +528,14 @@ pub trait StateMachine {
     }
 }
 
-/// The capability of learning which commands have to wait; see [`StateMachine::is_held`].
+/// The capability of making requests wait for unfinished work; see [`StateMachine::is_held`].
 pub trait HeldCommands {
+    /// Returns the numbers of the unfinished work that must end before a linearizable read begins.
+    fn awaited_by(&self, operation: u8, payload: &[u8]) -> Vec<u128>;
+
+    /// Returns whether the work with this number is still unfinished.
+    fn is_open(&self, number: u128) -> bool;
+
     /// Is called instead of [`StateMachine::apply`] for a command whose events have to wait.
     fn note_held(&mut self, command: Command<'_>);
 }

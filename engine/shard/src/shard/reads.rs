@@ -57,7 +57,7 @@ impl Reads {
         now: Time,
     ) {
         let holder = transport.holder(read.connection);
-        let replica = &shared.groups[slot];
+        let replica = &mut shared.groups[slot];
         self.push(replica, slot, read, holder, &mut shared.turn.replies, now);
     }
 

@@ -10,6 +10,7 @@
 //! requests          the table of client requests, each a `client_request` that decides its next step
 //! client_sessions   the cache of sessions, client affinity and keep-alives
 //! reads             the memory and the windows of reads; `read_leases` decides which gateway executes each
+//! instants          the further rounds with which a read of several groups shows one instant
 //! sub_requests      retries and timeouts; its `routing` chooses the nodes
 //! rerouting         the versions of the directory, and ledgers that have moved
 //! replies, notes    the messages to clients, and the lines for the log
@@ -37,6 +38,7 @@ mod crossing;
 mod evictions;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod instants;
 mod joining;
 mod lookups;
 pub(crate) mod notes;

@@ -12,12 +12,13 @@
 //! Only the payments that a restore has lost are exempt from these checks: in the restored region if
 //! that was a payee, and everywhere if the commit decision was lost. In worlds with backups, `restored`
 //! checks those payments too. `isolation` checks the reasons for refusals, and the order within a
-//! request.
+//! request. `lookups` checks what readers see.
 
 mod balances;
 mod compliance;
 mod details;
 mod isolation;
+mod lookups;
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,7 @@ use zerocopy::FromBytes;
 
 use self::compliance::Compliance;
 use self::isolation::Requests;
+use self::lookups::Lookups;
 use crate::chance::Chance;
 use crate::ledger_reads::{changes, open_transactions, read};
 use crate::node::cluster_id;
@@ -90,6 +92,7 @@ pub(super) struct Payments {
     all: Vec<Payment>,
     requests: Requests,
     compliance: Compliance,
+    lookups: Lookups,
     restored: BTreeSet<usize>,
     /// The time at which a site stopped answering in a world without faults.
     pub(super) dark_at: Option<u64>,
@@ -292,6 +295,9 @@ impl Payments {
                 .rfind(|attempt| attempt.payer == payer);
             let attempt = attempt.expect("the payer has sent it");
             attempt.answer = Some(answer);
+            if answer != PaymentAnswer::Refused {
+                self.lookups.confirmed_at.entry(number).or_insert(world.now);
+            }
             let sent_at = attempt.sent_at;
             let had_happened = attempt.had_happened;
             let is_late = self.has_waited_too_long(payments, sent_at, world.now);
@@ -591,6 +597,7 @@ impl World {
         }
         self.judge_splits()?;
         stack.payments.judge_readers(self)?;
+        stack.payments.judge_lookups()?;
         stack.payments.judge_isolation(self, &stack.bank)?;
         stack.payments.judge_compliance(self, &stack.bank)?;
         if !self.plan.has_backup() {

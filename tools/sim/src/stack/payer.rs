@@ -4,6 +4,7 @@
 //! - In worlds with faults it occasionally abandons its session, and repeats the unanswered
 //!   payments from a new one.
 //! - It repeats earlier payments, and payments that another client is sending at the same time.
+//! - Between its payments it looks up recent ones, including those that are under way.
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -12,7 +13,9 @@ use ledger::transfer::Transfer;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Envelope, Message, Request};
-use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, REGISTER, REGISTER_BYTES};
+use net::tigerbeetle::operation::{
+    CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS, REGISTER, REGISTER_BYTES,
+};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chance::Chance;
@@ -192,6 +195,13 @@ impl Stack {
             );
             return true;
         }
+        // Rules may hide a ledger from the payers.
+        let may_look = payer.payments.is_empty() && !world.plan.has(Trait::Rules);
+        if may_look && payer.chance.permille(300) {
+            let ids = (self.payments).look_up(number, payer.cluster, world.now, &mut payer.chance);
+            payer.begin(LOOKUP_TRANSFERS, batch(ids.as_bytes(), size_of::<u128>()));
+            return true;
+        }
         if payer.payments.is_empty() {
             self.choose_payments(world, number);
         }
@@ -275,6 +285,11 @@ impl Stack {
                 match reply.operation {
                     REGISTER => payer.session = reply.commit,
                     CREATE_ACCOUNTS => payer.has_accounts = true,
+                    LOOKUP_TRANSFERS => {
+                        let found = Batches::parse(body, size_of::<Transfer>()).expect("batches");
+                        let found = <[Transfer]>::ref_from_bytes(found.elements()).expect("rows");
+                        self.payments.looked_up(number, found, world.now)?;
+                    }
                     _ => {
                         let results = Batches::parse(body, size_of::<CreateResult>())
                             .expect("a list of batches");

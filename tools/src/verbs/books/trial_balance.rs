@@ -4,16 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, ValueEnum};
+use engine::changes::Source;
+use engine::{Client, GroupId};
 use ledger::account::Account;
+use ledger::cut::GroupCut;
+use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
+use ledger::instruction::operation::READ_CUT;
 use ledger::limits::MOMENTS_MAX;
+use ledger::period::BalanceAt;
 use zerocopy::FromZeros;
 
 use super::details::Scaling;
 use super::{Connection, ROWS_MAX, Zone, too_many_rows};
 use crate::answer::Answer;
 use crate::choices::Format;
-use crate::client::{Ledger, warn_of_duplicates};
+use crate::client::{Ledger, unanswered, warn_of_duplicates};
 use crate::failure::Failure;
 use crate::instants::{TypedTime, parse_instant};
 use crate::table::{Cell, Table};
@@ -80,27 +86,99 @@ type Lines = BTreeMap<(u32, u16, u128), Sums>;
 pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
     let at = arguments.zone.resolve("--at", arguments.at.as_ref())?;
     let ledger = arguments.connection.open()?;
-    let time = at.map_or(u64::MAX, |at| at.last).min(ledger.newest()?);
+    let is_of_several = arguments.ledger.is_none() && ledger.directory()?.groups() > 1;
+    let lines = match at {
+        None if is_of_several => {
+            let mut client = ledger.client_of_groups()?;
+            let read = client.with_directory(|client, directory| {
+                lines_at_cut(&ledger, arguments, client, directory)
+            });
+            read.map_err(|error| unanswered(&error, ledger.addresses_text()))??
+        }
+        _ => lines_at(&ledger, arguments, at.map_or(u64::MAX, |at| at.last))?,
+    };
+    let (mut table, agrees) = table(&lines, arguments.by);
+    arguments.scaling.apply(&ledger, &mut table, 0)?;
+    Ok(Answer::looked(table.format(format, "lines"), agrees))
+}
+
+/// Returns the lines as they were at a time.
+fn lines_at(ledger: &Ledger, arguments: &Arguments, time: u64) -> Result<Lines, Failure> {
+    let time = time.min(ledger.newest()?);
+    lines_of(ledger, arguments, time, |accounts| {
+        let balances = accounts.iter().zip(ledger.balances(accounts, time, true)?);
+        let as_then = |(account, balance): (&&Account, Option<BalanceAt>)| {
+            balance.map(|then| Account {
+                debits_posted: then.debits_posted,
+                credits_posted: then.credits_posted,
+                ..**account
+            })
+        };
+        Ok(balances.filter_map(as_then).collect())
+    })
+}
+
+/// Returns the present lines of several groups. No single time would do, because each group posts its part of a chain
+/// at another one.
+fn lines_at_cut(
+    ledger: &Ledger,
+    arguments: &Arguments,
+    client: &mut Client,
+    directory: &Directory,
+) -> Result<Lines, Failure> {
+    let failure = |error| unanswered(&error, ledger.addresses_text());
+    let cut = match client.cut() {
+        // The nodes are being upgraded.
+        Err(error) if error.is_unknown_operation() => return lines_at(ledger, arguments, u64::MAX),
+        cut => cut.map_err(failure)?,
+    };
+    let end = cut.iter().map(GroupCut::end).max().unwrap_or(0);
+    lines_of(ledger, arguments, end, |accounts| {
+        let mut ids = BTreeMap::<u64, Vec<u128>>::new();
+        for account in accounts {
+            let group = directory.group_of(account.ledger.get());
+            ids.entry(group).or_default().push(account.id.get());
+        }
+        let mut read = Vec::new();
+        for (group, ids) in ids {
+            let body = cut[group as usize].accounts(&ids);
+            let own = client.records::<Account>(GroupId(group), READ_CUT, &body);
+            read.extend(own.map_err(failure)?);
+        }
+        Ok(read)
+    })
+}
+
+/// Adds up the accounts that were created until `end`. `at_instant` returns accounts with the balances that count.
+fn lines_of(
+    ledger: &Ledger,
+    arguments: &Arguments,
+    end: u64,
+    mut at_instant: impl FnMut(&[&Account]) -> Result<Vec<Account>, Failure>,
+) -> Result<Lines, Failure> {
     let mut filter = QueryFilter::new_zeroed();
     (filter.ledger, filter.limit) = (arguments.ledger.unwrap_or(0).into(), PAGE.into());
-    (filter.timestamp_min, filter.timestamp_max) = (1.into(), time.into());
+    (filter.timestamp_min, filter.timestamp_max) = (1.into(), end.into());
     let mut lines = Lines::new();
     while filter.timestamp_min <= filter.timestamp_max {
-        let page = next_page(&ledger, &mut filter)?;
+        let page = next_page(ledger, &mut filter)?;
         if page.is_empty() {
             break;
         }
-        report_duplicates(&ledger, &page)?;
-        add(&ledger, &page, time, arguments.by, &mut lines)?;
+        report_duplicates(ledger, &page)?;
+        let used = page
+            .iter()
+            .filter(|one| one.debits_posted != 0 || one.credits_posted != 0);
+        for accounts in Vec::from_iter(used).chunks(MOMENTS_MAX) {
+            add(&at_instant(accounts)?, arguments.by, &mut lines);
+        }
         if lines.len() > ROWS_MAX {
             return Err(too_many_rows(
                 "add up the accounts with  --by code,  or choose one --ledger",
             ));
         }
     }
-    let (mut table, agrees) = table(&lines, arguments.by);
-    arguments.scaling.apply(&ledger, &mut table, 0)?;
-    Ok(Answer::looked(table.format(format, "lines"), agrees))
+    Ok(lines)
 }
 
 /// Warns of each account whose id also exists in a lower-numbered group, because lookups then return
@@ -135,36 +213,22 @@ fn next_page(ledger: &Ledger, filter: &mut QueryFilter) -> Result<Vec<Account>, 
     Ok(page)
 }
 
-/// Adds the balances that these accounts had at `time`.
-fn add(
-    ledger: &Ledger,
-    accounts: &[Account],
-    time: u64,
-    by: By,
-    lines: &mut Lines,
-) -> Result<(), Failure> {
-    let used = accounts
-        .iter()
-        .filter(|one| one.debits_posted != 0 || one.credits_posted != 0);
-    for accounts in Vec::from_iter(used).chunks(MOMENTS_MAX) {
-        let balances = accounts.iter().zip(ledger.balances(accounts, time, true)?);
-        for (account, balance) in balances.filter_map(|(one, balance)| Some((one, balance?))) {
-            let (debits, credits) = (balance.debits_posted.get(), balance.credits_posted.get());
-            let id = if by == By::Account {
-                account.id.get()
-            } else {
-                0
-            };
-            if debits != credits {
-                let line = lines.entry((account.ledger.get(), account.code.get(), id));
-                line.or_default().add(Sums(
-                    debits.saturating_sub(credits),
-                    credits.saturating_sub(debits),
-                ));
-            }
+fn add(accounts: &[Account], by: By, lines: &mut Lines) {
+    for account in accounts {
+        let (debits, credits) = (account.debits_posted.get(), account.credits_posted.get());
+        let id = if by == By::Account {
+            account.id.get()
+        } else {
+            0
+        };
+        if debits != credits {
+            let line = lines.entry((account.ledger.get(), account.code.get(), id));
+            line.or_default().add(Sums(
+                debits.saturating_sub(credits),
+                credits.saturating_sub(debits),
+            ));
         }
     }
-    Ok(())
 }
 
 /// Returns the lines with a total after each ledger, and whether the two sides of all totals agree.

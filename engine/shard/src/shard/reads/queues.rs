@@ -15,12 +15,13 @@
 //!   pauses are separate from those of ordinary clients.
 //! - A read that waits for old history (past transfers that are not kept in memory) takes no slices. It
 //!   is refused if that history is unavailable.
+//! - A linearizable read is *held* until the open transactions that it concerns have ended.
 //! - A read is refused if its replica's state is replaced by a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use net::request::{RequestHead, Status};
+use net::request::{Consistency, RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::ConnectionId;
 use raft::ids::{Index, Time};
@@ -71,6 +72,8 @@ struct Read {
     /// The value of `Replica::restores` when the read arrived, to detect a replaced state.
     restores: u64,
     cost: QueryCost,
+    /// The open transactions for which the read waits. If it begins before they have ended, it is refused.
+    awaited: Vec<u128>,
     /// The read's progress and reply. It is `Some` once memory is reserved for the reply.
     work: Option<Work>,
 }
@@ -125,6 +128,8 @@ impl Read {
 /// The reads of one kind on one connection.
 #[derive(Default)]
 struct Queue {
+    /// The reads that wait for open transactions, each with the time at which it gives up.
+    held: VecDeque<(Time, Read)>,
     waiting: VecDeque<Read>,
     running: VecDeque<Read>,
     /// The reads that wait for pages of old history.
@@ -209,6 +214,8 @@ pub(crate) struct Reads {
     /// queues, no read runs until an event or `wake_at`.
     stuck: usize,
     wake_at: Option<Time>,
+    /// True if some queue may have held reads.
+    has_held: bool,
     share: Share,
     pub(super) leases: Claims,
 }
@@ -218,7 +225,7 @@ impl Reads {
     /// `holder` is the holder of the connection's certificate.
     pub(crate) fn push<M: StateMachine>(
         &mut self,
-        replica: &Replica<M>,
+        replica: &mut Replica<M>,
         slot: u32,
         request: Request,
         holder: Option<Holder>,
@@ -237,7 +244,10 @@ impl Reads {
         let kind = LARGE * usize::from(cost.reply_bytes_max > SMALL_BYTES)
             + SCANS * usize::from(cost.is_scan)
             + READERS * usize::from(!may_write);
+        let is_linearizable = head.consistency == Consistency::Linearizable;
+        let held = replica.machine.held_commands().filter(|_| is_linearizable);
         let mut read = Read {
+            awaited: held.map_or_default(|it| it.awaited_by(head.operation, &request.payload)),
             request,
             slot,
             restores: replica.restores,
@@ -273,7 +283,33 @@ impl Reads {
         self.senders
             .count(queue.holder, kind, |held| held.requests += bytes);
         *self.open.entry(read.id()).or_default() += 1;
-        queue.waiting.push_back(read);
+        match read.awaited.is_empty() {
+            true => queue.waiting.push_back(read),
+            false => (queue.held).push_back((now.plus(limits::READ_HELD_NS), read)),
+        }
+        self.has_held |= !queue.held.is_empty();
+    }
+
+    /// Lets the held reads begin whose transactions have ended, and those that must be refused.
+    fn release<M: StateMachine>(&mut self, replicas: &mut [Replica<M>], now: Time) {
+        let mut next = None;
+        for queue in self.queues.values_mut() {
+            for _ in 0..queue.held.len() {
+                let (until, mut read) = queue.held.pop_front().expect("it was counted");
+                let machine = replicas[read.slot as usize].machine.held_commands();
+                let is_open = |number| machine.as_ref().is_some_and(|it| it.is_open(number));
+                while read.awaited.pop_if(|number| !is_open(*number)).is_some() {}
+                if read.awaited.is_empty() || until <= now || self.cancelled.contains(&read.id()) {
+                    queue.waiting.push_back(read);
+                    self.stuck = 0;
+                } else {
+                    next = Some(until.min(next.unwrap_or(until)));
+                    queue.held.push_back((until, read));
+                }
+            }
+        }
+        self.has_held = next.is_some();
+        next.into_iter().for_each(|at| self.wake(at));
     }
 
     /// Returns whether a read with this id is here, and has not been answered.
@@ -299,6 +335,8 @@ impl Reads {
             let Some(mut queue) = self.queues.remove(&(connection, kind)) else {
                 continue;
             };
+            let held = std::mem::take(&mut queue.held).into_iter();
+            queue.waiting.extend(held.map(|(_, read)| read));
             let reads = [
                 &mut queue.waiting,
                 &mut queue.running,
@@ -356,7 +394,7 @@ impl Reads {
     /// Returns true if no read can continue before the next event.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
-        self.stuck >= self.queues.len() && self.wake_at.is_none()
+        self.stuck >= self.queues.len() && self.wake_at.is_none() && !self.has_held
     }
 
     /// Returns the number of unanswered reads.
@@ -387,6 +425,9 @@ impl Reads {
         }
         if self.wake_at.take_if(|at| *at <= now).is_some() {
             self.stuck = 0;
+        }
+        if self.has_held {
+            self.release(serving.replicas, now);
         }
         let mut meter = self.share.meter(clock, began, now, written);
         while self.stuck < self.queues.len() && meter.has_time() {
@@ -441,7 +482,7 @@ impl Reads {
         let replica = &mut serving.replicas[read.slot as usize];
         let (head, leader) = (read.request.head, replica.raft.leader());
         let is_lost = replica.is_void || replica.restores != read.restores;
-        let is_ended = is_lost || self.cancelled.contains(&read.id());
+        let is_ended = is_lost || !read.awaited.is_empty() || self.cancelled.contains(&read.id());
         let is_unnamed = raft::caller::is_missing(&replica.machine, head.operation);
         let is_misrouted =
             head.operation != SESSION_OF && is_misrouted(head.number, replica.machine.ownership());

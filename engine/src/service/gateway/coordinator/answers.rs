@@ -166,6 +166,10 @@ impl Coordinator {
                 self.sub_requests.remove(part_id);
                 return self.keep_answer(id, part, Bytes::new(), now, out);
             }
+            Phase::Cut(_) => {
+                self.sub_requests.remove(part_id);
+                return self.keep_answer(id, part, Bytes::new(), now, out);
+            }
             Phase::Cross(_) => RequestStep::Evict(Reason::NoSession),
             _ => RequestStep::Evict(reason),
         };

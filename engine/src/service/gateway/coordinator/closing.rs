@@ -183,6 +183,7 @@ impl ClientRequest {
             self.shape(),
             &body,
             self.directory(routing),
+            &[],
         );
         RequestStep::Enter(phase, planned)
     }

@@ -91,7 +91,9 @@ impl Coordinator {
         let may_be_stale = request.may_be_stale && sub_requests.routing.own.is_some();
         let target = match (&phase, self.stale_reads.bound_ms) {
             (Phase::ReadLease, _) => Target::ReadLeases,
-            (Phase::Session | Phase::Read(_) | Phase::Directory(_), Some(ms)) if may_be_stale => {
+            (Phase::Session | Phase::Read(_) | Phase::Cut(_) | Phase::Directory(_), Some(ms))
+                if may_be_stale =>
+            {
                 Target::Stale(ms)
             }
             _ => Target::Leader,
@@ -228,11 +230,11 @@ impl Coordinator {
             }
             Phase::ReadLease => self.read_leases.answered(request, &answers[0], routing),
             Phase::Close(_) => request.closed(&answers, routing),
-            Phase::Read(reading) => RequestStep::reply(reading.join(
-                &request.body,
-                &answers,
-                request.wants_duplicates(),
-            )),
+            Phase::Read(_) => {
+                self.reads.end(id, &[], &mut self.sub_requests);
+                request.was_read(&answers, &self.sub_requests.routing)
+            }
+            Phase::Cut(_) => request.was_cut(&answers, routing),
         };
         // Notifications for other regions precede the next round of a transaction, but follow the reply.
         if matches!(step, RequestStep::Enter(..)) {

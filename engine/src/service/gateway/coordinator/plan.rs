@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use ledger::account::Account;
+use ledger::cut::GroupCut;
 use ledger::directory::Directory;
 use ledger::instruction::operation as inner;
 use ledger::operations::{Body, Operation};
@@ -16,6 +17,7 @@ use shard::sessions;
 
 use crate::service::gateway::coordinator::closing::{self, Closing};
 use crate::service::gateway::coordinator::crossing::Crossings;
+use crate::service::gateway::coordinator::instants::{self, Cutting};
 use crate::service::gateway::coordinator::lookups::Lookups;
 use crate::service::gateway::limits::PARTS_MAX;
 use crate::service::gateway::once::{self, CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
@@ -48,6 +50,8 @@ pub(super) enum Phase {
     Close(Closing),
     /// The groups are answering a lookup or a query.
     Read(ReadPlan),
+    /// The groups are asked for a consistent cut, or for accounts at that cut.
+    Cut(Cutting),
 }
 
 impl Phase {
@@ -63,7 +67,7 @@ impl Phase {
             Self::Directory(_) | Self::Lookups(_) => "lookups",
             Self::Whole | Self::Spread(_) | Self::Read(_) => "groups",
             Self::Cross(_) => "transactions",
-            Self::ReadLease | Self::Close(_) => "preparation",
+            Self::ReadLease | Self::Close(_) | Self::Cut(_) => "preparation",
         }
     }
 
@@ -73,6 +77,7 @@ impl Phase {
         match self {
             Self::Cross(crossings) => crossings.pause_ns(),
             Self::Close(closing) => closing.pause_ns,
+            Self::Cut(cutting) => cutting.pause_ns(),
             Self::Directory(pause_ns) => *pause_ns,
             _ => 0,
         }
@@ -85,7 +90,10 @@ impl Phase {
 
     /// Returns true if this phase's reads depend on the directory, and name the version that they expect.
     pub(super) const fn names_version(&self) -> bool {
-        matches!(self, Self::Lookups(_) | Self::Cross(_) | Self::Read(_))
+        matches!(
+            self,
+            Self::Lookups(_) | Self::Cross(_) | Self::Read(_) | Self::Cut(_)
+        )
     }
 
     /// Returns true if this phase's answers end with a session trailer, which says whether the
@@ -110,6 +118,8 @@ pub(super) struct ReadPlan {
     shape: Shape,
     /// For each batch of the request, its filter and the number of answers that belong to it.
     filters: Vec<(Filter, usize)>,
+    /// The reply that an earlier round of this lookup has made, and that this round may confirm.
+    pub(super) earlier: Option<Bytes>,
 }
 
 pub(super) fn register(origin: Origin) -> PlannedRequest {
@@ -246,21 +256,24 @@ pub(super) fn parts(
                 operation,
                 shape,
                 filters: Vec::new(),
+                earlier: None,
             };
             (Phase::Read(reading), planned_requests)
         }
         _ => closing::begin(operation, body, groups)
-            .unwrap_or_else(|| filters(operation, shape, body, ledgers.directory)),
+            .or_else(|| instants::begin(operation, &shape.batched.then(batches)?, groups))
+            .unwrap_or_else(|| filters(operation, shape, body, ledgers.directory, &[])),
     }
 }
 
 /// Plans the sub-requests of a query. A filter goes to the group of its ledger, or to all groups if
-/// it names no ledger.
+/// it names no ledger. `cut` is empty unless a filter needs one.
 pub(super) fn filters(
     operation: u8,
     shape: Shape,
     body: &Bytes,
     directory: &Directory,
+    cut: &[GroupCut],
 ) -> (Phase, Vec<PlannedRequest>) {
     let elements = if shape.batched {
         let batches = Batches::parse(body, shape.event_bytes);
@@ -276,7 +289,10 @@ pub(super) fn filters(
         let before = planned_requests.len();
         match filter.ledger {
             _ if filter.limit == 0 => {}
-            0 => planned_requests.extend(of_all(directory.groups(), operation, &body)),
+            0 => planned_requests.extend(
+                instants::at_cut(operation, &body, cut)
+                    .unwrap_or_else(|| of_all(directory.groups(), operation, &body)),
+            ),
             ledger => planned_requests.push(PlannedRequest {
                 group: directory.group_of(ledger),
                 operation,
@@ -289,6 +305,7 @@ pub(super) fn filters(
         operation,
         shape,
         filters,
+        earlier: None,
     };
     (Phase::Read(reading), planned_requests)
 }
@@ -358,6 +375,7 @@ impl ReadPlan {
             operation,
             shape,
             filters,
+            ..
         } = self;
         if !shape.filters {
             let batches = Batches::parse(request, shape.event_bytes).ok()?;

@@ -39,10 +39,11 @@ const fn connection(index: u32) -> ClientConnectionId {
     }
 }
 
-/// Returns a filter for the newest transfers of all ledgers.
+/// Returns a filter for the newest transfers of all ledgers up to a time, which needs no cut.
 fn newest(limit: u32) -> QueryFilter {
     let mut filter = QueryFilter::new_zeroed();
     (filter.limit, filter.flags) = (limit.into(), QueryFilter::REVERSED.into());
+    filter.timestamp_max.set(1 << 60);
     filter
 }
 

@@ -1,0 +1,108 @@
+//! Finds the open intents for which a read must wait.
+//!
+//! Another group may have posted its part of such a transaction, and a client may have seen that part. A read that
+//! passed the intent would then show half a chain. Payments between regions are left out, because their intents stay
+//! open for as long as a region is down.
+
+use raft::caller;
+
+use crate::instruction::{Read, Request};
+use crate::ledger::Ledger;
+use crate::records::filter::QueryFilter;
+use crate::tables::intents::Intent;
+
+/// What a read shows.
+enum Subject {
+    Accounts(Vec<u128>),
+    Transfers(Vec<u128>),
+    /// The rows of a ledger, or of all ledgers if it is 0.
+    Ledger(u32),
+}
+
+impl Subject {
+    /// Returns `None` if no row after the time `now` can change the read's reply, or if the read need not wait.
+    fn of(read: &Read<'_>, now: u64) -> Option<Self> {
+        let is_open = |end: u64| end == 0 || end > now;
+        let of_account = |id: u128, end: u64| is_open(end).then(|| Self::Accounts(vec![id]));
+        let of_query = |filter: &QueryFilter| {
+            is_open(filter.timestamp_max.get()).then(|| Self::Ledger(filter.ledger.get()))
+        };
+        match *read {
+            Read::LookupAccounts(ids) => {
+                Some(Self::Accounts(ids.iter().map(|id| id.get()).collect()))
+            }
+            Read::LookupTransfers(ids) => {
+                Some(Self::Transfers(ids.iter().map(|id| id.get()).collect()))
+            }
+            Read::GetBalancesAt(moments) => {
+                let open = moments.iter().filter(|one| is_open(one.timestamp.get()));
+                Some(Self::Accounts(
+                    open.map(|one| one.account_id.get()).collect(),
+                ))
+            }
+            Read::GetAccountTransfers(filter)
+            | Read::GetAccountBalances(filter)
+            | Read::GetOpenHolds(filter) => {
+                of_account(filter.account_id.get(), filter.timestamp_max.get())
+            }
+            Read::GetAccountSums(filter) => {
+                of_account(filter.account_id.get(), filter.timestamp_max.get())
+            }
+            // The bounds of this filter are times of creation, and its results have the present balances.
+            Read::QueryAccounts(filter) => Some(Self::Ledger(filter.ledger.get())),
+            Read::QueryTransfers(filter) => of_query(filter),
+            Read::FindTransfers(filter) => of_query(&filter.query),
+            _ => None,
+        }
+    }
+
+    /// Returns whether posting the intent would change the subject, whose ids must be sorted.
+    fn is_changed_by(&self, intent: &Intent) -> bool {
+        match self {
+            Self::Accounts(ids) => {
+                (intent.escrows.iter()).any(|(id, _)| ids.binary_search(id).is_ok())
+            }
+            Self::Transfers(ids) => {
+                (intent.transfers().iter()).any(|one| ids.binary_search(&one.id.get()).is_ok())
+            }
+            Self::Ledger(ledger) => {
+                (intent.events.iter()).any(|one| *ledger == 0 || one.ledger == *ledger)
+            }
+        }
+    }
+}
+
+impl Ledger {
+    /// Returns the numbers of the open transactions whose posts would change the reply to a read.
+    pub(super) fn intents_before(&self, operation: u8, payload: &[u8]) -> Vec<u128> {
+        let intents = &self.books.transactions.intents;
+        if intents.is_empty() {
+            return Vec::new();
+        }
+        let (_, operation, body) = caller::split(operation, payload);
+        let mut subject = match Request::parse(operation, body) {
+            Ok(Request::Read(read)) => Subject::of(&read, self.timestamp),
+            _ => None,
+        };
+        // Most reads name nothing that an intent holds, and need no pass over the intents.
+        match &mut subject {
+            Some(Subject::Accounts(ids)) => ids.retain(|id| intents.escrow(*id).is_some()),
+            Some(Subject::Transfers(ids)) => ids.retain(|id| intents.holds(*id)),
+            _ => {}
+        }
+        if let Some(Subject::Accounts(ids) | Subject::Transfers(ids)) = &mut subject {
+            if ids.is_empty() {
+                return Vec::new();
+            }
+            ids.sort_unstable();
+        }
+        let Some(subject) = subject else {
+            return Vec::new();
+        };
+        let is_local = |intent: &&Intent| intent.head.context.gate == 0 && intent.may_post();
+        (intents.all().filter(is_local))
+            .filter(|intent| subject.is_changed_by(intent))
+            .map(|intent| intent.head.number.get())
+            .collect()
+    }
+}

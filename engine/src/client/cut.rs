@@ -1,0 +1,34 @@
+//! Finds a consistent cut through all groups, for a report that takes many requests.
+
+use std::time::Duration;
+
+use ledger::cut::GroupCut;
+use ledger::instruction::operation::READ_CUT;
+use net::request::Status;
+use raft::ids::GroupId;
+use transaction::cut::CutSearch;
+
+use crate::client::{Client, ClientError};
+use crate::config::clock::SystemClock;
+
+impl Client {
+    /// Returns for each group the rows that belong to the present instant. Together they have every chain whole or not
+    /// at all, and all that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// Fails if a group does not answer, or does not post its part of a decided chain within the timeout.
+    pub fn cut(&mut self) -> Result<Vec<GroupCut>, ClientError> {
+        let (groups, began) = (self.directory()?.groups(), SystemClock.now());
+        let mut search = CutSearch::default();
+        while Duration::from_nanos(SystemClock.now().since(began)) < self.timeout {
+            std::thread::park_timeout(Duration::from_nanos(search.pause_ns()));
+            let ask = |group| self.request(GroupId(group), READ_CUT, search.request());
+            let answers = (0..groups).map(ask).collect::<Result<Vec<_>, _>>()?;
+            let found = search.answered(&answers);
+            if let Some(cut) = found.map_err(|_| ClientError::Refused(Status::Malformed))? {
+                return Ok(cut);
+            }
+        }
+        Err(ClientError::Unavailable(Status::Unavailable))
+    }
+}
