@@ -29,6 +29,7 @@
 //! | `cipher` | the encryption of records and files, and the keyring |
 //! | `mapping` | memory-mapped files that tolerate disk errors |
 //! | `whole_file` | reads a file into memory, up to a limit |
+//! | `private` | creates files and folders that are closed to other users |
 //! | `shortage` | errors that come from the limits or permissions of the process |
 //!
 //! The log knows nothing about Raft's rules, the network or the meaning of a payload.
@@ -50,6 +51,7 @@ pub mod mutants;
 #[cfg(not(feature = "testing"))]
 mod mutants;
 pub mod offline;
+pub mod private;
 pub mod record;
 pub mod recovery;
 mod segment;

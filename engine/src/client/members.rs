@@ -146,6 +146,6 @@ pub fn format_joining(
 /// # Errors
 /// Fails if the folder cannot be written.
 pub fn mark_as_in_pool(dir: &Path) -> Result<(), Error> {
-    File::create(dir.join(POOL_FILE))?.sync_all()?;
+    wal::private::create(dir.join(POOL_FILE))?.sync_all()?;
     File::open(dir)?.sync_all()
 }

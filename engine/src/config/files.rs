@@ -9,7 +9,7 @@ use crate::config::error::EngineError;
 /// Writes a file of the folder durably. A crash leaves either the old content or the new one.
 pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), EngineError> {
     let aside = dir.join(format!("{name}.partial"));
-    let mut file = File::create(&aside).map_err(EngineError::file("create", &aside))?;
+    let mut file = wal::private::create(&aside).map_err(EngineError::file("create", &aside))?;
     file.write_all(text.as_bytes())
         .and_then(|()| file.sync_all())
         .map_err(EngineError::file("write", &aside))?;

@@ -230,7 +230,7 @@ impl Rebuilding {
     }
 
     fn open_archive(&self, dir: &Path) -> Result<FolderArchive, Failure> {
-        fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+        wal::private::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         let is_secret = self.node.cold_keys.is_some() || self.node.folder_keys.is_some();
         let key = is_secret.then(cipher::random).transpose()?;
         let keys = key.map(|key| DataKeys::new(&key, &[]));

@@ -118,10 +118,10 @@ pub(crate) fn check_links(dir: &Path, cores: u16) -> Result<(), EngineError> {
 /// Fails unless all files can be moved to `new` by renaming them. Only a trial reveals a second mount of
 /// the same file system.
 fn check_renaming(folder: &Folder, new: &Path) -> io::Result<()> {
-    fs::create_dir_all(new)?;
+    wal::private::create_dir_all(new)?;
     let trial = new.join(TRIAL);
     for path in source_folders(folder.dir(), folder.layout().cores) {
-        File::create(&trial)?;
+        wal::private::create(&trial)?;
         fs::rename(&trial, path.join(TRIAL)).map_err(|error| match error.kind() {
             io::ErrorKind::CrossesDevices => not_renameable(&path),
             _ => error,
@@ -134,7 +134,7 @@ fn check_renaming(folder: &Folder, new: &Path) -> io::Result<()> {
 fn copy_into(folder: &Folder, new: &Path, cores: u16, keys: Option<&FolderKeys>) -> io::Result<()> {
     let targets = Vec::from_iter((0..cores).map(|core| core_dir(new, core)));
     for target in &targets {
-        fs::create_dir_all(target.join(ARCHIVE))?;
+        wal::private::create_dir_all(target.join(ARCHIVE))?;
     }
     copy_logs(folder, &targets, keys)?;
     sync(new)
@@ -280,7 +280,7 @@ pub(super) fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(super) fn move_into(folder: &Path, path: &Path) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
+    wal::private::create_dir_all(folder)?;
     fs::rename(path, folder.join(path.file_name().unwrap_or_default()))
 }
 

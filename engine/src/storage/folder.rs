@@ -21,7 +21,7 @@
 //! - At most one process has a folder open. The lock is released when that process ends.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -132,7 +132,7 @@ pub(crate) fn format_with<E: From<EngineError>>(
 ) -> Result<(), E> {
     let (layout, node) = (&options.layout, options.node);
     check_founding(options, founders).map_err(EngineError::from)?;
-    fs::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
+    wal::private::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
     // Check before locking, so that no lock file is created in an unrelated folder. Check again
     // under the lock, because another `format` may be running.
     remains(dir)?;
@@ -145,14 +145,15 @@ pub(crate) fn format_with<E: From<EngineError>>(
         .map_err(EngineError::file("remove", &path))?;
     }
     let formatting = dir.join(FORMATTING);
-    let mut file = File::create(&formatting).map_err(EngineError::file("create", &formatting))?;
+    let mut file =
+        wal::private::create(&formatting).map_err(EngineError::file("create", &formatting))?;
     file.write_all(describe(layout, node, founders, origin).as_bytes())
         .and_then(|()| file.sync_all())
         .map_err(EngineError::file("write", &formatting))?;
     sync_dir(dir)?;
     for core in 0..layout.cores {
         let path = core_dir(dir, core);
-        fs::create_dir(&path).map_err(EngineError::file("create", &path))?;
+        wal::private::create_dir_all(&path).map_err(EngineError::file("create", &path))?;
         make_log(core, &path)?;
         sync_dir(&path)?;
     }
@@ -534,11 +535,9 @@ impl Drop for Lock {
 pub(crate) fn lock(dir: &Path) -> Result<Lock, EngineError> {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     let path = dir.join(LOCK);
-    let mut options = OpenOptions::new();
-    let options = options.read(true).write(true).create(true).truncate(false);
     // A read-only folder can still be locked for inspection, without recording the process id. A
     // node would fail later, when it opens its log.
-    let opened = options.open(&path);
+    let opened = wal::private::options().read(true).open(&path);
     let is_writable = opened.is_ok();
     let opened = opened.or_else(|error| match error.kind() {
         PermissionDenied | ReadOnlyFilesystem => File::open(&path).map_err(|_| error),

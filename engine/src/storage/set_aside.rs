@@ -78,7 +78,7 @@ fn copy_files(
     to: &Path,
     transfer: fn(&Path, &Path) -> io::Result<()>,
 ) -> io::Result<()> {
-    fs::create_dir_all(to)?;
+    wal::private::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let path = entry?.path();
         let Some(name) = path.file_name().filter(|_| path.is_file()) else {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use cold::jobs::upload::Resume;
@@ -99,7 +99,7 @@ pub(crate) fn write(path: &Path, uploads: &BTreeMap<Segment, Resume>) -> io::Res
         text.push('\n');
     }
     let new = path.with_extension("new");
-    fs::write(&new, text)?;
+    wal::private::create(&new)?.write_all(text.as_bytes())?;
     fs::rename(&new, path)
 }
 

@@ -56,7 +56,7 @@ pub fn encrypt(path: &Path, name: Name, keys: &DataKeys) -> io::Result<()> {
         other => return other.map(drop),
     }
     let aside = path.with_extension(UNFINISHED);
-    let (file, mut encryptor) = (File::create(&aside)?, Encryptor::new(keys, name)?);
+    let (file, mut encryptor) = (crate::private::create(&aside)?, Encryptor::new(keys, name)?);
     let mut piece = vec![0; PIECE_BYTES_MAX];
     loop {
         let bytes = clear.read(&mut piece)?;

@@ -327,7 +327,7 @@ impl FolderArchive {
         keys: Option<DataKeys>,
     ) -> Result<Self, ArchiveError> {
         if !path.is_dir() {
-            fs::create_dir_all(path).map_err(|error| fault(&error))?;
+            crate::private::create_dir_all(path).map_err(|error| fault(&error))?;
             if let Some(parent) = path.parent() {
                 sync_dir(parent).map_err(|error| fault(&error))?;
             }
@@ -730,7 +730,7 @@ fn partial_path(state: &FolderState, name: Name) -> PathBuf {
 }
 
 fn begin(state: &FolderState, name: Name, is_made: bool) -> io::Result<Partial> {
-    let file = File::create(partial_path(state, name))?;
+    let file = crate::private::create(partial_path(state, name))?;
     Partial::new(file, name, state.keys.as_ref(), is_made)
 }
 
@@ -778,7 +778,7 @@ fn rename(state: &FolderState, name: Name, map: &Arc<Mapping>) -> io::Result<Wea
 /// Moves a file into the subfolder `SET_ASIDE`, under its name and the first number that is free.
 fn set_aside(state: &FolderState, name: Name) -> io::Result<()> {
     let folder = state.path.join(SET_ASIDE);
-    fs::create_dir_all(&folder)?;
+    crate::private::create_dir_all(&folder)?;
     let path = |number: u64| folder.join(format!("{name}.{number}"));
     let mut number = 1;
     while path(number).try_exists()? {

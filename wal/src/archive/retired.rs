@@ -59,7 +59,7 @@ pub fn folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
 pub(super) fn retire(folder: &Path, name: Name) -> io::Result<()> {
     let (from, to) = (folder.join(name.to_string()), path(folder, name));
     if let Some(part) = to.parent().filter(|part| !part.is_dir() && from.exists()) {
-        fs::create_dir_all(part)?;
+        crate::private::create_dir_all(part)?;
         for created in part.ancestors().take(4) {
             File::open(created)?.sync_all()?;
         }

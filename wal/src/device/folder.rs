@@ -63,11 +63,8 @@ impl Folder {
     /// Opens or creates the folder, locks it, opens its files and removes unfinished ones.
     pub(crate) fn open(path: &Path, segment_bytes: u64, direct: bool) -> Result<Self, DeviceError> {
         let open = |error: io::Error| DeviceError::from_io(Action::Open, None, &error);
-        fs::create_dir_all(path).map_err(open)?;
-        let lock = File::options()
-            .create(true)
-            .truncate(false)
-            .write(true)
+        crate::private::create_dir_all(path).map_err(open)?;
+        let lock = crate::private::options()
             .open(path.join(LOCK_NAME))
             .map_err(open)?;
         let lock = Lock::take(lock)?;

@@ -69,11 +69,8 @@ fn epoch() -> u128 {
 
 impl FolderWatermarks {
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
-        let file = File::options()
-            .create(true)
-            .truncate(false)
+        let file = crate::private::options()
             .read(true)
-            .write(true)
             .open(folder.join(FILE_NAME))?;
         let kind = fstatfs(&file).map_or(0, |found| found.f_type as u64);
         let mut watermarks = Self {

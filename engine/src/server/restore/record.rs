@@ -208,14 +208,14 @@ pub(super) fn is_taken_over(dir: &Path) -> bool {
 
 /// Creates and locks the folder. With `takes_over`, it first makes a standby there stop.
 pub(super) fn lock(dir: &Path, takes_over: bool) -> Result<Lock, RestoreFailure> {
-    fs::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
+    wal::private::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
     let request = dir.join(TAKE_OVER);
     let is_standby = || Record::read(dir).map(|record| record.is_some_and(|it| it.follows));
     loop {
         match folder::lock(dir) {
             Err(EngineError::FolderInUse { .. }) if takes_over && is_standby()? => {
                 // The request is repeated, because a supervisor may restart the standby.
-                fs::write(&request, "").map_err(EngineError::file("create", &request))?;
+                wal::private::create(&request).map_err(EngineError::file("create", &request))?;
                 std::thread::park_timeout(LOCK_PAUSE);
             }
             Err(error) => return Err(error.into()),

@@ -124,7 +124,7 @@ impl<'a> KeyringFiles<'a> {
                 return Err(io::Error::other("a keyring may have at most 16 MiB"));
             }
             if !read(path).is_ok_and(|there| there == bytes) {
-                let (mut file, folder) = (File::create(&aside)?, self.lock.metadata()?);
+                let (mut file, folder) = (wal::private::create(&aside)?, self.lock.metadata()?);
                 // Root may rotate the keys of another user's node, so keep the folder's owner.
                 // Other users cannot change the owner and do not need to.
                 let _ = fchown(&file, Some(folder.uid()), Some(folder.gid()));

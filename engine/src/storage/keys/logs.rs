@@ -34,7 +34,7 @@ pub(super) fn encrypt(folder: &Folder, keys: &FolderKeys) -> Result<Option<Strin
     }
     log::info!(target: TARGET, "encrypts its logs, and copies them for that");
     let targets = Vec::from_iter(cores.map(|core| folder.core_dir(core).join(COPYING)));
-    let created = targets.iter().try_for_each(fs::create_dir_all);
+    let created = targets.iter().try_for_each(wal::private::create_dir_all);
     let copied = created.and_then(|()| core_change::copy_logs(folder, &targets, Some(keys)));
     for target in targets.iter().filter(|_| copied.is_ok()) {
         let renamed = fs::rename(target, target.with_file_name(COPIED));

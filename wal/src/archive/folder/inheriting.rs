@@ -53,9 +53,9 @@ fn offer(
         offer.with_extension(UNFINISHED),
         offer.with_extension("never"),
     );
-    fs::create_dir_all(to.join(OFFERED))?;
+    crate::private::create_dir_all(to.join(OFFERED))?;
     match files {
-        None => drop(File::create(never)?),
+        None => drop(crate::private::create(never)?),
         Some(_) if never.try_exists()? || offer.try_exists()? => {}
         Some(files) => {
             if partial.try_exists()? {
@@ -98,12 +98,12 @@ fn fill(state: &FolderState, offer: &Path, manifest: Name, files: &Inheritance) 
             .take_while(|one| one.starts_with(offer))
         {
             if folders.insert(folder.to_owned()) {
-                fs::create_dir_all(folder)?;
+                crate::private::create_dir_all(folder)?;
             }
         }
         share(&path, &link)?;
     }
-    let mut file = File::create(offer.join(manifest.to_string()))?;
+    let mut file = crate::private::create(offer.join(manifest.to_string()))?;
     match &state.keys {
         Some(keys) => _ = Encryptor::new(keys, manifest)?.write(&files.manifest, true, &file)?,
         None => file.write_all(&files.manifest)?,
@@ -159,7 +159,7 @@ pub(super) fn inherit(archive: &Path, group: u64, accepts: bool) -> io::Result<(
             && offered.try_exists()?
             && !own.try_exists()?
         {
-            fs::create_dir_all(parent)?;
+            crate::private::create_dir_all(parent)?;
             fs::rename(offered, &own)?;
             sync_dir(parent)?;
         }
