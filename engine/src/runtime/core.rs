@@ -6,6 +6,7 @@
 
 use std::any::Any;
 use std::io;
+use std::os::fd::AsFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use crate::config::Io;
 use crate::config::error::EngineError;
+use crate::runtime::descriptors;
 #[cfg(feature = "glommio")]
 use crate::runtime::driver::glommio;
 use crate::runtime::driver::wake::Wake;
@@ -79,6 +81,9 @@ pub(crate) fn patiently<T, E>(
     attempt()
 }
 
+/// A number of descriptors that every core with glommio needs at least.
+const DESCRIPTORS_MIN: usize = 8;
+
 fn is_in_use(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrInUse
 }
@@ -111,6 +116,11 @@ impl Cores {
                     source,
                 })?;
             bound.push((config, build, listener));
+        }
+        // glommio panics if it has no descriptor for the ring with which it probes the kernel.
+        if let (Io::Glommio, Some((.., listener))) = (io, bound.first()) {
+            descriptors::check_spare(listener.as_fd(), DESCRIPTORS_MIN * bound.len())
+                .map_err(|source| EngineError::Start { core: 0, source })?;
         }
         for (config, build, listener) in bound {
             let core = config.core;

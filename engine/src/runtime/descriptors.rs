@@ -1,6 +1,9 @@
 //! Raises the limit of open files, since each connection, log segment and chapter file needs a
 //! descriptor.
 
+use std::io;
+use std::os::fd::BorrowedFd;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises the soft limit of open files to the hard limit, typically from 1,024 to half a million.
@@ -15,4 +18,10 @@ pub(crate) fn raise_limit() {
         // If that is refused, the node keeps its limit, and reports it when descriptors run out.
         let _ = setrlimit(Resource::Nofile, raised);
     }
+}
+
+/// Fails unless the process can open `count` more descriptors. `open` is any that it has.
+pub(super) fn check_spare(open: BorrowedFd<'_>, count: usize) -> io::Result<()> {
+    let copies = (0..count).map(|_| open.try_clone_to_owned());
+    copies.collect::<io::Result<Vec<_>>>().map(drop)
 }
