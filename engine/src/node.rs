@@ -21,6 +21,8 @@ use net::frame::Codec;
 use raft::ids::{GroupId, NodeId};
 use raft::state_machine::StateMachine;
 
+use crate::client::Client;
+use crate::client::discovery::Discovery;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
@@ -37,10 +39,13 @@ use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
 use crate::runtime::local_cores::{CORES_PER_CLIENT, LocalCores};
 use crate::runtime::{descriptors, memory};
+use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{Gateway, GatewaySetup};
+use crate::service::revocation_exchange::RevocationExchange;
 use crate::storage::folder::Folder;
 use crate::storage::keys::StoreRecord;
+use crate::storage::last_start::LastStart;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
 
@@ -50,6 +55,8 @@ pub struct Node {
     // Fields are dropped in this order: the gateway closes, the cores end, the lock is released.
     gateway: Option<Gateway>,
     cores: Cores,
+    _revocation_exchange: ServiceThread,
+    pub(crate) last_start: LastStart,
     folder: Folder,
     layout: Layout,
     cpu_reservations: CpuReservations,
@@ -162,6 +169,8 @@ impl Node {
         let Self {
             gateway,
             cores,
+            _revocation_exchange,
+            last_start,
             folder,
             layout: _,
             expected_store: _,
@@ -171,7 +180,7 @@ impl Node {
         } = self;
         let result = cores.wait();
         let closed = gateway.map_or(Ok(()), Gateway::close);
-        drop((folder, cpu_reservations));
+        drop((last_start, folder, cpu_reservations));
         let result = result.and(closed);
         let notices = writer.notices();
         match &result {
@@ -215,15 +224,8 @@ impl Start<'_> {
         self,
         mut build: impl FnMut(&Folder, (&Lookup, &Addresses, &SecurityReport), u16) -> B,
     ) -> Result<Node, EngineError> {
-        let Self {
-            dir,
-            options,
-            addresses,
-            security,
-            counters,
-            writer,
-            ..
-        } = self;
+        let (dir, options, security) = (self.dir, self.options, self.security);
+        let (addresses, counters, writer) = (self.addresses, self.counters, self.writer);
         descriptors::raise_limit();
         memory::limit_chapters();
         let folder = Folder::open(dir, options.cluster)?;
@@ -231,11 +233,13 @@ impl Start<'_> {
         counters.log_to(notices.clone());
         writer.is_of(node);
         let (formatted, cores) = (folder.layout(), folder.founding_cores);
+        (security.region()).inspect(|region| region.resume(dir, formatted.cluster));
         let plan = Plan::new(dir, formatted, cores, node, options, addresses, &security)?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
         protect(dir, options, &security, self.backup.as_ref())?;
         log_start(&notices, layout, listen, options, dir);
+        let exchange = exchange_revocations(&security, layout, node, &counters)?;
         let gateway = options.tigerbeetle.as_ref();
         let mut report = SecurityReport::new(&security, gateway, &counters);
         report.backup = self.backup;
@@ -258,6 +262,7 @@ impl Start<'_> {
             (config, build(&folder, (&lookup, &addresses, &report), core))
         });
         let cores = Cores::start(options.io, configs.collect())?;
+        let last_start = LastStart::record(dir);
         (self.local_cores).inspect(|local| local.offer(node, &channels));
         let gateway = gateway.map(|gateway| {
             let setup = GatewaySetup {
@@ -273,6 +278,8 @@ impl Start<'_> {
         Ok(Node {
             gateway: gateway.transpose()?,
             cores,
+            _revocation_exchange: exchange,
+            last_start,
             folder,
             layout: layout.clone(),
             cpu_reservations,
@@ -337,6 +344,7 @@ fn protect(
 ) -> Result<(), EngineError> {
     let has_keys = security.keys().is_some();
     let all = protections::of_node(options, security, has_keys);
+    protections::inherit(dir)?;
     protections::require(dir, &all)?;
     protections::remember(dir, &all)?;
     security.remember_revocations(dir)?;
@@ -348,6 +356,21 @@ fn protect(
         _ => {}
     }
     Ok(())
+}
+
+/// Takes the peers' revocations before the node's ports open, and keeps following them.
+fn exchange_revocations(
+    security: &Security,
+    layout: &Layout,
+    node: NodeId,
+    counters: &Counters,
+) -> Result<ServiceThread, EngineError> {
+    let discovery = Discovery::known(layout.clone(), security.tls().cloned());
+    let discovery = discovery.expecting(counters.founding.clone());
+    let client = Client::discovered(discovery, new_incarnation().into());
+    let mut exchange = RevocationExchange::new(security.revocations(), client);
+    exchange.catch_up();
+    (exchange.follow(node)).map_err(|source| EngineError::Start { core: 0, source })
 }
 
 fn log_start(

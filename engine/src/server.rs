@@ -23,6 +23,7 @@ use crate::client::discovery::Discovery;
 use crate::config::Layout;
 use crate::config::clock::{NodeClock, SystemClock};
 use crate::config::error::EngineError;
+use crate::network::revocations::{Revocations, RevokedTokens};
 use crate::network::tls::Tls;
 use crate::runtime::core::Stopper;
 use crate::runtime::driver::wake::Wake;
@@ -31,6 +32,7 @@ pub use crate::server::builder::ServerBuilder;
 pub use crate::server::test_ledger::TestLedger;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError, PolledWorker};
 use crate::service::restore_points::FinalRestorePoint;
+use crate::service::revocation_exchange::RevocationExchange;
 use crate::telemetry::front_ends::FrontEnds;
 
 /// A running ledger server. Dropping it stops it.
@@ -59,6 +61,7 @@ pub struct Server {
     founding: ExpectedFounding,
     gateway: Option<SocketAddr>,
     tls: Option<Tls>,
+    revocations: Revocations,
     front_ends: FrontEnds,
     local_cores: LocalCores,
     clock: NodeClock,
@@ -94,6 +97,14 @@ impl Server {
     #[must_use]
     pub fn front_ends(&self) -> FrontEnds {
         self.front_ends.clone()
+    }
+
+    /// Makes the node exchange revoked tokens with its peers, and returns its revocations once it has asked them.
+    #[must_use]
+    pub fn share_revoked_tokens(&self) -> Revocations {
+        self.revocations.exchange_tokens(&mut RevokedTokens::new());
+        RevocationExchange::new(self.revocations.clone(), self.group_client()).catch_up();
+        self.revocations.clone()
     }
 
     /// Returns the clocks from which the ledgers take their time.

@@ -10,4 +10,5 @@ pub(crate) mod prefault;
 pub mod region;
 pub mod resolver;
 pub(crate) mod restore_points;
+pub(crate) mod revocation_exchange;
 pub mod spill;

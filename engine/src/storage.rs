@@ -5,6 +5,7 @@ pub mod folder;
 pub(crate) mod founding;
 pub mod keys;
 pub(crate) mod known_store;
+pub(crate) mod last_start;
 pub mod log;
 pub(crate) mod offload_thread;
 pub(crate) mod set_aside;

@@ -1,5 +1,6 @@
 //! Tests the embedded server: its folder, its stop, and the typed changes of its ledger.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use engine::changes::ChangesError;
@@ -62,6 +63,23 @@ fn a_server_keeps_its_folder_and_refuses_that_of_another_cluster() {
         matches!(refused, Err(EngineError::FolderNotEmpty { .. })),
         "{refused:?}"
     );
+}
+
+fn assert_closed_to_others(path: &Path) {
+    let mode = path.metadata().expect("it is there").mode();
+    assert_eq!(mode & 0o007, 0, "{}: {mode:o}", path.display());
+    for entry in path.read_dir().into_iter().flatten().flatten() {
+        assert_closed_to_others(&entry.path());
+    }
+}
+
+#[test]
+fn a_server_creates_nothing_that_other_users_may_read() {
+    let base = tempfile::tempdir().expect("a folder");
+    // The usual umask of 022 would leave all of these open.
+    let server = paid(&base.path().join("bank/ledger"), 10);
+    server.stop().expect("it ends without an error");
+    assert_closed_to_others(&base.path().join("bank"));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use bench::BenchError;
 use engine::error::{EngineError, OpenError};
 use engine::folder::{CHANGE_CORES, CoreChangeError};
 use engine::keys::KeysError;
+use engine::protections::START;
 use wal::inspect::InspectError;
 use wal::{DeviceError, WalError};
 
@@ -56,6 +57,7 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         EngineError::FolderNotEmpty { .. } => &disk::FOLDER_NOT_EMPTY,
         EngineError::FolderNotFormatted { .. } => &disk::NOT_FORMATTED,
         EngineError::FolderInUse { .. } => &disk::FOLDER_IN_USE,
+        EngineError::CopiedInUse { .. } => &disk::COPIED_IN_USE,
         EngineError::FolderNewer { .. } => &disk::FOLDER_TOO_NEW,
         EngineError::FolderDamaged { .. } | EngineError::FolderMalformed { .. } => {
             &disk::IDENTITY_DAMAGED
@@ -68,6 +70,7 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
             source,
             ..
         } => return of_core_change(error, source, location),
+        EngineError::File { action: START, .. } => &usage::PROTECTION_FORGOTTEN,
         EngineError::File { source, .. } => of_io(source),
         EngineError::Listen { .. } => &cluster::CANNOT_LISTEN,
         EngineError::Network { .. } => &usage::CONFIGURATION,

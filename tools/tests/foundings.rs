@@ -55,6 +55,34 @@ fn a_founder_whose_store_has_a_history_does_not_begin_again() {
 }
 
 #[test]
+fn a_copy_of_a_running_sole_node_with_several_groups_needs_an_accepted_loss() {
+    let mut cluster = Cluster::of(1).groups(2).started();
+    cluster.remote().await_health();
+    cluster.signal(0, rustix::process::Signal::STOP);
+    copy(cluster.path("node-1"), cluster.path("running"));
+    // The original itself starts after a crash.
+    cluster.start(0, "").says("is running");
+    cluster.stop(&[0]);
+    copy(cluster.path("node-1"), cluster.path("stopped"));
+    let put_back = |cluster: &Cluster, name: &str| {
+        fs::remove_dir_all(cluster.path("node-1")).expect("it is ours");
+        fs::rename(cluster.path(name), cluster.path("node-1")).expect("it is ours");
+    };
+    put_back(&cluster, "stopped");
+    cluster.start(0, "").says("is running");
+    cluster.kill(0);
+    put_back(&cluster, "running");
+    for _ in 0..2 {
+        let parts = ["E3055", "--accept-loss"];
+        cluster.local().ends("start --data-dir node-1", 1, &parts);
+    }
+    for flags in ["--accept-loss", ""] {
+        cluster.start(0, flags).says("is running");
+        cluster.remote().await_health();
+    }
+}
+
+#[test]
 fn a_copy_writes_to_the_originals_store_only_when_it_takes_over() {
     let mut cluster = paid(1, "--cold @store", 1);
     until("the store is known", || {

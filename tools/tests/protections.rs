@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::cluster::Cluster;
 use crate::ports::free_address;
 use crate::processes::{
-    create_accounts, create_transfers, files_below, outcome, quorate, transfers, until,
+    CLUSTER, create_accounts, create_transfers, files_below, outcome, quorate, transfers, until,
 };
 use crate::shell::trouble;
 
@@ -126,6 +126,19 @@ fn a_node_goes_without_its_backup_only_on_purpose() {
 }
 
 #[test]
+fn the_backup_of_the_last_release_is_remembered_too() {
+    let mut cluster = Cluster::of(1).formatted();
+    // That release wrote this file when it had found its store, and wrote no marker.
+    fs::write(cluster.path("node-1/cold-store"), "").expect("a file");
+    for _ in 0..2 {
+        let parts = ["E1008", "--cold", "cold-used"];
+        cluster.local().ends("start --data-dir node-1", 2, &parts);
+    }
+    fs::remove_file(cluster.path("node-1/cold-used")).expect("it was written");
+    cluster.start(0, "").says("is running");
+}
+
+#[test]
 fn a_lock_that_the_store_cannot_enforce_is_refused_or_a_failure() {
     let mut cluster = Cluster::of(1).formatted();
     let lock = "--cold-retention lock:1";
@@ -190,6 +203,44 @@ fn a_lax_umask_opens_nothing_to_other_users() {
     assert_lacks(&folder, 0o007);
     assert_lacks(&cluster.path("lake"), 0o007);
     assert_lacks(&cluster.path("tls"), 0o022);
+}
+
+#[test]
+fn an_encrypted_ledger_is_exported_in_clear_only_on_purpose() {
+    let mut cluster = Cluster::of(1).formatted();
+    let shell = cluster.local();
+    shell.text("keys new k");
+    shell.text(&format!(
+        "cert new --domain bank.example --cluster {CLUSTER} --node-count 1"
+    ));
+    shell.text("cert add client books");
+    cluster.start(
+        0,
+        "--keys file:k --cold @store --cold-every 100ms --tls tls/node-1",
+    );
+    let nodes = format!("--addresses {} --tls tls/client-books", cluster.at());
+    until("the accounts exist", || {
+        shell.succeeds(&format!("account create 1 2 --ledger 1 {nodes}"))
+    });
+    until("there is a restore point", || {
+        shell.succeeds("backup verify --replay --cold @store --keys file:k")
+    });
+    // Shared memory is on no dm-crypt volume, whatever the machine's disks are.
+    let clear = tempfile::tempdir_in("/dev/shm").expect("a folder");
+    let export = |name| format!("export --out {}/{name}", clear.path().display());
+    let lines = [
+        format!("{} {nodes}", export("of-nodes")),
+        format!("{} --store @store --cold-keys k", export("of-store")),
+    ];
+    for line in &lines {
+        shell.ends(line, 2, &["E3056", "--keys none"]);
+    }
+    let is_parquet = |path: &PathBuf| path.extension().is_some_and(|end| end == "parquet");
+    assert!(!files_below(clear.path()).iter().any(is_parquet));
+    for line in &lines {
+        assert_contains!(shell.text(&format!("{line} --keys none")), "wrote");
+    }
+    assert!(files_below(clear.path()).iter().any(is_parquet));
 }
 
 #[test]

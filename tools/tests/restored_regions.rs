@@ -12,8 +12,9 @@ use serde_json::Value;
 use zerocopy::IntoBytes;
 
 use crate::caller::{Caller, account, batch};
+use crate::crossing::abandon;
 use crate::processes::{copy, outcome, until};
-use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, Plan, look_up};
+use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan, look_up};
 use crate::shell::trouble;
 
 /// The indexes of the payer's region and the payee's region in every bank.
@@ -55,6 +56,37 @@ fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() 
     assert_eq!(bank.check(&[payment]), 0);
     assert_eq!(open_transactions(&bank, US), [Value::Null; 0]);
     until("it is over", || !reports(&bank, US, "transaction_stuck"));
+}
+
+#[test]
+fn a_decider_that_was_put_back_leaves_older_payments_to_their_payer() {
+    let decider = 3;
+    let mut bank = Bank::open(Plan::SMALL, &THREE_REGIONS, &[NORTH]);
+    back_up(&mut bank, decider);
+    let payment = bank.payment(1, DE, &[US, THIRD], 5);
+    let _request = hold(&mut bank, &payment, THIRD, US);
+    bank[DE].kill(0);
+    bank[THIRD].signal(0, Signal::CONT);
+    // The decider cannot know whether it has posted that payment since the copy was made.
+    restore(&mut bank, decider);
+    bank.write("short.toml", &bank.map_without("", "1s"));
+    bank.start(US, "short.toml");
+
+    // The round in which the payee ends this younger payment asks the decider about both.
+    let older = open_transactions(&bank, US);
+    let event = Transfer::new(77, bank.regions[US].ledger(), 1).between(PAYER, PAYEE);
+    let number = transaction::numbers::first(49, 1, 1, 0, [&event].into_iter());
+    let north = transaction::address::of(NORTH.1, 0);
+    abandon(&mut bank[US].client(1), 0, number, north, &[event]);
+    until("one has ended", || open_transactions(&bank, US).len() < 2);
+    let open = open_transactions(&bank, US);
+    assert_eq!((older.len(), open.len()), (1, 1));
+    assert_eq!(open[0]["number"], older[0]["number"]);
+
+    [DE, THIRD]
+        .iter()
+        .for_each(|&at| bank.start(at, "short.toml"));
+    assert_eq!(bank.check(&[payment]), 0);
 }
 
 #[test]

@@ -264,6 +264,49 @@ fn a_revocation_outlasts_the_loss_of_its_list() {
 }
 
 #[test]
+fn a_revocation_at_one_node_reaches_the_others_and_a_new_disk() {
+    let mut cluster = Cluster::of(3).with_http().formatted();
+    let (shell, flags) = (
+        cluster.local(),
+        "--tls node-#-tls --http-tokens node-#-tls/tokens.toml",
+    );
+    certificates(cluster.folder());
+    let token = shell.text("cert token add operator admin");
+    copy(cluster.path("tls/operator-admin"), cluster.path("stolen"));
+    // The command `cert revoke` does not reach these copies.
+    for id in 1..=3 {
+        let own = cluster.path(&format!("node-{id}-tls"));
+        copy(cluster.path(&format!("tls/node-{id}")), &own);
+        copy(cluster.path("tokens.toml"), &own);
+    }
+    cluster.start_all(flags);
+    let is_healthy = |is_healthy, _: &_| is_healthy;
+    cluster.remote().until("status --tls stolen", is_healthy);
+    let headers = format!("Authorization: Bearer {}\r\n", token.trim());
+    let refuses = |cluster: &Cluster| {
+        let line = format!(
+            "cluster members --addresses {} --tls stolen",
+            cluster.address(2)
+        );
+        let (api, tls) = (cluster.ports[2].http, cluster.path("tls"));
+        let mut http = crate::http::roles::connect_to("node-3.bank.example", api, &tls, None);
+        let (status, _) = http.request("GET /v1/groups/0/limits", &headers, "");
+        [shell.run(&line).1.contains("E4011"), status == 401]
+    };
+    assert_eq!(refuses(&cluster), [false; 2]);
+
+    shell.json("cert revoke tls/operator-admin");
+    for list in ["tls/authority/revoked.txt", "tokens.toml"] {
+        copy(cluster.path(list), cluster.path("node-1-tls"));
+    }
+    until("node 3 refuses both", || refuses(&cluster) == [true; 2]);
+    cluster.kill(2);
+    cluster.format(2);
+    cluster.start(2, flags);
+    assert_eq!(refuses(&cluster), [true; 2]);
+}
+
+#[test]
 fn a_node_that_others_reach_has_no_authority_and_sends_no_admin_token_in_clear() {
     let mut cluster = Cluster::of(1).formatted();
     certificates(cluster.folder());

@@ -36,6 +36,12 @@ pub type StatusAnnex = Box<dyn Fn() -> Vec<u8> + Send>;
 /// The argument of a status request that selects the `StatusAnnex` instead of a page of groups.
 pub const ANNEX: u64 = u64::MAX - 1;
 
+/// A callback that returns a page of the revocations that the node offers to its peers.
+pub type RevocationPages = Box<dyn Fn(u32) -> Vec<u8> + Send>;
+
+/// The argument of a status request that selects page 0 of the `RevocationPages`. The other pages follow it.
+pub const REVOCATIONS: u64 = 1 << 62;
+
 /// The measurements and reported problems of one shard.
 pub(crate) struct Metrics {
     pub(crate) watch: Stopwatch,
@@ -54,6 +60,7 @@ pub(crate) struct Metrics {
     /// The callback that adds the status of components outside the core to the core's own.
     pub(crate) status_extension: Option<StatusExtension>,
     pub(crate) status_annex: Option<StatusAnnex>,
+    pub(crate) revocation_pages: Option<RevocationPages>,
     /// The callback that encodes the histograms of components outside the core.
     pub(crate) other_histograms: Option<StatusAnnex>,
 }
@@ -72,6 +79,7 @@ impl Metrics {
             incidents: Vec::new(),
             status_extension: None,
             status_annex: None,
+            revocation_pages: None,
             other_histograms: None,
         }
     }

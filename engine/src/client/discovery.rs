@@ -61,6 +61,8 @@ pub(crate) struct ClusterAnswer {
     cores: u16,
     pub(crate) groups_total: u64,
     copies: Option<u8>,
+    #[serde(default)]
+    pub(super) encrypted: bool,
 }
 
 impl Discovery {
@@ -291,6 +293,7 @@ mod tests {
             cores: 1,
             groups_total: 1,
             copies: None,
+            encrypted: false,
         }
     }
 

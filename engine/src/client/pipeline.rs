@@ -1,7 +1,7 @@
 //! The requests that a node's own services send: pipelined small requests, and queries of one
 //! particular node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use raft::ids::{GroupId, NodeId};
 use serde_json::Value;
 use transaction::Ask;
 
+use super::discovery::ClusterAnswer;
 use super::leaders::{Attempts, Outcome};
 use super::members::{Placed, Placement, placed_progress};
-use super::search::OVERDUE_NS;
-use super::{ATTEMPT_MIN, Client, left, nanos};
+use super::search::{OVERDUE_NS, TIMEOUT};
+use super::{ATTEMPT_MIN, Client, ClientError, left, nanos};
 use crate::config::clock::SystemClock;
 
 /// The time to wait for a reply after the deadline has passed. It lets the client collect replies
@@ -141,6 +142,28 @@ impl Client {
         }
     }
 
+    /// Returns whether any node encrypts its disk.
+    ///
+    /// # Errors
+    /// Fails if no node answers.
+    pub fn is_encrypted(&self) -> Result<bool, ClientError> {
+        let mut known = Err(ClientError::TimedOut(None));
+        // Nodes that have answered before are asked alone, so that one that is down causes no delay.
+        let mut nodes = BTreeSet::from_iter(self.connections.keys().map(|(node, _)| *node));
+        if nodes.is_empty() {
+            nodes.extend(self.layout.nodes.iter().map(|node| NodeId(node.id)));
+        }
+        for node in nodes {
+            let connection = self.connect_to(node, 0, TIMEOUT);
+            match connection.and_then(|mut core| ClusterAnswer::fetch(&mut core, TIMEOUT)) {
+                Ok(answer) if answer.encrypted => return Ok(true),
+                Ok(_) => known = Ok(false),
+                Err(error) => known = known.map_err(|_| ClientError::TimedOut(Some(error))),
+            }
+        }
+        known
+    }
+
     /// Returns the node's site, address, keys and object store, as its core 0 reports them.
     pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
         Some(self.report_of(node)?.placement)
@@ -166,18 +189,23 @@ impl Client {
 
     /// Returns the status of a core, with a page of its groups from the number `from` on.
     pub(crate) fn status_page(&mut self, core: (NodeId, u16), from: u64) -> Option<Value> {
+        serde_json::from_slice(&self.inspect(core, from)?).ok()
+    }
+
+    /// Returns a core's answer to a request for its status with this argument.
+    pub(crate) fn inspect(&mut self, core: (NodeId, u16), argument: u64) -> Option<Bytes> {
         self.follow_nodes();
         let head = InspectHead {
             id: 0,
             topic: Topic::Status,
-            argument: from,
+            argument,
         };
         let connection = self.take_connection(core.0, core.1, ATTEMPT_MIN);
         let status = connection.ok().and_then(|mut connection| {
             connection.ask(&head).ok()?;
             let report = connection.receive(ATTEMPT_MIN).ok()?;
             self.connections.insert(core, connection);
-            serde_json::from_slice(&report.bulk).ok()
+            Some(report.bulk)
         });
         // A node that cannot be reached may be new, or may have moved.
         self.overdue_at = SystemClock

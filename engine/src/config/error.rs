@@ -128,6 +128,14 @@ pub enum EngineError {
         /// The process id that the lock file records, if any.
         pid: Option<u32>,
     },
+    /// The folder of a cluster's only node was copied while that node was not stopped.
+    #[error(
+        "{dir} was copied from a node that had not been stopped, so its groups may show different times"
+    )]
+    CopiedInUse {
+        /// The path of the data folder.
+        dir: PathBuf,
+    },
     /// The folder was written by a newer version of Quorate.
     #[error("{dir} has format {found}; this version reads formats up to {supported}")]
     FolderNewer {

@@ -1,12 +1,15 @@
 //! The files in which a node remembers revoked certificates and tokens, so that neither a lost list nor an
 //! older copy of it admits them again.
 
+mod shared;
+
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::config::error::EngineError;
 use crate::config::files::replace_file;
 use crate::config::text;
+pub use crate::network::revocations::shared::{Revocations, RevokedTokens};
 
 /// The size limit of a file, which has room for several of the longest lists.
 const BYTES_MAX: u64 = 64 << 20;

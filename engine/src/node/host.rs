@@ -13,7 +13,7 @@ use raft::state_machine::StateMachine;
 use shard::founding::NodeFounding;
 use shard::metrics::incident::Incident;
 use shard::recovery::open::{Meanwhile, OpenError};
-use shard::setup::Setup;
+use shard::setup::{Accepted, Setup};
 use shard::shard::{LostState, NextTurn, NodeSplits, SetAside, Shard};
 use wal::archive::folder::{ArchiveThread, FolderArchive};
 
@@ -33,6 +33,7 @@ use crate::runtime::driver::{Build, CoreIo, Turn};
 use crate::service::gateway::counters::Counters;
 use crate::storage::folder::{ARCHIVE, POOL_FILE};
 use crate::storage::keys::{FolderKeys, KeysError, NodeEncryption};
+use crate::storage::last_start;
 use crate::storage::log;
 use crate::storage::offload_thread::OffloadThread;
 use crate::storage::set_aside::set_aside;
@@ -241,6 +242,15 @@ fn random_seed() -> u64 {
     u64::from_le_bytes(random.expect("the kernel has random bytes").expose())
 }
 
+/// Returns whether no peer could notice that this node's groups show different times. The cluster was formatted with
+/// `groups` groups, and may have split them.
+fn is_alone_with_several_groups<M: StateMachine>(shard: &CoreShard<M>, groups: u64) -> bool {
+    shard
+        .replicas()
+        .iter()
+        .any(|one| (groups > 1 || one.group.0 > 0) && one.raft.membership().members().len() == 1)
+}
+
 fn is_locked(error: &wal::DeviceError) -> bool {
     *error == wal::DeviceError::Locked
 }
@@ -275,9 +285,21 @@ impl<M: StateMachine + 'static> Build for Host<M> {
             device.map_err(failed)?,
             ErasedTransport(Box::new(io.transport)),
         );
+        let (clock, groups) = (self.clock.clone(), self.layout.groups);
+        let dir = self.path.parent().unwrap_or(&self.path).to_owned();
+        let is_refusable =
+            self.losses.accepted == Accepted::Nothing && last_start::was_copied_in_use(&dir);
+        let revocations = self.report.as_ref().map(SecurityReport::revocations);
+        let mut shard = Box::new(self.open(device, transport, &io.wake)?);
+        if is_refusable && is_alone_with_several_groups(&shard, groups) {
+            return Err(EngineError::CopiedInUse { dir });
+        }
+        if let Some(revocations) = revocations {
+            shard.set_revocation_pages(Box::new(move |number| revocations.page(number)));
+        }
         Ok(Hosted {
-            clock: self.clock.clone(),
-            shard: Box::new(self.open(device, transport, &io.wake)?),
+            clock,
+            shard,
             reporter,
             core,
             notices,

@@ -1,9 +1,8 @@
 //! Remembers the settings that have protected a node, so that a start that forgets one is refused.
 //!
-//! Each protection has an empty marker file in the data folder. TLS and the disk's keys are remembered by
+//! Each protection has a marker file in the data folder. TLS and the disk's keys are remembered by
 //! [`Security`] and by the keyring.
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +11,12 @@ use crate::config::archive::Retention;
 use crate::config::error::EngineError;
 use crate::config::files::sync_dir;
 use crate::node::security::Security;
+use crate::service::region::map_file;
+use crate::storage::{founding, known_store};
+
+/// The action of the [`EngineError::File`] with which a start that lacks a protection is refused.
+pub const START: &str = "start the node of";
+const COLD_MARKER: &str = "cold-used";
 
 /// A protective setting, and the part that it has in one start.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +62,7 @@ pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Prote
         },
         Protection {
             flag: "--map",
-            marker: "map-used",
+            marker: map_file::REMEMBERED,
             consequence: "run outside its region",
             is_given: security.region().is_some(),
             is_needed: true,
@@ -78,7 +83,7 @@ pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Prote
         },
         Protection {
             flag: "--cold",
-            marker: "cold-used",
+            marker: COLD_MARKER,
             consequence: "make no backup",
             is_given: cold.is_some(),
             is_needed: true,
@@ -107,14 +112,29 @@ pub fn check(dir: &Path, protections: &[Protection]) -> Result<(), Forgotten> {
 /// # Errors
 /// Fails if a marker file cannot be written.
 pub fn remember(dir: &Path, protections: &[Protection]) -> Result<(), EngineError> {
-    let given = protections.iter().filter(|one| one.is_given);
-    for marker in given.map(|one| dir.join(one.marker)) {
-        if !marker.exists() {
-            File::create(&marker).map_err(EngineError::file("create", &marker))?;
-            sync_dir(dir)?;
-        }
+    let mut given = protections.iter().filter(|one| one.is_given);
+    given.try_for_each(|one| mark(dir, one.marker))
+}
+
+/// Records `--cold` for a folder of 0.1.3 that has had an object store. It does so only once, so that the operator can
+/// delete the marker.
+pub(super) fn inherit(dir: &Path) -> Result<(), EngineError> {
+    const DONE: &str = "cold-inherited";
+    let has = |name| dir.join(name).exists();
+    if has(known_store::NAME) && !has(founding::NAME) && !has(DONE) {
+        mark(dir, COLD_MARKER)?;
+        mark(dir, DONE)?;
     }
     Ok(())
+}
+
+fn mark(dir: &Path, name: &str) -> Result<(), EngineError> {
+    let marker = dir.join(name);
+    if marker.exists() {
+        return Ok(());
+    }
+    wal::private::create(&marker).map_err(EngineError::file("create", &marker))?;
+    sync_dir(dir)
 }
 
 /// Acts as [`check`], with an error that also tells a program's user how to give the protection up.
@@ -122,6 +142,6 @@ pub(super) fn require(dir: &Path, protections: &[Protection]) -> Result<(), Engi
     check(dir, protections).map_err(|forgotten| {
         let marker = forgotten.marker.display();
         let cause = format!("{forgotten}; if that is intended, delete {marker}");
-        EngineError::file("start the node of", dir)(io::Error::other(cause))
+        EngineError::file(START, dir)(io::Error::other(cause))
     })
 }

@@ -25,6 +25,7 @@ use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::network::local_users::LocalUsers;
+use crate::network::revocations::Revocations;
 use crate::network::tls::Tls;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{GatewayOptions, GatewaySecurity};
@@ -51,6 +52,7 @@ pub struct Security {
     pub(super) gateway_users: Option<LocalUsers>,
     /// True if the gateway exists only for this process, so that its users are no choice of the operator.
     pub(super) is_gateway_private: bool,
+    revocations: Revocations,
 }
 
 impl Security {
@@ -120,6 +122,10 @@ impl Security {
 
     pub(crate) fn keys(&self) -> Option<&FolderKeys> {
         self.keys.as_ref()
+    }
+
+    pub(crate) fn revocations(&self) -> Revocations {
+        (self.revocations).with_certificates(self.tls(), self.region().map(Region::tls))
     }
 
     /// The map of regions, if there is one.
@@ -250,7 +256,7 @@ impl Security {
             file.write_all(MARKER_TEXT.as_bytes())?;
             file.sync_all()
         };
-        let written = File::create(&path).and_then(write);
+        let written = wal::private::create(&path).and_then(write);
         written.map_err(EngineError::file("write", path))
     }
 }
@@ -310,6 +316,10 @@ impl SecurityReport {
 
     pub(crate) fn region(&self) -> Option<&Region> {
         self.security.region()
+    }
+
+    pub(crate) fn revocations(&self) -> Revocations {
+        self.security.revocations()
     }
 
     pub(crate) fn to_json(&self) -> Value {

@@ -223,6 +223,7 @@ impl ServerBuilder {
         let (stopper, tls) = (self.stopper(), self.node.security.tls().cloned());
         let (front_ends, (started, first_start)) = (self.node.front_ends.clone(), mpsc::channel());
         let (clock, folder) = (self.node.clock.clone(), self.node.dir.clone());
+        let revocations = self.node.security.revocations();
         let thread = thread::Builder::new()
             .name("server".to_owned())
             .spawn(move || {
@@ -247,6 +248,7 @@ impl ServerBuilder {
             founding,
             gateway,
             tls,
+            revocations,
             front_ends,
             local_cores,
             stopper,
@@ -338,7 +340,8 @@ impl ServerBuilder {
             services.extend(checks.map_err(failed)?);
         }
         if let Some(region) = region {
-            let port = PeeringPort::open(region, layout, id, founding.clone(), tls.clone())?;
+            let age = node.last_start.age_ns();
+            let port = PeeringPort::open(region, layout, id, founding.clone(), tls.clone(), age)?;
             log::info!(target: TARGET, "other regions are served on {}", port.address());
             services.push(port.thread);
         }

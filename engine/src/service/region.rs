@@ -52,6 +52,8 @@ use crate::service::region::bank::{Bank, NodeReport};
 #[derive(Clone, Debug)]
 pub struct Region {
     path: PathBuf,
+    /// The map that the file had when it was opened.
+    given: Arc<Regions>,
     map: Arc<Regions>,
     tls: Tls,
     listen: Option<SocketAddr>,
@@ -72,6 +74,10 @@ struct RegionState {
 #[derive(Debug)]
 pub(crate) struct Findings {
     map: Arc<Regions>,
+    /// The node's data folder, once the node has started.
+    folder: Option<PathBuf>,
+    /// True until a search has found no local account in the ledgers that the node's first map gives to others.
+    is_map_unchecked: bool,
     /// The clusters that decide this region's payments, best first, once the survey has ordered them.
     deciders: Option<Vec<u64>>,
     /// The fastest route to each region, as far as the survey has measured it.
@@ -106,6 +112,8 @@ impl Region {
         let map = Arc::new(read_map(path)?);
         let findings = Findings {
             map: Arc::clone(&map),
+            folder: None,
+            is_map_unchecked: false,
             deciders: None,
             routes: Routes::new(),
             troubles: Default::default(),
@@ -117,6 +125,7 @@ impl Region {
         };
         Ok(Self {
             path: path.to_owned(),
+            given: Arc::clone(&map),
             map,
             tls,
             listen: None,

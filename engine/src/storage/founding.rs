@@ -11,7 +11,7 @@ use crate::config::files::replace_file;
 use crate::storage::folder::{guarded, noted, read_description, unguarded};
 use crate::storage::known_store::KnownStore;
 
-const NAME: &str = "founding";
+pub(crate) const NAME: &str = "founding";
 
 fn encode(machine: &str, record: FoundingRecord) -> String {
     let FoundingRecord {

@@ -12,7 +12,7 @@ use backup::identity::{Found, Identity};
 use cold::location::Location;
 use xxhash_rust::xxh3::xxh3_64;
 
-const NAME: &str = "cold-store";
+pub(crate) const NAME: &str = "cold-store";
 const BYTES_MAX: u64 = 1_024;
 const OWNED: &str = "no identity\n";
 
@@ -73,7 +73,7 @@ impl KnownStore {
             _ => OWNED.to_owned(),
         };
         let new = self.path.with_extension("new");
-        let mut file = File::create(&new)?;
+        let mut file = wal::private::create(&new)?;
         file.write_all([&*self.first_line, &second_line].concat().as_bytes())?;
         file.sync_all()?;
         fs::rename(&new, &self.path)?;

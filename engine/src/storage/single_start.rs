@@ -102,7 +102,7 @@ fn may_take_over(dir: &Path, is_new: bool) -> Result<bool, EngineError> {
         let own = File::open(&path).and_then(|file| identity(&file));
         return Ok(recorded == own.map_err(EngineError::file("open", &path))?.as_bytes());
     }
-    let written = File::create(&path).and_then(|mut file| {
+    let written = wal::private::create(&path).and_then(|mut file| {
         if !is_new {
             file.write_all(identity(&file)?.as_bytes())?;
         }
@@ -114,7 +114,7 @@ fn may_take_over(dir: &Path, is_new: bool) -> Result<bool, EngineError> {
 }
 
 /// Returns a line with the inode number and the creation time of a file.
-fn identity(file: &File) -> io::Result<String> {
+pub(super) fn identity(file: &File) -> io::Result<String> {
     let about = file.metadata()?;
     let created = (about.created().ok()).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let created_ns = created.unwrap_or_default().as_nanos();

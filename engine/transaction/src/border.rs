@@ -13,6 +13,9 @@
 //!   Knowing a hashed number grants the right to void an undecided transaction, because only the
 //!   chain's regions know that number, and each of them could have refused the chain anyway. A payee
 //!   can thus end a payment whose payer died before the decision cluster heard of the payment.
+//! - A decision cluster that was put back from a copy, or formatted again, may have forgotten that it posted a
+//!   payment. A payee may therefore void only payments that are younger than the cluster's data folder, and
+//!   learns the outcome of older ones from the payer's region.
 //! - Nobody may reserve, post or void a transaction of a cluster that a restore has replaced. This
 //!   fences off a surviving node of the old cluster, which has the region's certificate, but uses only
 //!   the old cluster's transaction numbers.
@@ -89,6 +92,19 @@ impl Border<'_> {
         operation: u8,
         body: &[u8],
     ) -> Option<Vec<Verdict>> {
+        self.judge_remembering(u64::MAX, from, group, operation, body)
+    }
+
+    /// Acts as [`Self::judge`] in a cluster that surely remembers only its decisions of the last `memory_ns`.
+    #[must_use]
+    pub fn judge_remembering(
+        &self,
+        memory_ns: u64,
+        from: &Region,
+        group: u64,
+        operation: u8,
+        body: &[u8],
+    ) -> Option<Vec<Verdict>> {
         Some(match operation {
             operation::RESERVE => {
                 let all = reserves(body)?.into_iter();
@@ -97,7 +113,7 @@ impl Border<'_> {
             }
             operation::RESOLVE => {
                 let all = resolves(body)?.iter();
-                all.map(|requested| Verdict::Passes(self.resolve(from, requested)))
+                all.map(|requested| Verdict::Passes(self.resolve(from, requested, memory_ns)))
                     .collect()
             }
             _ => return None,
@@ -195,14 +211,17 @@ impl Border<'_> {
 
     /// Returns the sanitized resolve request. If the sender may not end the transaction, the
     /// request is reduced to a query of its state.
-    fn resolve(&self, from: &Region, requested: &Resolve) -> Vec<u8> {
+    fn resolve(&self, from: &Region, requested: &Resolve, memory_ns: u64) -> Vec<u8> {
         let is_its = address::owner(requested.number.get()) == from.cluster as u32;
         let number = requested.number.get();
         // Only a reconciliation may end the transactions of a cluster that a restore has replaced.
         let is_known_to_few =
             numbers::is_hashed(number) && self.regions.of_cluster(address::owner(number)).is_some();
-        let is_guarded =
-            self.is_anothers(from, number) && !is_known_to_few && !is_planted(Mutant::AnybodyVoids);
+        // A resolver states the age of the transaction in `after`.
+        let may_be_forgotten = requested.after.get() > memory_ns;
+        let is_guarded = self.is_anothers(from, number)
+            && (!is_known_to_few || may_be_forgotten)
+            && !is_planted(Mutant::AnybodyVoids);
         let voids = requested.posts.get() == 0 && self.own.decides && !is_guarded;
         let posts = match is_its || voids {
             true => requested.posts.get(),

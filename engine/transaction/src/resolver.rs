@@ -73,6 +73,8 @@ pub struct Resolver {
     next: u128,
     filter: OpenFilter,
     successors: Successors,
+    /// The group's time, if the requests to other clusters state the ages of their transactions.
+    ages_at: Option<u64>,
     phase: Phase,
     /// For each request of [`Phase::Decide`]: the number of transactions in it.
     request_sizes: Vec<usize>,
@@ -103,6 +105,7 @@ impl Resolver {
             next: 0,
             filter,
             successors: Successors::NONE,
+            ages_at: None,
             phase: Phase::List,
             request_sizes: Vec::new(),
         };
@@ -114,6 +117,14 @@ impl Resolver {
     #[must_use]
     pub fn with_map(mut self, map: &Regions) -> Self {
         self.successors = Successors::of(map);
+        self
+    }
+
+    /// Makes the requests to other clusters state how old each transaction is at the group's time `now`. A
+    /// peering port needs that for [`crate::border::Border::judge_remembering`].
+    #[must_use]
+    pub const fn stating_ages(mut self, now: u64) -> Self {
+        self.ages_at = Some(now);
         self
     }
 
@@ -254,10 +265,16 @@ impl Resolver {
                 } else {
                     action
                 };
-                requests.push(Ask::resolving(
-                    self.successors.get(group).unwrap_or(group),
-                    some.iter().map(|one| expire(one, action)),
-                ));
+                let receiver = self.successors.get(group).unwrap_or(group);
+                let now = self
+                    .ages_at
+                    .filter(|_| !self.is_local(receiver))
+                    .unwrap_or(0);
+                let aged = |one: &OpenTransaction| Resolve {
+                    after: now.saturating_sub(one.since.get()).into(),
+                    ..expire(one, action)
+                };
+                requests.push(Ask::resolving(receiver, some.iter().map(aged)));
                 self.request_sizes.push(some.len());
             }
         }

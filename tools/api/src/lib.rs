@@ -130,7 +130,7 @@ impl Api {
         security: &Security,
         tokens: Option<Tokens>,
     ) -> io::Result<Self> {
-        (tokens.iter()).try_for_each(|tokens| tokens.remember_revocations(server.folder()))?;
+        (tokens.iter()).try_for_each(|tokens| tokens.remember_revocations(server))?;
         Self::serve_node(listener, server, security, tokens, false)
     }
 

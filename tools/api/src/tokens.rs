@@ -14,13 +14,13 @@ mod signatures;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
-use engine::Holder;
 use engine::clock::SystemClock;
-use engine::revocations::RevocationFile;
+use engine::revocations::{RevocationFile, Revocations};
+use engine::{Holder, Server};
 use net::tls::handshake::Handshake;
 use rustls::ServerConfig;
 
@@ -58,6 +58,8 @@ pub struct Tokens {
     state: Mutex<State>,
     /// The file in which the node keeps the hashes of the revoked tokens.
     remembered: Mutex<Option<RevocationFile>>,
+    /// The revocations that the node exchanges with its peers.
+    shared: OnceLock<Revocations>,
     fetched: Notify,
 }
 
@@ -201,6 +203,7 @@ impl Tokens {
             report: Box::new(|_, _| {}),
             state: Mutex::new(state),
             remembered: Mutex::default(),
+            shared: OnceLock::new(),
             fetched: Notify::new(),
         })
     }
@@ -269,9 +272,11 @@ impl Tokens {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Revokes the tokens that the node of this data folder has known as revoked, and keeps all revocations there
-    /// from now on.
-    pub(crate) fn remember_revocations(&self, folder: &Path) -> io::Result<()> {
+    /// Revokes the tokens that this server or its peers have known as revoked, and keeps all revocations in its
+    /// data folder from now on.
+    pub(crate) fn remember_revocations(&self, server: &Server) -> io::Result<()> {
+        let folder = server.folder();
+        self.shared.get_or_init(|| server.share_revoked_tokens());
         let parse = |text: &str| {
             text.lines()
                 .map(hex::FromHex::from_hex)
@@ -287,8 +292,11 @@ impl Tokens {
         self.remember()
     }
 
-    /// Writes new revocations to the data folder, if there is one.
+    /// Exchanges new revocations with the node, and writes them to its data folder, if there is one.
     fn remember(&self) -> io::Result<()> {
+        if let Some(shared) = self.shared.get() {
+            shared.exchange_tokens(&mut self.state().revoked);
+        }
         let mut kept = self
             .remembered
             .lock()

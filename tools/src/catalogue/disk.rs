@@ -130,6 +130,17 @@ entries! {
         explanation: "The kernel writes the pages of the files in --accounts-dir directly, as it does with swap, so --keys \
             cannot encrypt them. These files are not needed after a restart, so the key of the volume does not have to be \
             kept." }
+    COPIED_IN_USE { code: "E3055", title: "the data folder is a copy of one that was in use", exit: Failed,
+        fix: ["stop the original node with SIGTERM, and copy its folder again; or restore its backup",
+              "or, if nothing else is left or the original had crashed before it was copied:  --accept-loss"],
+        explanation: "The files of a running node are copied one after the other, so one Raft group may be newer than \
+            another, and a chain of linked transfers may be there only in part. In a larger cluster the peers notice such \
+            a copy. A copy of a crashed node is sound, but looks the same." }
+    EXPORT_IN_CLEAR { code: "E3056", title: "an encrypted ledger would be exported in clear", exit: Usage,
+        fix: ["put --out on a volume that cryptsetup encrypts",
+              "or, if that folder is protected in another way:  --keys none,  with a backup's keys in --cold-keys"],
+        explanation: "The tools that read Parquet files do not have the cluster's keys, so an export is not encrypted. It \
+            has all accounts and transfers, and whoever gets the disk with that folder could read them. Nothing was exported." }
     CLUSTER_ENCRYPTED { code: "E3085", title: "the cluster is encrypted, and this node has no keys", exit: Usage,
         fix: ["start the node with the keys of the other nodes:  --keys file:<path>  or  --keys command:<program>",
               "or, to turn encryption off one node at a time:  --keys none"],

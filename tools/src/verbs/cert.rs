@@ -346,7 +346,7 @@ fn revoke(flags: &RevokeFlags, output: Output) -> Result<Answer, Failure> {
     let of_tokens = match tokens.map(Path::display).zip(revoked_tokens) {
         None => "If they have tokens too, repeat this command with --http-tokens FILE.".to_owned(),
         Some((file, 0)) => format!("They have no tokens in {file}."),
-        Some((file, _)) => format!("Their tokens are revoked too, so copy {file} to every node."),
+        Some((file, _)) => format!("Their tokens are revoked too, so copy {file} to the nodes."),
     };
     let text = match output {
         Output::Json => to_json(&Revocation {
@@ -361,7 +361,7 @@ fn revoke(flags: &RevokeFlags, output: Output) -> Result<Answer, Failure> {
                 .map(|line| format!("revoked {line}\n"))
                 .collect();
             format!(
-                "{lines}Copy {list} into the --tls folder of every node: within ten seconds it refuses them, and ends their connections.\n{of_tokens}\n"
+                "{lines}Copy {list} into the --tls folder of a running node: within seconds all nodes refuse them, and end their connections.\n{of_tokens}\n"
             )
         }
     };

@@ -67,12 +67,13 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "STORE")]
     store: Option<String>,
 
-    /// Key file, if the nodes encrypt objects with --cold-keys
+    /// Key file, if the nodes encrypt objects with --cold-keys. With --keys none, the backup's key
+    /// file or command:PROGRAM
     #[arg(long, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
     cold_keys: Option<PathBuf>,
 
-    /// Key provider (file:PATH or command:PROGRAM), if the nodes encrypt objects with --keys.
-    /// If the rules have `encrypted = true`, none permits an --out that is not on a dm-crypt volume
+    /// Key provider (file:PATH or command:PROGRAM), if the nodes encrypt objects with --keys;
+    /// none permits the export of an encrypted ledger to an --out that is not on a dm-crypt volume
     #[arg(
         long,
         value_name = "PROVIDER",
@@ -136,6 +137,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 
             start()?.repeat(|run| {
                 run.check_residency(&mut client)?;
+                let is_encrypted = client.is_encrypted();
+                let no_answer = |error| unanswered(&error, arguments.nodes.addresses_text());
+                run.check_encryption(is_encrypted.map_err(no_answer)?)?;
                 client
                     .with_directory(|client, directory| {
                         (0..directory.groups()).try_for_each(|group| run.update(client, group))?;
@@ -145,9 +149,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             })?
         }
         Some(address) => {
-            let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
             let mut backup = Backup {
-                session: Session::with_keys(address, "--store", cold_keys, keys)?,
+                session: open_store(address, arguments)?,
                 copies: BTreeMap::new(),
                 folder: temporary_folder()?,
                 timeline: None,
@@ -173,6 +176,17 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         text
     });
     Ok(Answer::looked(text, report.shortfall.is_none()))
+}
+
+fn open_store(address: &str, arguments: &Arguments) -> Result<Session, Failure> {
+    let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
+    // `--keys none` leaves only `--cold-keys` to name a key service.
+    match cold_keys.and_then(Path::to_str) {
+        Some(service) if service.starts_with("command:") => {
+            Session::with_keys(address, "--store", None, Some(service))
+        }
+        _ => Session::with_keys(address, "--store", cold_keys, keys),
+    }
 }
 
 impl ExportRun<'_> {
@@ -224,8 +238,8 @@ impl ExportRun<'_> {
             );
             return Err(Failure::new(&cluster::COPY_FORBIDDEN, cause, "--location"));
         }
-        let (out, keys) = (&self.arguments.out, self.arguments.keys.as_deref());
-        if demands.is_encrypted && keys != Some(NONE) && !is_on_encrypted_volume(out) {
+        let out = &self.arguments.out;
+        if demands.is_encrypted && !self.is_out_protected() {
             let cause = format!(
                 "the rules have `encrypted = true`, Parquet files are not encrypted, and {} is not on a dm-crypt volume",
                 out.display()
@@ -238,6 +252,23 @@ impl ExportRun<'_> {
             return Err(failure.with_fix(fix.map(str::to_owned).into()));
         }
         Ok(())
+    }
+
+    /// Fails if the ledger is encrypted, and its export would lie in clear.
+    fn check_encryption(&self, is_encrypted: bool) -> Result<(), Failure> {
+        if !is_encrypted || self.is_out_protected() {
+            return Ok(());
+        }
+        let cause = format!(
+            "{} is not on a dm-crypt volume",
+            self.arguments.out.display()
+        );
+        Err(Failure::new(&disk::EXPORT_IN_CLEAR, cause, "--out"))
+    }
+
+    /// Returns whether `--out` is on an encrypted volume, or the operator has said that it need not be.
+    fn is_out_protected(&self) -> bool {
+        self.arguments.keys.as_deref() == Some(NONE) || is_on_encrypted_volume(&self.arguments.out)
     }
 
     fn truncate(&self, groups: u64) -> Result<(), Failure> {
@@ -326,6 +357,7 @@ impl Backup {
             self.session.run(advance).map_err(refuse)?;
             if group == 0 {
                 run.check_residency(copy)?;
+                run.check_encryption(self.session.has_keys)?;
             }
             run.update(copy, group)?;
             if !run.arguments.follow {

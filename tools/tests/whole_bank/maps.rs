@@ -181,10 +181,40 @@ fn a_node_refuses_a_map_that_gives_away_a_ledger_with_local_accounts() {
         let entry = "[[region]]\nname = 'jp'\ncluster = 81";
         format!("{map}\n{entry}\npeering = ['{peering}']\nledgers = ['{ledgers}']\n")
     };
-    bank.write("de.toml", &with_newcomer("70..79"));
-    until("the map is refused", || {
-        trouble(&bank, DE, "map_not_taken").is_some_and(|text| text.contains("ledger 77"))
+    let remembered = bank[DE].folder_of(0).join("map-used");
+    until("the map is remembered", || {
+        remembered.metadata().is_ok_and(|about| about.len() > 0)
     });
+    bank.write("de.toml", &with_newcomer("70..79"));
+    let await_refusal = |bank: &Bank| {
+        until("the map is refused", || {
+            trouble(bank, DE, "map_not_taken").is_some_and(|text| text.contains("ledger 77"))
+        });
+    };
+    await_refusal(&bank);
+
+    // A restart does not put it in force either, so the ledger stays local.
+    bank.start(DE, "de.toml");
+    let further = [Account::new(2_000_000, 77, 1)];
+    assert_eq!(bank.client(DE).create_accounts(&further), [CREATED]);
+    await_refusal(&bank);
     bank.write("de.toml", &with_newcomer("80..89"));
     bank[DE].log(0).says("is in force, with 3 clusters");
+}
+
+#[test]
+fn a_nodes_first_map_is_checked_for_local_accounts_too() {
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
+    bank.client(DE).create_accounts(&[Account::new(7, 77, 1)]);
+    bank[DE].kill(0);
+    std::fs::remove_file(bank[DE].folder_of(0).join("map-used")).expect("it was written");
+    bank.write("de.toml", &bank.map().replace("1000..1999", "70..1999"));
+    bank.start(DE, "de.toml");
+    until("the ledger is reported", || {
+        trouble(&bank, DE, "map_not_taken").is_some_and(|text| text.contains("ledger 77"))
+    });
+    // The node has not remembered that map, so a restart corrects it.
+    bank.start(DE, MAP);
+    let further = [Account::new(8, 77, 1)];
+    assert_eq!(bank.client(DE).create_accounts(&further), [CREATED]);
 }

@@ -35,6 +35,12 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.status_annex = Some(annex);
     }
 
+    /// Sets the callback that answers the requests for the status with an argument from
+    /// [`REVOCATIONS`](crate::metrics::REVOCATIONS) on.
+    pub fn set_revocation_pages(&mut self, pages: crate::metrics::RevocationPages) {
+        self.shared.metrics.revocation_pages = Some(pages);
+    }
+
     /// Sets the callback that encodes further histograms, which follow the core's own in the reply to a
     /// request for histograms.
     pub fn set_other_histograms(&mut self, encode: crate::metrics::StatusAnnex) {

@@ -68,7 +68,7 @@ async fn resolve_group(calls: &Calls, group: u64, time: u64, from: u128) -> Opti
     let (mut resolver, first) =
         Resolver::begin_at(group, time.saturating_sub(head_start), local_region, from);
     if let Some(map) = &map {
-        resolver = resolver.with_map(map);
+        resolver = resolver.with_map(map).stating_ages(time);
     }
     let mut requests = vec![first];
     while !requests.is_empty() {

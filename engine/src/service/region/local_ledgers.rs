@@ -28,25 +28,21 @@ impl LocalLedgers {
         Self { client, used: None }
     }
 
-    /// Returns a ledger that has accounts here, and that only the map `new` assigns to another region.
+    /// Returns a ledger that has accounts here, and that only the map `new` assigns to another region. `old` is
+    /// `None` if no earlier map has passed this check.
     ///
     /// # Errors
     /// Returns the reason why the accounts cannot be read.
-    pub(super) fn taken_by(&mut self, old: &Regions, new: &Regions) -> Result<Option<u32>, String> {
+    pub(super) fn taken_by(
+        &mut self,
+        old: Option<&Regions>,
+        new: &Regions,
+    ) -> Result<Option<u32>, String> {
         let own = self.client.layout().cluster;
-        let is_taken = |ledger| {
-            let keeper = new.keeper_of(ledger).map(|index| new.all[index].cluster);
-            old.keeper_of(ledger).is_none() && keeper.is_some_and(|keeper| keeper != own)
-        };
-        let ranges = [old, new].map(|map| map.all.iter().flat_map(|region| &region.ledgers));
-        let ranges = ranges.into_iter().flatten();
-        // A ledger's region changes only where a range begins or ends.
-        let mut edges = ranges.flat_map(|&(first, last)| [first, last.saturating_add(1)]);
-        // The accounts of a decision cluster are not reached through the map.
-        let decides = new.of_cluster(own as u32).is_some_and(|own| own.decides);
-        if decides || !edges.any(is_taken) {
+        if !gives_away(old, new, own) {
             return Ok(None);
         }
+        let is_taken = |ledger| is_given_away(old, new, own, ledger);
         if !self.used.is_some_and(is_taken) {
             let found = self.client.with_directory(|client, directory| {
                 let mut groups = 0..directory.groups();
@@ -56,6 +52,23 @@ impl LocalLedgers {
         }
         Ok(self.used)
     }
+}
+
+/// Returns whether `new` assigns other regions any ledger that `old` leaves to the cluster `own`.
+pub(super) fn gives_away(old: Option<&Regions>, new: &Regions, own: u64) -> bool {
+    let regions = old.into_iter().chain([new]).flat_map(|map| &map.all);
+    let ranges = regions.flat_map(|region| &region.ledgers);
+    // A ledger's region changes only where a range begins or ends.
+    let mut edges = ranges.flat_map(|&(first, last)| [first, last.saturating_add(1)]);
+    // The accounts of a decision cluster are not reached through the map.
+    let decides = new.of_cluster(own as u32).is_some_and(|own| own.decides);
+    !decides && edges.any(|ledger| is_given_away(old, new, own, ledger))
+}
+
+fn is_given_away(old: Option<&Regions>, new: &Regions, own: u64, ledger: u32) -> bool {
+    let keeper = new.keeper_of(ledger).map(|index| new.all[index].cluster);
+    old.is_none_or(|old| old.keeper_of(ledger).is_none())
+        && keeper.is_some_and(|keeper| keeper != own)
 }
 
 /// Returns the first of the wanted ledgers in which a group has an account.

@@ -5,7 +5,9 @@
 //!   is often valid too.
 //! - A refused map is checked again at every read, because the open payments that it would leave
 //!   undecided may have ended.
+//! - The data folder keeps the last map that has passed the checks, so a restart does not get around them.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raft::ids::NodeId;
@@ -16,9 +18,38 @@ use transaction::regions::{MAP_BYTES_MAX, Regions};
 
 use crate::client::Client;
 use crate::config::Layout;
-use crate::service::region::local_ledgers::LocalLedgers;
-use crate::service::region::{Region, Source};
+use crate::config::files::replace_file;
+use crate::service::region::local_ledgers::{LocalLedgers, gives_away};
+use crate::service::region::{Region, Source, read_map};
 use crate::telemetry::notices::TARGET;
+
+/// The file in the data folder that has the last map which has passed the checks. It is empty until there is one.
+pub(crate) const REMEMBERED: &str = "map-used";
+
+impl Region {
+    /// Begins with the map that the data folder `dir` remembers, if the given one differs from it in a way that needs
+    /// a running cluster to be checked. [`MapFile`] then treats the given map like a changed one.
+    pub(crate) fn resume(&self, dir: &Path, cluster: u64) {
+        // A server that restarts its node keeps the map that is in force.
+        if self.findings().folder.replace(dir.to_owned()).is_some() {
+            return;
+        }
+        let role = |map: &Regions| {
+            let own = map.all.iter().find(|region| region.cluster == cluster)?;
+            Some((own.name.clone(), own.groups, own.decides))
+        };
+        let (given, remembered) = (&self.given, read_map(&dir.join(REMEMBERED)).ok());
+        let Some(old) = remembered.filter(|old| role(old) == role(given)) else {
+            self.findings().is_map_unchecked = true;
+            return;
+        };
+        if old.check_change(given, cluster, |_| true).is_err()
+            || gives_away(Some(&old), given, cluster)
+        {
+            self.change(|shared| shared.map = Arc::new(old));
+        }
+    }
+}
 
 /// The reason why a file is refused, and the remedy.
 type Refusal = (String, String);
@@ -26,6 +57,8 @@ type Refusal = (String, String);
 /// The watcher of the map's file. Each node of a region has one.
 pub(crate) struct MapFile {
     region: Region,
+    /// The node's data folder.
+    dir: PathBuf,
     cluster: u64,
     local_ledgers: LocalLedgers,
     /// This node's peering address in the map of regions, with its index among the region's addresses.
@@ -38,18 +71,20 @@ pub(crate) struct MapFile {
 impl MapFile {
     /// Creates the watcher, which reads the accounts of its own cluster with `client`.
     pub(crate) fn new(region: &Region, layout: &Layout, node: NodeId, client: Client) -> Self {
-        let region = region.refreshed();
-        let own = region.map().of_cluster(layout.cluster as u32);
+        // The peering port listens where the given map says, even while a remembered map is in force.
+        let own = region.given.of_cluster(layout.cluster as u32);
         let position = layout.nodes.iter().position(|known| known.id == node.0);
         let own_port = own
             .zip(position)
             .and_then(|(own, position)| Some((position, own.peering.get(position)?.clone())));
+        let dir = region.findings().folder.clone();
         Self {
             own_port: own_port.filter(|_| region.listen.is_none()),
             cluster: layout.cluster,
             local_ledgers: LocalLedgers::new(client),
             last: None,
-            region,
+            dir: dir.expect("the node has started"),
+            region: region.refreshed(),
         }
     }
 
@@ -61,8 +96,41 @@ impl MapFile {
             Some((before, is_in_force)) if before == read => is_in_force || self.take(&read),
             _ => false,
         };
-        self.last = Some((read, is_in_force));
         self.region.findings().own.has_other_file = !is_in_force;
+        let is_unchecked = self.region.findings().is_map_unchecked;
+        if let (true, Ok(bytes)) = (is_in_force && is_unchecked, &read) {
+            self.check_first_map(bytes);
+        }
+        self.last = Some((read, is_in_force));
+    }
+
+    /// Searches for local accounts in the other regions' ledgers, if the node had no map to begin with but the
+    /// given one. A search that fails is repeated at the next read.
+    fn check_first_map(&mut self, bytes: &[u8]) {
+        match self.local_ledgers.taken_by(None, self.region.map()) {
+            Ok(None) => {
+                self.region.findings().is_map_unchecked = false;
+                self.remember(bytes);
+            }
+            Ok(Some(ledger)) => {
+                let text = format!(
+                    "{} gives ledger {ledger} to another region, so this cluster's accounts in it are out of reach",
+                    self.region.path.display()
+                );
+                let fix = "give that region other ledgers, and restart this node";
+                let trouble = Trouble::warning(kinds::MAP_NOT_TAKEN, text, fix);
+                self.region.report(Source::MapFile, &[trouble]);
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Keeps a map in the data folder. A failure must not stop the node, whose disk may be full.
+    fn remember(&self, bytes: &[u8]) {
+        let text = foundation::text::decode(bytes).expect("it was parsed");
+        if let Err(error) = replace_file(&self.dir, REMEMBERED, &text) {
+            log::warn!(target: TARGET, "{error}");
+        }
     }
 
     fn take(&mut self, read: &Result<Vec<u8>, String>) -> bool {
@@ -73,7 +141,10 @@ impl MapFile {
                 let trouble = Trouble::warning(
                     kinds::MAP_NOT_TAKEN,
                     format!("{path} is not in force, and the node keeps its map: {cause}"),
-                    &what_to_do,
+                    &format!(
+                        "{what_to_do}; if the map in force is the wrong one, delete {} and restart the node",
+                        self.dir.join(REMEMBERED).display()
+                    ),
                 );
                 self.region.report(Source::MapFile, &[trouble]);
                 return false;
@@ -87,18 +158,21 @@ impl MapFile {
             .change(|shared| (shared.map, shared.deciders) = (Arc::new(new), None));
         self.region.refresh();
         self.region.report(Source::MapFile, &[]);
+        let is_unchecked = self.region.findings().is_map_unchecked;
+        if let (false, Ok(bytes)) = (is_unchecked, read) {
+            self.remember(bytes);
+        }
         true
     }
 
     fn check_ledgers(&mut self, new: Regions) -> Result<Regions, Refusal> {
-        match self.local_ledgers.taken_by(self.region.map(), &new) {
+        match self.local_ledgers.taken_by(Some(self.region.map()), &new) {
             Ok(None) => Ok(new),
             Ok(Some(ledger)) => Err((
                 format!(
                     "it gives ledger {ledger} to another region, but this cluster has accounts in it"
                 ),
-                "give that region other ledgers, and restart the nodes that have taken this map"
-                    .to_owned(),
+                "give that region other ledgers".to_owned(),
             )),
             Err(cause) => Err((
                 format!(

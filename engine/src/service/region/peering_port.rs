@@ -88,6 +88,7 @@ impl PeeringPort {
         node: NodeId,
         founding: ExpectedFounding,
         tls: Option<Tls>,
+        folder_age_ns: u64,
     ) -> Result<Self, EngineError> {
         let address = region.address_of(layout, node)?;
         let failed = |source| EngineError::Listen {
@@ -110,7 +111,8 @@ impl PeeringPort {
             let mut port = Port {
                 transport,
                 links,
-                service: PeeringService::new(runner, region.map()),
+                service: PeeringService::new(runner, region.map())
+                    .with_folder_age(folder_age_ns, SystemClock.now()),
                 region,
                 cluster: layout.cluster,
                 vote_senders: VoteSenders::default(),

@@ -61,10 +61,13 @@ pub(crate) struct RemoteRegions {
 
 impl RemoteRegions {
     pub(crate) fn new(region: &Region, layout: &Layout) -> Result<Self, EngineError> {
-        let own = region.position_of(layout)?;
+        region.position_of(layout)?;
+        // The map in force may be one that the data folder remembers.
+        let current = region.refreshed();
+        let own = current.position_of(layout)?;
         Ok(Self {
             region: Some(region.clone()),
-            ..Self::of_map(Arc::clone(region.map()), own, layout)
+            ..Self::of_map(Arc::clone(current.map()), own, layout)
         })
     }
 

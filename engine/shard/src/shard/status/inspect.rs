@@ -20,6 +20,7 @@ use crate::group::chapter_list::ChapterList;
 use crate::group::replica::Replica;
 use crate::metrics::places::Places;
 use crate::metrics::stopwatch::{self, STAGES};
+use crate::peers::encryption::DISK;
 use crate::setup::Setup;
 use crate::shard::status::document::{
     Counters, DamageStatus, PeerStatus, ReplicaStatus, StatusDocument,
@@ -38,6 +39,13 @@ pub(crate) fn answer<M: StateMachine>(
     wall: u64,
 ) -> Outgoing {
     let body = match head.topic {
+        Topic::Status
+            if let Some(page) = head.argument.checked_sub(crate::metrics::REVOCATIONS)
+                && let Ok(page) = u32::try_from(page)
+                && let Some(pages) = &shard.metrics.revocation_pages =>
+        {
+            pages(page)
+        }
         Topic::Status => match &shard.metrics.status_annex {
             Some(annex) if head.argument == crate::metrics::ANNEX => annex(),
             _ => status(shard, head.argument, now, wall),
@@ -221,11 +229,14 @@ struct Layout<'a> {
     /// The number of nodes that have each group, if that is fewer than all.
     #[serde(skip_serializing_if = "Option::is_none")]
     copies: Option<u8>,
+    /// True if this node or a peer encrypts its disk.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    encrypted: bool,
 }
 
 /// Returns the cluster's layout and addresses as JSON, for clients that know only one node.
 pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
-    layout_with(setup, setup.groups, addresses, Vec::new(), None)
+    layout_with(setup, setup.groups, addresses, Vec::new(), None, false)
 }
 
 /// Returns the layout of a running shard, which also knows the nodes' host names.
@@ -238,6 +249,7 @@ fn named_layout<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
         &cluster.addresses,
         hosts.collect(),
         cluster.copies,
+        cluster.encryption.own.of_disk || cluster.encryption.stricter_peer(DISK).is_some(),
     )
 }
 
@@ -247,6 +259,7 @@ fn layout_with(
     addresses: &[SocketAddr],
     hosts: Vec<&str>,
     copies: Option<u8>,
+    encrypted: bool,
 ) -> Vec<u8> {
     let layout = Layout {
         schema_version: 1,
@@ -255,6 +268,7 @@ fn layout_with(
         addresses: addresses.iter().map(ToString::to_string).collect(),
         places: hosts,
         copies,
+        encrypted,
         core: setup.core,
         cores: setup.cores,
         groups_total: founding_groups,

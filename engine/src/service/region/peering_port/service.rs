@@ -74,6 +74,8 @@ pub struct PeeringService<C> {
     /// The votes, and the requests that wait for them.
     ballots: BallotBox<Arrival<C>>,
     outputs: Vec<Output<C>>,
+    /// A time, and the age of the node's data folder at that time.
+    folder_age: (Time, u64),
 }
 
 /// The output omits the requests, so that no amounts are printed.
@@ -108,9 +110,18 @@ impl<C: Copy + 'static> PeeringService<C> {
             rates: Rates::default(),
             ballots: BallotBox::default(),
             outputs: Vec::new(),
+            folder_age: (Time(0), u64::MAX),
         };
         service.prepare();
         service
+    }
+
+    /// States for how long the node's data folder has been neither formatted nor replaced by a copy. Without this
+    /// call, the cluster counts as remembering all its decisions.
+    #[must_use]
+    pub const fn with_folder_age(mut self, age_ns: u64, now: Time) -> Self {
+        self.folder_age = (now, age_ns);
+        self
     }
 
     /// Returns the map of regions that is in force.
@@ -334,7 +345,9 @@ impl<C: Copy + 'static> PeeringService<C> {
             ));
             return Err(Status::Busy);
         }
-        let verdicts = Border { regions: &map, own }.judge(from, group, head.operation, body);
+        let (border, (at, age_ns)) = (Border { regions: &map, own }, self.folder_age);
+        let memory_ns = age_ns.saturating_add(now.since(at));
+        let verdicts = border.judge_remembering(memory_ns, from, group, head.operation, body);
         let verdicts = verdicts.ok_or(Status::Malformed)?;
         let refusal = verdicts.iter().find_map(|verdict| match verdict {
             Verdict::Refused(_, reason) => Some(reason),

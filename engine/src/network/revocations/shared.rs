@@ -1,0 +1,149 @@
+//! The revocations that a node offers to its peers and takes from them: certificates of the cluster and of regions,
+//! and tokens.
+//!
+//! Revocations only ever grow, so nodes agree by taking the union of their lists, and need no consensus.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use net::tls::revoked::Revoked;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::network::tls::Tls;
+
+const PAGE_BYTES: usize = 256 << 10;
+
+/// The SHA-256 hashes of revoked tokens.
+pub type RevokedTokens = BTreeSet<[u8; 32]>;
+
+/// All revocations of a node, as its peers get them.
+#[derive(Serialize, Deserialize)]
+struct Document {
+    /// The lists of the cluster's and of the regions' certificates, in the format of `revoked.txt`.
+    certificates: [String; 2],
+    tokens: RevokedTokens,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The revoked tokens, once the node's HTTP API accepts tokens.
+    tokens: Option<RevokedTokens>,
+    /// The number of revocations in `document`, once that exists.
+    published: Option<usize>,
+    document: Vec<u8>,
+    hash: [u8; 16],
+}
+
+/// A node's revocations. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Revocations {
+    certificates: [Option<Tls>; 2],
+    state: Arc<Mutex<State>>,
+}
+
+impl Revocations {
+    /// Returns a clone that also covers the cluster's and the regions' certificates.
+    pub(crate) fn with_certificates(
+        &self,
+        of_cluster: Option<&Tls>,
+        of_region: Option<&Tls>,
+    ) -> Self {
+        Self {
+            certificates: [of_cluster.cloned(), of_region.cloned()],
+            state: Arc::clone(&self.state),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds the tokens in `own` to the node's revocations, and those of the node to `own`.
+    pub fn exchange_tokens(&self, own: &mut RevokedTokens) {
+        let mut state = self.state();
+        let tokens = state.tokens.get_or_insert_default();
+        if tokens != own {
+            tokens.append(own);
+            own.clone_from(tokens);
+        }
+    }
+
+    /// Returns whether the node accepts any credential that can be revoked.
+    pub(crate) fn are_in_use(&self) -> bool {
+        self.certificates.iter().any(Option::is_some) || self.state().tokens.is_some()
+    }
+
+    /// Brings the document that the peers get up to date.
+    pub(crate) fn publish(&self) {
+        let certificates = self.certificates.iter().flatten();
+        let count: usize = certificates.map(|tls| tls.credentials().revoked()).sum();
+        let state = self.state();
+        let count = count + state.tokens.as_ref().map_or(0, BTreeSet::len);
+        if state.published == Some(count) {
+            return;
+        }
+        let tokens = state.tokens.clone().unwrap_or_default();
+        // A core reads the state, and must not wait for the encoding.
+        drop(state);
+        let list = |tls: &Tls| tls.credentials().revocation_list().to_string();
+        let certificates = self.certificates.each_ref();
+        let certificates = certificates.map(|tls| tls.as_ref().map(list).unwrap_or_default());
+        let document = serde_json::to_vec(&Document {
+            certificates,
+            tokens,
+        });
+        let document = document.expect("strings and numbers always serialize");
+        let (hash, mut state) = (hash_of(&document), self.state());
+        (state.published, state.document, state.hash) = (Some(count), document, hash);
+    }
+
+    /// Returns the document's hash as page 0, and its bytes in the following pages. Further pages are empty.
+    pub(crate) fn page(&self, number: u32) -> Vec<u8> {
+        let state = self.state();
+        match (number as usize).checked_sub(1) {
+            None => state.hash.to_vec(),
+            Some(index) => (state.document.chunks(PAGE_BYTES).nth(index))
+                .unwrap_or_default()
+                .to_vec(),
+        }
+    }
+
+    /// Adds the revocations in a peer's document. Returns `None` if that is malformed or has another hash.
+    pub(crate) fn take(&self, document: &[u8], hash: &[u8]) -> Option<()> {
+        (hash_of(document) == hash).then_some(())?;
+        let mut document: Document = serde_json::from_slice(document).ok()?;
+        for (tls, list) in self.certificates.iter().zip(&document.certificates) {
+            let list: Revoked = list.parse().ok()?;
+            if let Some(tls) = tls {
+                tls.credentials().revoke(list);
+            }
+        }
+        if let Some(tokens) = &mut self.state().tokens {
+            tokens.append(&mut document.tokens);
+        }
+        Some(())
+    }
+}
+
+fn hash_of(document: &[u8]) -> [u8; 16] {
+    xxh3_128(document).to_le_bytes()
+}
+
+#[test]
+fn a_document_of_several_pages_arrives_whole_or_not_at_all() {
+    let token = |number: u16| std::array::from_fn(|at| number.to_le_bytes()[at % 2]);
+    let (sender, receiver) = (Revocations::default(), Revocations::default());
+    let mut own = RevokedTokens::from([token(9_000)]);
+    receiver.exchange_tokens(&mut own);
+    sender.exchange_tokens(&mut (0..9_000).map(token).collect());
+    sender.publish();
+    let pages = (1..).map(|number| sender.page(number));
+    let pages = Vec::from_iter(pages.take_while(|page| !page.is_empty()));
+    assert!(pages.len() > 1);
+    assert_eq!(receiver.take(&pages[1..].concat(), &sender.page(0)), None);
+    assert_eq!(receiver.take(b"{", &hash_of(b"{")), None);
+    assert_eq!(receiver.take(&pages.concat(), &sender.page(0)), Some(()));
+    receiver.exchange_tokens(&mut own);
+    assert_eq!(own, RevokedTokens::from_iter((0..=9_000).map(token)));
+}
