@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+import tempfile
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
-from cluster import TIMEOUT_SECONDS, Cluster, free_addresses, running
+from cluster import TIMEOUT_SECONDS, Cluster, free_addresses, quorate, running
 
 MANUAL = Path(__file__).parents[2] / "docs" / "http.md"
 EVENTS = {"accept": "text/event-stream"}
@@ -83,6 +84,16 @@ def check_a_restart_of_every_node(cluster: Cluster, http: httpx.Client) -> int:
 
 def check_the_proxy() -> None:
     with running(nodes=3) as cluster, nginx(cluster) as http:
+        assert http.get("/v1/accounts").status_code == 403, "nodes without tokens serve nobody behind it"
+    with tempfile.TemporaryDirectory(prefix="quorate-tokens-") as folder:
+        tokens = Path(folder, "tokens.toml")
+        check_with_tokens(tokens, quorate("cert", "token", "add", "client", "shop", "--file", tokens).strip())
+
+
+def check_with_tokens(file: Path, token: str) -> None:
+    with running(nodes=3, flags=[f"--http-tokens={file}"]) as cluster, nginx(cluster) as http:
+        assert http.get("/v1/accounts").status_code == 401
+        http.headers["authorization"] = cluster.http.headers["authorization"] = f"Bearer {token}"
         cluster.open_accounts(ledgers=1)
         check_the_stream(http)
         padded = [{**one, "user_data_128": str(2**127)} for one in payments(range(100, 8289))]
