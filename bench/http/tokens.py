@@ -72,17 +72,13 @@ def check_the_refusals(pay: Callable[..., httpx.Response]) -> None:
         ("ID token", bearer(nonce="n")),
         ("logout token", bearer(events={})),
         ("bound to a key", bearer(cnf={"jkt": "k"})),
-        *(
-            (f"`{claim}`", bearer(RSA, "RS256", **{claim: None}))
-            for claim in ("exp", "aud", "iss", "sub", "scope")
-        ),
-        ("`scope`", bearer(scope="quorate:node", sub="1")),
-        ("`scope`", bearer(scope=["quorate:auditor", "quorate:client"])),
+        *((f"`{claim}`", bearer(RSA, "RS256", **{claim: None})) for claim in ("exp", "aud", "iss", "sub")),
     ]:
         reply = pay(headers=headers)
         assert reply.status_code == 401 and cause in reply.json()["detail"], (cause, reply.text)
         assert reply.headers["www-authenticate"].startswith("Bearer")
-    assert pay(headers=bearer(scope="quorate:auditor")).status_code == 403
+    for scope in (None, "quorate:auditor", "quorate:node", ["quorate:auditor", "quorate:client"]):
+        assert pay(headers=bearer(scope=scope)).status_code == 403, scope
 
 
 def check_the_rights(cluster: Cluster, http: httpx.Client) -> None:

@@ -48,7 +48,9 @@ pub(crate) async fn serve(
     parameters: Parameters,
     share: Share,
 ) -> Result<Response, Problem> {
-    let after = header(request, "last-event-id").or(parameters.after.as_deref());
+    // Some readers send the header empty until they have seen an id.
+    let resumed = header(request, "last-event-id").filter(|id| !id.is_empty());
+    let after = resumed.or(parameters.after.as_deref());
     let begins_now = after == Some("now");
 
     let (groups, options) = (handler.clients.layout.groups, parameters.options);

@@ -20,6 +20,8 @@ use crate::problem::{self, BUSY, Problem, TOO_LARGE, UNAUTHORIZED, UNAVAILABLE};
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const EVENTS: &str = "text/event-stream";
+/// Events are always UTF-8, but some HTTP libraries read a text without a charset as Latin-1.
+const EVENTS_IN_UTF_8: &str = "text/event-stream; charset=utf-8";
 
 pub(crate) type Response = hyper::Response<Body>;
 
@@ -171,7 +173,7 @@ pub(crate) fn wants_events(request: &HeaderMap) -> bool {
 
 /// Returns a stream of events, with the header that makes nginx pass each event on at once.
 pub(crate) fn events(body: Body) -> Response {
-    let mut response = new(EVENTS, body);
+    let mut response = new(EVENTS_IN_UTF_8, body);
     (response.headers_mut()).insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }

@@ -6,7 +6,9 @@
 //! - A token that the node has once read as revoked stays revoked, whatever the file says later.
 
 mod certificate;
+mod claims;
 pub mod file;
+mod pauses;
 pub(crate) mod provider;
 mod purpose;
 mod signatures;
@@ -30,6 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::certificate::Certificate;
 use self::file::{Digest, Grant, TokenFile};
+use self::pauses::Pauses;
 use self::provider::KeySet;
 use crate::problem::{Problem, UNAUTHORIZED, UNAVAILABLE};
 
@@ -37,10 +40,6 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 /// The number of failed reads in a row from which the token file counts as unusable. A file is incomplete for a moment
 /// while `cp` overwrites it.
 const FAILED_READS_MAX: u8 = 2;
-/// The pause between two fetches of the provider's keys. `FETCH_EARLY` replaces it after a failed fetch, and after a
-/// token that is signed with an unknown key.
-const FETCH_EVERY: Duration = Duration::from_secs(300);
-const FETCH_EARLY: Duration = Duration::from_secs(2);
 const VERIFIED_MAX: usize = 10_000;
 /// The longest time for which a request waits for new keys.
 const KEYS_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -93,6 +92,8 @@ struct State {
     wants_keys: bool,
     /// The time at which the last successful fetch of the keys began.
     keys_as_of: Option<Instant>,
+    /// The time before which the keys are not fetched again.
+    paused_until: Option<Instant>,
     /// The provider's tokens whose signatures the present keys have verified.
     verified: BTreeMap<Digest, Grant>,
     failures: BTreeMap<Input, String>,
@@ -146,9 +147,14 @@ impl State {
             ),
         });
         let own = self.certificate.as_ref();
+        let emptied = self.keys.as_deref().and_then(KeySet::trouble);
+        let refuses = self.lacks_file() || lacks_keys || emptied.is_some();
+        let others = emptied
+            .into_iter()
+            .chain(own.and_then(Certificate::trouble));
         (
-            failures.chain(own.and_then(Certificate::trouble)).collect(),
-            self.lacks_file() || lacks_keys || own.is_some_and(|own| !own.is_valid()),
+            failures.chain(others).collect(),
+            refuses || own.is_some_and(|own| !own.is_valid()),
         )
     }
 }
@@ -341,7 +347,7 @@ impl Tokens {
         let is_valid = SystemClock.wall() < grant.until;
         is_valid
             .then_some(grant.holder)
-            .ok_or_else(|| UNAUTHORIZED.because(provider::EXPIRED))
+            .ok_or_else(|| UNAUTHORIZED.because(claims::EXPIRED))
     }
 
     fn verify(&self, token: &str, digest: Digest) -> Result<Grant, Problem> {
@@ -357,7 +363,7 @@ impl Tokens {
         let keys = state.keys.clone().ok_or_else(lacks)?;
         drop(state);
         let (verdict, mut state) = (keys.verify(token), self.state());
-        let Some(grant) = verdict.map_err(|cause| UNAUTHORIZED.because(cause))? else {
+        let Some(grant) = verdict? else {
             state.wants_keys = true;
             return Err(UNAUTHORIZED.because(UNKNOWN_KEY));
         };
@@ -387,13 +393,16 @@ impl Tokens {
             loop {
                 let next = self.fetched.notified();
                 if has_them() {
-                    return;
+                    return true;
                 }
                 self.state().wants_keys = true;
+                if self.state().paused_until > Some(now + KEYS_WAIT_MAX) {
+                    return false;
+                }
                 next.await;
             }
         };
-        timeout(KEYS_WAIT_MAX, fetched).await.is_ok()
+        timeout(KEYS_WAIT_MAX, fetched).await.unwrap_or(false)
     }
 
     /// Starts one task that reloads the files, and one that fetches the provider's keys. They are separate, so that an
@@ -463,29 +472,39 @@ impl Tokens {
     }
 
     async fn follow_provider(self: Arc<Self>) {
+        let mut failures = 0_u32;
         loop {
             let provider = self.state().file.provider.clone();
-            let mut pause = FETCH_EARLY;
+            let mut pauses = Pauses::AFTER_SUCCESS;
+            self.state().paused_until = None;
             if let Some(remote) = provider.as_ref().filter(|provider| provider.is_remote()) {
                 self.state().wants_keys = false;
                 let began = Instant::now();
-                let fetched = remote.fetch_keys().await;
+                let (fetched, asked) = remote.fetch_keys().await;
                 if self.state().file.provider != provider {
                     continue;
+                }
+                if fetched.is_ok() {
+                    failures = 0;
+                } else {
+                    failures = failures.saturating_add(1);
+                    let has_keys = self.state().keys.is_some();
+                    pauses = Pauses::after_failures(failures, has_keys, asked);
                 }
                 self.take(Input::Keys, fetched, |state, keys| {
                     if state.file.provider == provider {
                         state.set_keys(Some(keys));
                         state.keys_as_of = Some(began);
-                        pause = FETCH_EVERY;
                     }
                 });
             }
-            self.fetched.notify_waiters();
             let fetched_at = Instant::now();
+            self.state().paused_until = Some(fetched_at + pauses.least);
+            self.fetched.notify_waiters();
             let is_due = |state: &State| {
+                let Pauses { least, usual } = pauses;
                 state.file.provider != provider
-                    || fetched_at.elapsed() >= if state.wants_keys { FETCH_EARLY } else { pause }
+                    || fetched_at.elapsed() >= if state.wants_keys { least } else { usual }
             };
             while !is_due(&self.state()) {
                 sleep(READ_EVERY).await;

@@ -17,5 +17,6 @@ mod lineage;
 mod past;
 pub mod report;
 pub mod stored;
+pub mod subjects;
 pub mod trial;
 pub mod words;

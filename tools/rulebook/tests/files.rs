@@ -28,6 +28,20 @@ fn encoding_and_line_ends_do_not_change_what_is_signed() {
     }
 }
 
+#[test]
+fn a_client_can_be_named_by_the_subject_of_its_token() {
+    let with = |client: &str| format!("[clients]\n'{client}' = {{ pay = [356] }}\n[residency]");
+    let file = signed(&INDIA.replacen("[residency]", &with("ann@bank.example"), 1));
+    let holder = rulebook::subjects::holder("client", "ann@bank.example").expect("a subject");
+    let listed = file.policy().clients.as_ref().expect("it has clients");
+    assert_eq!(listed[0].client, holder.to_string());
+    for client in ["my shop", "auditor/books", ""] {
+        let text = INDIA.replacen("[residency]", &with(client), 1);
+        let error = File::parse(text.as_bytes()).expect_err(client);
+        assert!(error.cause.contains("names no client"), "{error}");
+    }
+}
+
 /// Checks the error for the example of India with one mistake.
 fn check_mistake(right: &str, wrong: &str, expected: &str) {
     let line = 1 + INDIA[..INDIA.find(right).expect(right)]

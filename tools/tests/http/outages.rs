@@ -117,3 +117,18 @@ fn readers_of_changes_outlast_an_outage() {
     );
     assert!(readers.iter_mut().all(|(out, ..)| out.any(has_payment)));
 }
+
+#[test]
+fn a_stream_names_its_charset_and_takes_an_empty_last_event_id_for_none() {
+    let cluster = Cluster::of(1).groups(2).with_http().started();
+    open_accounts(&mut Http::of(&cluster, 0));
+    let mut events = Http::of(&cluster, 0);
+    let headers = "Accept: text/event-stream\r\nLast-Event-ID:\r\n";
+    (events.send("GET /v1/changes", headers, "")).expect("it is open");
+    let (status, headers, _) = events.receive_whole().expect("the node answers");
+    assert_eq!(status, 200);
+    assert_eq!(headers["content-type"], "text/event-stream; charset=utf-8");
+    let mut lines = std::iter::repeat_with(|| events.line().expect("the stream goes on"));
+    let first = lines.find(|line| line.starts_with("data: "));
+    assert!(first.is_some_and(|line| line.contains("\"account\"")));
+}

@@ -1,4 +1,6 @@
-//! Tests the cluster's own bearer tokens. `bench/http/tokens.py` tests those of an identity provider.
+//! Tests the cluster's own bearer tokens. `providers.rs` tests those of identity providers.
+
+mod providers;
 
 use serde_json::json;
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use engine::Holder;
 use ring::rand::{SystemRandom, generate};
+use rulebook::subjects;
 use serde::Deserialize;
 use tables::notation::{of_iso, to_iso};
 use toml::Spanned;
@@ -25,6 +26,7 @@ const REVOKED_HASH: &str = "# revoked: ";
 /// The number of digits of a token's hash that are its id.
 const ID_DIGITS: usize = 8;
 
+const NO_HOLDER: &str = "expected client/NAME, auditor/NAME or operator/NAME";
 const TOO_LONG: &str = "it would be longer than 1 MiB; delete the entries of revoked tokens";
 
 pub(super) type Digest = [u8; 32];
@@ -106,13 +108,7 @@ impl TokenFile {
                 .parse()
                 .ok()
                 .filter(|holder: &Holder| !holder.listens());
-            holder.ok_or_else(|| {
-                at(
-                    text,
-                    name.span(),
-                    "expected client/NAME, auditor/NAME or operator/NAME",
-                )
-            })
+            holder.ok_or_else(|| at(text, name.span(), NO_HOLDER))
         };
         let (written, mut own) = (Written::parse(text)?, BTreeMap::new());
         if let Some(provider) = &written.provider {
@@ -152,17 +148,29 @@ impl TokenFile {
                 return Err(at(text, sha256.span(), "this token is listed twice"));
             }
         }
+        let provider = written.provider.map(Spanned::into_inner);
+        let mut refused = BTreeSet::new();
+        for name in &written.refused {
+            let holders = refused_by(name.get_ref(), provider.as_ref());
+            refused.extend(holders.ok_or_else(|| at(text, name.span(), NO_HOLDER))?);
+        }
         Ok(Self {
             revoked: revoked_hashes(text),
-            provider: written.provider.map(Spanned::into_inner),
+            provider,
             own,
-            refused: written
-                .refused
-                .iter()
-                .map(holder_in)
-                .collect::<Result<_, _>>()?,
+            refused,
         })
     }
+}
+
+/// Returns the holders that an entry of `refused` stands for. Its name may be a subject, which the provider's table
+/// may give another holder.
+fn refused_by(entry: &str, provider: Option<&Provider>) -> Option<Vec<Holder>> {
+    let (role, name) = entry.split_once('/')?;
+    let listed = provider.and_then(|provider| provider.listed_holder(name));
+    let named = subjects::written(role, name)?;
+    let others = subjects::holder(role, name).into_iter().chain(listed);
+    Some(others.chain([named]).collect())
 }
 
 fn revoked_hashes(text: &str) -> BTreeSet<Digest> {

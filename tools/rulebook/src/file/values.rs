@@ -295,7 +295,7 @@ impl<'a> Reader<'a> {
             .ok_or_else(|| self.fail(key.span().start, cause()))
     }
 
-    /// Returns the full name of a client: `local`, `peering`, or `client/` and the name in its certificate.
+    /// Returns the full name of a client: `local`, `peering`, or `client/` and the name of its holder.
     pub(super) fn client(&self, typed: &str, at: usize) -> Result<String, FileError> {
         if [Caller::LOCAL, Caller::PEERING]
             .iter()
@@ -303,11 +303,13 @@ impl<'a> Reader<'a> {
         {
             return Ok(typed.to_owned());
         }
-        let name = format!("client/{}", typed.strip_prefix("client/").unwrap_or(typed));
-        match name.parse::<engine::Holder>() {
-            Ok(_) => Ok(name),
-            Err(_) => Err(self.fail(at, format!(
-                "no certificate can name the client {:?}; write up to 40 letters, digits, dots, hyphens and underscores",
+        let has_other_role =
+            !typed.starts_with("client/") && typed.parse::<engine::Holder>().is_ok();
+        let name = typed.strip_prefix("client/").unwrap_or(typed);
+        match crate::subjects::written("client", name) {
+            Some(holder) if !has_other_role => Ok(holder.to_string()),
+            _ => Err(self.fail(at, format!(
+                "{:?} names no client; write the name in its certificate, or the subject of its token, without spaces",
                 quoted(typed)
             ))),
         }
