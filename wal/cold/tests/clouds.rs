@@ -1,6 +1,7 @@
 //! Tests the clients of Google Cloud Storage and Azure Blob Storage against a local mock.
 
 use cold::location::Location;
+use cold::store::remote::Remote;
 use cold::store::{StoreError, Task};
 
 use crate::folder::{Real, nothing_is_behind_the_end};
@@ -20,7 +21,8 @@ fn open(server: &Server, bucket: &str, more: &[(&str, &str)]) -> Real {
         ("AZURE_PROXY_URL", &url),
         ("AZURE_PROXY_EXCLUDES", "127.0.0.1"),
     ];
-    let variables = variables.iter().chain(more);
+    let is_kept = |name: &str| more.iter().all(|(other, _)| *other != name);
+    let variables = (variables.iter().filter(|(name, _)| is_kept(name))).chain(more);
     let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     Real::open_with(&location, variables.collect())
 }
@@ -75,6 +77,7 @@ fn a_refusal_has_the_advice_for_its_service() {
         (google, 403, "RetentionPolicyNotMet", "retention policy"),
         (google, 404, "NoSuchBucket", "bucket's name"),
         (azure, 403, "AuthorizationFailure", "Blob Data Contributor"),
+        (azure, 403, "AuthorizationFailure", "firewall"),
         (azure, 409, "BlobImmutableDueToPolicy", "retention policy"),
         (azure, 412, "LeaseIdMissing", "LeaseIdMissing"),
     ] {
@@ -111,5 +114,75 @@ fn no_variable_sends_objects_to_another_place_than_the_address() {
         ];
         assert_eq!(open(&server, bucket, &variables).create("a", ""), Ok(()));
         assert!(server.bucket().keys().contains(&"x/a") && other.bucket().requests.is_empty());
+    }
+}
+
+#[test]
+fn a_connection_string_gives_the_credentials_even_beside_a_workload_identity() {
+    for (secret, is_key) in [
+        ("AccountName=account;AccountKey=c2VjcmV0cw==", true),
+        ("sharedaccesssignature=sv=2026-04-06&sig=abc;", false),
+    ] {
+        let server = Server::start();
+        server.answers(move |request| {
+            let authorization = request.headers.get("authorization");
+            let is_right = match is_key {
+                true => authorization.is_some_and(|it| it.starts_with("SharedKey account:")),
+                false => request.query.get("sig").is_some_and(|it| it == "abc"),
+            };
+            (!is_right).then_some((403, "AuthenticationFailed"))
+        });
+        let text = format!("DefaultEndpointsProtocol=https;{secret}");
+        let variables = [
+            ("AZURE_STORAGE_CONNECTION_STRING", &*text),
+            ("AZURE_STORAGE_KEY", ""),
+            ("AZURE_AUTHORITY_HOST", &server.url()),
+            ("AZURE_TENANT_ID", "tenant"),
+            ("AZURE_CLIENT_ID", "client"),
+            ("AZURE_FEDERATED_TOKEN_FILE", "no-such-file"),
+        ];
+        let mut real = open(&server, "az://account/bucket/x", &variables);
+        assert_eq!(real.create("a", ""), Ok(()), "{secret}");
+    }
+}
+
+/// Opening a store sends no request.
+#[test]
+fn a_variable_that_cannot_be_used_is_named_and_not_quoted() {
+    let (google, azure) = ("gs://bucket/x", "az://account/bucket/x");
+    let (account, string) = ("GOOGLE_SERVICE_ACCOUNT", "AZURE_STORAGE_CONNECTION_STRING");
+    for (bucket, name, value, flaw) in [
+        (google, account, "secret@bank.example", "has a mail address"),
+        (google, account, r#"{"key": "secret"}"#, "names no file"),
+        (
+            azure,
+            string,
+            "AccountName=b;AccountKey=secret",
+            "another account",
+        ),
+        (
+            azure,
+            string,
+            "EndpointSuffix=c.example;AccountKey=secret",
+            "?endpoint=",
+        ),
+        (
+            azure,
+            string,
+            "BlobEndpoint=https://secret.example",
+            "?endpoint=",
+        ),
+        (azure, string, "UseDevelopmentStorage=true", "neither"),
+    ] {
+        let location: Location = bucket.parse().expect("an address");
+        let variables = vec![(name.to_owned(), value.to_owned())];
+        let opened = Real::over(false, |wake| {
+            Remote::open_with(&location, None, wake, variables)
+        });
+        let error = opened.err().expect(value).to_string();
+        assert!(
+            error.contains(name) && error.contains(flaw) && !error.contains("secret"),
+            "{error}"
+        );
     }
 }

@@ -36,6 +36,14 @@ pub enum OpenError {
         "AWS_CA_BUNDLE names {0}, which cannot be read: {1}; name a file of certificates in PEM form, or unset the variable"
     )]
     Certificates(PathBuf, std::io::Error),
+    /// An environment variable with credentials cannot be used. The error never quotes a secret in its value.
+    #[error("the environment variable {name} {flaw}")]
+    Variable {
+        /// The variable's name.
+        name: String,
+        /// What is wrong with its value, and how to mend that.
+        flaw: String,
+    },
     /// The client library refuses the settings.
     #[error("the store cannot be used: {0}")]
     Client(#[from] object_store::Error),

@@ -100,7 +100,12 @@ fn refused(
         }
         (StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED, _) => {
             let rights = rights(service, summary.verb);
-            format!("check the credentials, and that they have {rights}")
+            // Azure's firewall answers with the same status as its check of the rights.
+            let network = match service {
+                Service::Azure => ", and that the account's firewall admits this machine",
+                Service::S3 | Service::Google => "",
+            };
+            format!("check the credentials, and that they have {rights}{network}")
         }
         (status, _) if status.is_redirection() && service == Service::S3 => {
             "the bucket is in another region: name it in the address, ?region=NAME".to_owned()
@@ -119,7 +124,7 @@ const fn credentials(service: Service) -> &'static str {
             "set GOOGLE_APPLICATION_CREDENTIALS, or give this machine a service account"
         }
         Service::Azure => {
-            "set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or give this machine a managed identity"
+            "set AZURE_STORAGE_CONNECTION_STRING, AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or give this machine a managed identity"
         }
     }
 }
