@@ -63,17 +63,24 @@ TYPESCRIPT = Language(
         "object": "Record<string, unknown>",
         "null": "null",
     },
-    {"Amount": "bigint | string", "Time": "bigint | string | Date"}
+    {"Amount": "bigint | string", "Time": "bigint | string | Date | TemporalTime"}
     | dict.fromkeys(["IdOrName", "Number128", "Number64"], "bigint | string"),
     "readonly {}[]",
     "{}",
 )
 
 
+def mark_of(reply: Schema, schemas: Schema) -> str:
+    """Returns `[]` for a list, or else a member that every such reply has, if there is one."""
+    if "$ref" in reply:
+        return mark_of(schemas[reply["$ref"].rpartition("/")[2]], schemas)
+    return "[]" if reply.get("type") == "array" else str(next(iter(reply.get("required", [])), ""))
+
+
 class Operation:
     """One method on one path."""
 
-    def __init__(self, path: str, method: str, described: Schema) -> None:
+    def __init__(self, path: str, method: str, described: Schema, schemas: Schema) -> None:
         self.name, self.summary = described["operationId"], described["summary"]
         reply, parameters = described["responses"]["200"], described["parameters"]
         self.reply = reply["content"]["application/json"]["schema"]
@@ -93,6 +100,7 @@ class Operation:
             "path": re.sub(r"\{\w+\}", "{}", path),
             "writes": "504" in described["responses"],
             "presents": "amounts" in self.query,
+            "mark": mark_of(self.reply, schemas),
         }
 
     def methods(self) -> Iterator[tuple[str, str, Schema, str]]:
@@ -126,22 +134,29 @@ def python_types(schemas: Schema) -> Iterator[str]:
         yield ""
 
 
+def python_methods(one: Operation, is_async: bool) -> Iterator[str]:
+    arguments = "".join(f"{name}: {PYTHON.type(schema)}, " for name, schema in one.arguments.items())
+    values = f"Route{tuple(one.route.values())}, {one.variable}, query" + ", body" * ("body" in one.arguments)
+    for name, function, reply, summary in one.methods():
+        result = PYTHON.type(reply)
+        result = result if function == "call" else f"{'Async' * is_async}Iterator[{result}]"
+        awaits = is_async and function == "call"
+        yield f"    {'async ' * awaits}def {name}(self, {arguments}**query: Unpack[{one.query_type}]) -> {result}:"
+        yield f"        {summary!r}\n        return cast({result!r}, {'await ' * awaits}self._{function}({values}))\n"
+
+
 def python_operations(schemas: Schema, operations: list[Operation]) -> Iterator[str]:
-    yield f'"""{NOTICE}"""\n\nfrom collections.abc import Iterator, Sequence\nfrom typing import Unpack, cast\n'
-    yield f"from ._calls import Calls\nfrom ._transport import Route\nfrom .types import {', '.join(schemas)}\n\nclass Operations(Calls):"
-    for one in operations:
-        arguments = "".join(f"{name}: {PYTHON.type(schema)}, " for name, schema in one.arguments.items())
-        values = f"Route{tuple(one.route.values())}, {one.variable}, query" + ", body" * (
-            "body" in one.arguments
-        )
-        for name, function, reply, summary in one.methods():
-            result = PYTHON.type(reply) if function == "call" else f"Iterator[{PYTHON.type(reply)}]"
-            yield f"    def {name}(self, {arguments}**query: Unpack[{one.query_type}]) -> {result}:"
-            yield f"        {summary!r}\n        return cast({result!r}, self._{function}({values}))\n"
+    yield f'"""{NOTICE}"""\n\nfrom collections.abc import AsyncIterator, Iterator, Sequence'
+    yield "from typing import Unpack, cast\n\nfrom ._attempts import Route"
+    yield f"from ._transport import AsyncTransport, Transport\nfrom .types import {', '.join(schemas)}"
+    for is_async in (False, True):
+        yield f"\nclass {'Async' * is_async}Operations({'Async' * is_async}Transport):"
+        for one in operations:
+            yield from python_methods(one, is_async)
 
 
 def typescript_types(schemas: Schema) -> Iterator[str]:
-    yield f"// {NOTICE}\n"
+    yield f'// {NOTICE}\n\nimport type {{ TemporalTime }} from "./values.js";\n'
     for name, schema in schemas.items():
         if "properties" not in schema:
             yield f"export type {name} = {TYPESCRIPT.wide.get(name) or TYPESCRIPT.type(schema)};"
@@ -183,7 +198,9 @@ def generate(program: str, folder: Path) -> None:
     description = description_of(program)
     version = subprocess.check_output([program, "--version"], text=True).split()[1]
     operations = [
-        Operation(path, *one) for path, methods in description["paths"].items() for one in methods.items()
+        Operation(path, method, described, description["components"]["schemas"])
+        for path, methods in description["paths"].items()
+        for method, described in methods.items()
     ]
     schemas = description["components"]["schemas"] | {
         one.query_type: {"properties": one.query, "required": []} for one in operations

@@ -1,8 +1,17 @@
 """A typed client for the HTTP API of Quorate. The types of requests and replies are in `quorate.types`."""
 
-from ._client import Client
-from ._transport import OutcomeUnknown, QuorateError, Refused, Unavailable
+from ._client import AsyncClient, Client
+from ._errors import OutcomeUnknown, QuorateError, Refused, Unavailable
 from ._values import new_id
 from ._version import __version__
 
-__all__ = ["Client", "OutcomeUnknown", "QuorateError", "Refused", "Unavailable", "__version__", "new_id"]
+__all__ = [
+    "AsyncClient",
+    "Client",
+    "OutcomeUnknown",
+    "QuorateError",
+    "Refused",
+    "Unavailable",
+    "__version__",
+    "new_id",
+]

@@ -1,9 +1,14 @@
-"""The three forms of the generated operations: one reply, the rows of a list, and the pages of a report."""
+"""The steps of the forms of operations: one reply, a page of a list or a report, and a page of the stream."""
 
-from collections.abc import Iterator, Mapping
+import logging
+from collections.abc import Mapping
 from typing import Any
 
-from ._transport import FIRST_WAIT, OutcomeUnknown, Route, Transport
+from ._attempts import FIRST_WAIT, PAUSE_MAX, Nodes, Pause, Route, Steps
+from ._errors import OutcomeUnknown, Unavailable
+
+CHANGES = Route("GET", "/v1/changes", writes=False, presents=True, mark="changes")
+WAIT_MS = 5_000
 
 
 def has_open_refusal(route: Route, value: Any) -> bool:
@@ -14,29 +19,40 @@ def has_open_refusal(route: Route, value: Any) -> bool:
     return any(status.endswith("_full") for status in statuses)
 
 
-class Calls(Transport):
-    def _call(self, route: Route, variable: Any, query: Mapping[str, Any], body: Any = None) -> object:
-        # These writes have neither an id nor a version, so a later attempt does not make the earlier
-        # ones harmless. A node should therefore give up before the client does.
-        is_unconditional = route.method in ("PUT", "DELETE") and not query.get("attachment_version")
-        if is_unconditional:
-            query = {**query, "timeout_ms": query.get("timeout_ms") or int(900 * FIRST_WAIT)}
-        reply = self._send(route, variable, query, body)
-        if reply.is_repetition and (is_unconditional or has_open_refusal(route, reply.value)):
-            raise OutcomeUnknown(
-                "an earlier attempt has no answer and may still arrive; check the result later"
-            )
-        return reply.value
+def call(nodes: Nodes, route: Route, variable: Any, query: Mapping[str, Any], body: Any) -> Steps[object]:
+    # These writes have neither an id nor a version, so a later attempt does not make the earlier
+    # ones harmless. A node should therefore give up before the client does.
+    is_unconditional = route.method in ("PUT", "DELETE") and not query.get("attachment_version")
+    if is_unconditional:
+        query = {**query, "timeout_ms": query.get("timeout_ms") or int(900 * FIRST_WAIT)}
+    reply = yield from nodes.send(route, variable, query, body)
+    if reply.is_repetition and (is_unconditional or has_open_refusal(route, reply.value)):
+        raise OutcomeUnknown("an earlier attempt has no answer and may still arrive; check the result later")
+    return reply.value
 
-    def _rows(self, route: Route, variable: Any, query: Mapping[str, Any]) -> Iterator[Any]:
-        for page in self._pages(route, variable, query):
-            yield from page
 
-    def _pages(self, route: Route, variable: Any, query: Mapping[str, Any]) -> Iterator[Any]:
-        while True:
-            reply = self._send(route, variable, query)
-            cursor = reply.cursor if isinstance(reply.value, list) else reply.value.get("cursor")
-            yield reply.value
-            if cursor is None:
-                return
-            query = {**query, "after": cursor}
+def page(
+    nodes: Nodes, route: Route, variable: Any, query: Mapping[str, Any]
+) -> Steps[tuple[Any, Mapping[str, Any] | None]]:
+    """Reads a page, and returns it with the query for the next one, if there is one."""
+    reply = yield from nodes.send(route, variable, query)
+    cursor = reply.cursor if isinstance(reply.value, list) else reply.value.get("cursor")
+    return reply.value, None if cursor is None else {**query, "after": cursor}
+
+
+def first_changes(nodes: Nodes, query: Mapping[str, Any]) -> Steps[Any]:
+    return (yield from nodes.send(CHANGES, None, {**query, "wait_ms": 0})).value
+
+
+def next_changes(nodes: Nodes, query: Mapping[str, Any], cursor: str) -> Steps[Any]:
+    """Waits, also through outages, for the next page that has changes."""
+    while True:
+        try:
+            reply = yield from nodes.send(CHANGES, None, {"wait_ms": WAIT_MS, **query, "after": cursor})
+        except Unavailable as error:
+            logging.getLogger("quorate").warning("the stream of changes waits: %s", error)
+            yield Pause(PAUSE_MAX)
+            continue
+        if reply.value["changes"]:
+            return reply.value
+        cursor = reply.value["cursor"]

@@ -1,15 +1,11 @@
-"""The client, which adds the stream of changes to the generated operations."""
+"""The clients, which add the stream of changes to the generated operations."""
 
-import logging
-import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Unpack
 
-from ._operations import Operations
-from ._transport import PAUSE_MAX, Unavailable
+from ._calls import first_changes, next_changes
+from ._operations import AsyncOperations, Operations
 from .types import Changes, ListChangesQuery
-
-WAIT_MS = 5_000
 
 
 class Client(Operations):
@@ -20,20 +16,27 @@ class Client(Operations):
 
         The first page is read at once, so that `after="now"` means the time of this call. It may be empty.
         """
-        first_query = query.copy()
-        first_query["wait_ms"] = 0
-        return self._continue(self.list_changes(**first_query), {"wait_ms": WAIT_MS, **query})
+        return self._continue(self._run(first_changes(self._nodes, query)), query)
 
-    def _continue(self, first: Changes, query: ListChangesQuery) -> Iterator[Changes]:
-        query["after"] = first["cursor"]
-        yield first
+    def _continue(self, page: Changes, query: ListChangesQuery) -> Iterator[Changes]:
         while True:
-            try:
-                page = self.list_changes(**query)
-            except Unavailable as error:
-                logging.getLogger("quorate").warning("the stream of changes waits: %s", error)
-                time.sleep(PAUSE_MAX)
-                continue
-            query["after"] = page["cursor"]
-            if page["changes"]:
-                yield page
+            cursor = page["cursor"]
+            yield page
+            page = self._run(next_changes(self._nodes, query, cursor))
+
+
+class AsyncClient(AsyncOperations):
+    """A client of one cluster for asyncio. The tasks of one event loop may share it.
+
+    A write whose task is cancelled may still happen, so repeat it with the same ids.
+    """
+
+    async def follow(self, **query: Unpack[ListChangesQuery]) -> AsyncIterator[Changes]:
+        """Acts as `Client.follow`. Awaiting it reads the first page, and gives the iterator of all pages."""
+        return self._continue(await self._run(first_changes(self._nodes, query)), query)
+
+    async def _continue(self, page: Changes, query: ListChangesQuery) -> AsyncIterator[Changes]:
+        while True:
+            cursor = page["cursor"]
+            yield page
+            page = await self._run(next_changes(self._nodes, query, cursor))

@@ -1,99 +1,33 @@
-"""Sends a request to one node after the other, until it has an outcome."""
+"""Performs the steps of a call, either in the caller's thread or with asyncio."""
 
-import json
+import asyncio
+import inspect
 import os
-import random
-import re
 import ssl
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing, suppress
-from typing import Any, Literal, NamedTuple, Self
-from urllib.parse import quote
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import closing
+from typing import Any, Generic, Literal, Self, TypeVar
 
 import httpx
 
-from ._values import encode
+from ._attempts import Exchange, Nodes, Pause, Route, Step, Steps, T, Token, now
+from ._calls import call, page
 
-# The seconds for which the first attempt waits. They double whenever all nodes were silent.
-FIRST_WAIT = 5.0
-PAUSE_MAX = 1.0
-
-
-class QuorateError(Exception):
-    """A call has no result."""
+Http = TypeVar("Http", httpx.Client, httpx.AsyncClient)
+TokenValue = TypeVar("TokenValue")
 
 
-class Refused(QuorateError):
-    """The API has refused the request, and nothing has changed."""
+class Settings(Generic[Http, TokenValue]):
+    """The options and the connections of a client."""
 
-    def __init__(self, status: int, kind: str | None, detail: str) -> None:
-        super().__init__(status, kind, detail)
-        self.status, self.detail = status, detail
-        self.kind = kind
-        """The kind of error, such as `not-found`, or `None` if a proxy has answered."""
+    _http_type: type[Http]
 
-    def __str__(self) -> str:
-        return f"{self.status}: {self.detail}"
-
-
-class Unavailable(QuorateError):
-    """No node has served the request in time, and nothing has changed."""
-
-
-class OutcomeUnknown(QuorateError):
-    """The write may have happened, or may still happen. Repeat it with the same ids."""
-
-
-class Route(NamedTuple):
-    method: str
-    path: str
-    writes: bool
-    presents: bool
-    """Whether the route takes the parameters `amounts` and `times`."""
-
-
-class Reply(NamedTuple):
-    value: Any
-    cursor: str | None
-    is_repetition: bool
-    """Whether an earlier attempt may have been executed."""
-
-
-def refusal(response: httpx.Response) -> Refused:
-    with suppress(ValueError, LookupError, TypeError):
-        problem = response.json()
-        if kind := re.fullmatch("/problems/(.+)", problem["type"]):
-            return Refused(response.status_code, kind[1], problem["detail"])
-    return Refused(response.status_code, None, response.text[:200])
-
-
-def is_of_handshake(error: Exception) -> bool:
-    """Returns whether TLS is set up wrongly. In TLS 1.3, a client learns of its refused certificate only when it reads."""
-    return isinstance(error, httpx.NetworkError) and bool(
-        re.search("CERTIFICATE|UNKNOWN_CA|WRONG_VERSION", str(error))
-    )
-
-
-def may_have_effect(error: Exception) -> bool:
-    if is_of_handshake(error):
-        return False
-    if isinstance(error, Refused):
-        # A proxy may give any server error after it has passed the request on.
-        return (
-            error.kind == "outcome-unknown"
-            if error.kind
-            else error.status == 408 or error.status // 100 not in (3, 4)
-        )
-    return not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
-
-
-class Transport:
     def __init__(
         self,
         nodes: str | Sequence[str],
         *,
-        token: str | Callable[[], str] | None = None,
+        token: str | Callable[[], TokenValue] | None = None,
         amounts: Literal["decimal"] | None = None,
         times: Literal["iso"] | None = None,
         timeout: float = 60.0,
@@ -103,29 +37,31 @@ class Transport:
 
         `amounts` and `times` are the defaults of those parameters, and `timeout` is the seconds for all attempts of a call.
         """
-        self._nodes = [
-            node.strip().rstrip("/") for node in (nodes.split(",") if isinstance(nodes, str) else nodes)
-        ]
-        if not self._nodes or not all(re.match("https?://[^/]", node) for node in self._nodes):
-            raise ValueError(f"the nodes are {nodes!r}; give addresses such as http://127.0.0.1:8400")
-        if not 0 < timeout <= 86_400:
-            raise ValueError(f"the timeout is {timeout}; give seconds above 0, and at most a day")
-        self._token, self._timeout, self._current = token, timeout, 0
-        self._presentation = {"amounts": amounts, "times": times}
+        self._nodes = Nodes(nodes, timeout, {"amounts": amounts, "times": times})
+        self._token: str | Callable[[], TokenValue] | None = token
         # Loading the system's certificates takes longer than a test, so a client without https does not.
-        has_tls = any(node.startswith("https") for node in self._nodes)
+        has_tls = any(url.startswith("https") for url in self._nodes.urls)
         self._tls = tls or (
             ssl.create_default_context() if has_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         )
-        self._pools: dict[int, httpx.Client] = {}
+        self._pools: dict[int, Http] = {}
 
     @property
-    def _http(self) -> httpx.Client:
+    def _http(self) -> Http:
         # After a fork, a shared connection could bring another process's reply.
         pid = os.getpid()
         return self._pools.get(pid) or self._pools.setdefault(
-            pid, httpx.Client(verify=self._tls, trust_env=False)
+            pid, self._http_type(verify=self._tls, trust_env=False)
         )
+
+    def _request(self, step: Exchange) -> httpx.Request:
+        return self._http.build_request(
+            step.method, step.url, content=step.content, headers=step.headers, timeout=step.seconds
+        )
+
+
+class Transport(Settings[httpx.Client, str]):
+    _http_type = httpx.Client
 
     def close(self) -> None:
         self._http.close()
@@ -136,84 +72,120 @@ class Transport:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _headers(self) -> dict[str, str]:
-        headers = {"content-type": "application/json"}
-        if self._token is not None:
-            try:
-                token = (self._token if isinstance(self._token, str) else self._token()).strip()
-            except Exception as error:
-                raise Unavailable(f"the function for the token has failed: {error!r}") from error
-            if not re.fullmatch("[!-~]+", token):
-                raise ValueError("the token is empty, or has a space or a character that no token has")
-            headers["authorization"] = f"Bearer {token}"
-        return headers
-
-    def _exchange(self, request: httpx.Request, seconds: float) -> httpx.Response:
+    def _exchange(self, step: Exchange) -> httpx.Response:
         """Limits the time for a whole reply. The timeout of httpx holds only for each read."""
-        deadline, content = time.monotonic() + seconds, bytearray()
-        with closing(self._http.send(request, stream=True)) as response:
+        deadline, content = now() + step.seconds, bytearray()
+        with closing(self._http.send(self._request(step), stream=True)) as response:
             for chunk in response.iter_raw():
                 content += chunk
-                if time.monotonic() > deadline:
+                if now() > deadline:
                     raise httpx.ReadTimeout("its reply is too slow")
         return httpx.Response(response.status_code, headers=response.headers, content=bytes(content))
 
-    def _send(self, route: Route, variable: Any, query: Mapping[str, Any], body: Any = None) -> Reply:
-        if variable in ("", ".", ".."):
-            raise ValueError(f"{variable!r} is no id; a name begins with @")
-        path = route.path.format(quote(str(encode(variable, "the id")), safe=""))
-        given = (self._presentation if route.presents else {}, encode(query, "the query"))
-        params = {name: value for some in given for name, value in some.items() if value is not None}
-        content = (
-            None
-            if body is None
-            else json.dumps(encode(body, "the body"), allow_nan=False, ensure_ascii=False).encode()
-        )
+    def _perform(self, step: Step) -> object:
+        match step:
+            case Exchange():
+                return self._exchange(step)
+            case Token():
+                if self._token is None:
+                    return None
+                return (self._token if isinstance(self._token, str) else self._token()).strip()
+            case Pause(seconds):
+                time.sleep(seconds)
+                return None
 
-        count, long_poll = len(self._nodes), int(params.get("wait_ms", 0)) / 1000
-        deadline, wait = time.monotonic() + self._timeout + long_poll, min(FIRST_WAIT, self._timeout / count)
-        node, attempts, bad_handshakes, is_unknown, renewed = self._current, 0, 0, False, False
+    def _run(self, steps: Steps[T]) -> T:
+        result: object = None
+        while True:
+            try:
+                step = steps.throw(result) if isinstance(result, Exception) else steps.send(result)
+            except StopIteration as end:
+                return end.value  # type: ignore[no-any-return]
+            try:
+                result = self._perform(step)
+            except Exception as error:  # noqa: BLE001, because the steps decide what an error means.
+                result = error
+
+    def _call(self, route: Route, variable: Any, query: Mapping[str, Any], body: Any = None) -> object:
+        return self._run(call(self._nodes, route, variable, query, body))
+
+    def _rows(self, route: Route, variable: Any, query: Mapping[str, Any]) -> Iterator[Any]:
+        for rows in self._pages(route, variable, query):
+            yield from rows
+
+    def _pages(self, route: Route, variable: Any, query: Mapping[str, Any] | None) -> Iterator[Any]:
+        while query is not None:
+            value, query = self._run(page(self._nodes, route, variable, query))
+            yield value
+
+
+class AsyncTransport(Settings[httpx.AsyncClient, str | Awaitable[str]]):
+    _http_type = httpx.AsyncClient
+
+    async def aclose(self) -> None:
+        await self._http.aclose()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def _exchange(self, step: Exchange) -> httpx.Response:
+        has_begun = False
+
+        async def trace(event: str, _: object) -> None:
+            nonlocal has_begun
+            has_begun |= "send_request" in event
+
+        request = self._request(step)
+        request.extensions["trace"] = trace
         try:
-            while True:
-                headers, failure = self._headers(), Exception()
-                seconds = max(0.001, min(wait + long_poll, deadline - time.monotonic()))
-                try:
-                    request = self._http.build_request(
-                        route.method,
-                        self._nodes[node] + path,
-                        params=params,
-                        content=content,
-                        headers=headers,
-                        timeout=seconds,
-                    )
-                    response = self._exchange(request, seconds)
-                    if response.status_code == 200:
-                        return Reply(response.json(), response.headers.get("next-cursor"), is_unknown)
-                    failure = refusal(response)
-                except (httpx.RequestError, ValueError) as error:
-                    failure = error
-                is_unknown |= route.writes and may_have_effect(failure)
-                if isinstance(failure, Refused) and failure.status < 500 and failure.status not in (408, 429):
-                    # The application may have replaced its token while the request was waiting.
-                    if failure.status != 401 or renewed or self._headers() == headers:
-                        raise failure
-                    renewed = True
-                cause, attempts = f"{self._nodes[node]}: {failure}", attempts + 1
-                self._current = node = (node + 1) % count
-                if isinstance(failure, httpx.TimeoutException):
-                    wait *= 2 ** (1 / count)
-                pause = (
-                    0
-                    if attempts % count
-                    else random.uniform(0.5, 1) * min(PAUSE_MAX, 0.05 * attempts / count)
-                )
-                bad_handshakes += is_of_handshake(failure)
-                if time.monotonic() + pause >= deadline or bad_handshakes == attempts == count:
-                    raise Unavailable(f"no node has served the request; the last was {cause}") from failure
-                time.sleep(pause)
-        except Exception as error:
-            if is_unknown:
-                raise OutcomeUnknown(
-                    f"the write may have happened, so repeat it with the same ids ({error})"
-                ) from error
-            raise
+            async with asyncio.timeout(step.seconds):
+                return await self._http.send(request)
+        except TimeoutError as error:
+            # A request that has waited only for a connection has had no effect.
+            late = httpx.ReadTimeout if has_begun else httpx.ConnectTimeout
+            raise late("it is too slow") from error
+
+    async def _perform(self, step: Step) -> object:
+        match step:
+            case Exchange():
+                return await self._exchange(step)
+            case Token(seconds):
+                if self._token is None:
+                    return None
+                token = self._token if isinstance(self._token, str) else self._token()
+                return (
+                    await asyncio.wait_for(token, seconds) if inspect.isawaitable(token) else token
+                ).strip()
+            case Pause(seconds):
+                await asyncio.sleep(seconds)
+                return None
+
+    async def _run(self, steps: Steps[T]) -> T:
+        result: object = None
+        while True:
+            try:
+                step = steps.throw(result) if isinstance(result, Exception) else steps.send(result)
+            except StopIteration as end:
+                return end.value  # type: ignore[no-any-return]
+            try:
+                result = await self._perform(step)
+            except Exception as error:  # noqa: BLE001, because the steps decide what an error means.
+                result = error
+
+    async def _call(self, route: Route, variable: Any, query: Mapping[str, Any], body: Any = None) -> object:
+        return await self._run(call(self._nodes, route, variable, query, body))
+
+    async def _rows(self, route: Route, variable: Any, query: Mapping[str, Any]) -> AsyncIterator[Any]:
+        async for rows in self._pages(route, variable, query):
+            for row in rows:
+                yield row
+
+    async def _pages(
+        self, route: Route, variable: Any, query: Mapping[str, Any] | None
+    ) -> AsyncIterator[Any]:
+        while query is not None:
+            value, query = await self._run(page(self._nodes, route, variable, query))
+            yield value

@@ -9,8 +9,9 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Self
 
+from ._attempts import headers, now, refusal
 from ._client import Client
-from ._transport import QuorateError, refusal
+from ._errors import QuorateError
 from ._values import encode
 
 
@@ -57,8 +58,9 @@ class TestLedger:
 
     def _control(self, method: str, path: str, **query: str) -> Any:
         # A step of the clock must not be repeated, so there is only one attempt.
+        sent = self._controller._run(headers(now()))
         response = self._controller._http.request(
-            method, f"{self.url}/test{path}", params=query, headers=self._controller._headers(), timeout=60
+            method, f"{self.url}/test{path}", params=query, headers=sent, timeout=60
         )
         if response.status_code != 200:
             raise refusal(response)

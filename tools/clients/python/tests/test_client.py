@@ -1,5 +1,6 @@
 """Tests the installed client, with proxies that fail in front of a test ledger."""
 
+import asyncio
 import os
 import select
 import socket
@@ -11,10 +12,18 @@ from contextlib import contextmanager, suppress
 from datetime import date, timedelta
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import Any
 
+import freezegun
 import httpx
 import pytest
-from quorate import Client, OutcomeUnknown, Refused, Unavailable, new_id
+from quorate import AsyncClient, Client, OutcomeUnknown, Refused, Unavailable, new_id
+from quorate.testing import TestLedger
+
+BODIES = {
+    "unauthorized": (401, b'{"type": "/problems/unauthorized", "detail": ""}'),
+    "ok": (200, b'{"status": "ok"}'),
+}
 
 
 def transfer(amount=1, **more):
@@ -41,7 +50,7 @@ def proxy(status, node=None):
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
-            body = self.rfile.read(int(self.headers["content-length"]))
+            body = self.rfile.read(int(self.headers.get("content-length", 0)))
             if node:
                 httpx.post(node + self.path, content=body, headers=self.headers.items(), trust_env=False)
             if status == 200:
@@ -50,8 +59,15 @@ def proxy(status, node=None):
                 with suppress(OSError):
                     while not select.select([self.connection], [], [], 0.05)[0]:
                         self.wfile.write(b" ")
+            elif status in BODIES:
+                code, content = BODIES[status]
+                self.send_response(code)
+                self.end_headers()
+                self.wfile.write(content)
             elif status:
                 self.send_error(status)
+
+        do_GET = do_POST
 
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
@@ -69,7 +85,7 @@ def test_a_chain_whose_reply_is_lost_is_booked_once(client, quorate_ledger, stat
 
 
 def test_a_refusal_does_not_hide_an_unknown_outcome():
-    with proxy(502) as lossy, proxy(401) as refusing:
+    with proxy(502) as lossy, proxy("unauthorized") as refusing:
         with pytest.raises(OutcomeUnknown):
             Client([lossy, refusing]).create_transfers([transfer()])
         with pytest.raises(Refused):
@@ -92,7 +108,7 @@ def test_a_refusal_that_spends_no_id_reports_an_unanswered_attempt(quorate_ledge
 
 def test_a_replaced_token_is_tried_and_a_failing_one_is_an_outage(client, quorate_ledger):
     tokens = iter(["old", "new", "new"])
-    with proxy(401) as refusing:
+    with proxy("unauthorized") as refusing:
         renewing = Client([refusing, quorate_ledger.url], token=lambda: next(tokens))
         assert len(renewing.lookup_accounts([1])) == 1
     with pytest.raises(Unavailable):
@@ -183,3 +199,77 @@ def test_the_ledger_of_a_killed_test_leaves_nothing_behind(tmp_path):
         check=False,
     )
     assert (run.returncode, run.stderr, os.listdir(tmp_path)) == (-9, b"", [])
+
+
+@pytest.mark.parametrize("status", ["ok", 302, 403, 404])
+def test_a_proxys_own_answer_is_not_final(
+    client: Client, quorate_ledger: TestLedger, status: int | str
+) -> None:
+    with proxy(status) as ingress:
+        assert Client([ingress, quorate_ledger.url]).get_account(1)["id"] == "1"
+        with pytest.raises(Unavailable):
+            Client(ingress, timeout=0.2).get_account(1)
+        with pytest.raises(Refused, match="404"):
+            Client([ingress, quorate_ledger.url]).get_account(3)
+
+
+def test_the_stream_waits_while_an_ingress_has_no_node(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stream = client.follow(after="now")
+    next(stream)
+    client.create_transfers([transfer(id=9)])
+    refusals, send = (
+        [httpx.Response(404, stream=httpx.ByteStream(b"no such page")) for _ in range(3)],
+        httpx.Client.send,
+    )
+    monkeypatch.setattr(
+        httpx.Client, "send", lambda *given, **named: refusals.pop() if refusals else send(*given, **named)
+    )
+    assert next(stream)["changes"][0]["transfer"]["id"] == "9" and not refusals
+
+
+@pytest.mark.parametrize("status", [200, 503])
+def test_a_call_times_out_although_the_test_has_stopped_the_clock(status: int) -> None:
+    with proxy(status) as down, freezegun.freeze_time("2030-01-01"), pytest.raises(Unavailable):
+        Client(down, timeout=0.3).get_account(1)
+
+
+def test_the_asynchronous_client_pays_lists_and_follows(client: Client, quorate_ledger: TestLedger) -> None:
+    async def token() -> str:
+        return "new"
+
+    async def run(nodes: list[str]) -> None:
+        async with AsyncClient(nodes, token=token) as own:
+            stream, events = await own.follow(after="now"), [transfer() for _ in range(150)]
+            await asyncio.gather(*(own.create_transfers([event]) for event in events))
+            ids, seen = {str(one["id"]) for one in events}, set[str]()
+            assert {one["id"] async for one in own.list_transfers(limit=40)} == ids
+            while seen != ids:
+                seen |= {change["transfer"]["id"] for change in (await anext(stream))["changes"]}
+            with pytest.raises(Refused):
+                await own.get_account(3)
+
+    with proxy(404) as ingress:
+        asyncio.run(run([ingress, quorate_ledger.url]))
+    assert client.get_account(2)["credits_posted"] == "150"
+
+
+def test_the_asynchronous_client_tells_an_unknown_outcome_from_none() -> None:
+    async def pay(node: str, **options: Any) -> None:
+        async with AsyncClient(node, timeout=1, **options) as own:
+            await own.create_transfers([transfer()])
+
+    with proxy(200) as endless, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with pytest.raises(OutcomeUnknown):
+            asyncio.run(pay(endless))
+        with pytest.raises(Unavailable):
+            asyncio.run(pay(endless, token=asyncio.Event().wait))
+        with pytest.raises(Unavailable):
+            asyncio.run(pay(f"http://127.0.0.1:{closed.getsockname()[1]}"))
+
+
+def test_a_cursor_that_no_url_could_hold_reaches_the_node(client: Client) -> None:
+    with pytest.raises(Refused, match="is no cursor"):
+        client.list_changes(after="x" * 66_000)

@@ -1,12 +1,12 @@
 // The client, which adds the stream of changes to the generated operations.
 
-import { setTimeout as sleep } from "node:timers/promises";
+import { sleep } from "./clock.js";
 import { Operations } from "./operations.js";
 import { PAUSE_MAX_MS, Unavailable } from "./transport.js";
 import type { Changes, ListChangesQuery } from "./types.js";
 
 const WAIT_MS = 5_000;
-const CHANGES = { method: "GET", path: "/v1/changes", writes: false, presents: true };
+const CHANGES = { method: "GET", path: "/v1/changes", writes: false, presents: true, mark: "changes" };
 
 /** A client of one cluster. */
 export class Client extends Operations {

@@ -3,4 +3,4 @@
 export { Client } from "./client.js";
 export { type Options, OutcomeUnknown, QuorateError, Refused, Unavailable } from "./transport.js";
 export type * from "./types.js";
-export { newId } from "./values.js";
+export { newId, type TemporalTime } from "./values.js";

@@ -2,10 +2,11 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { join } from "node:path";
+import { delimiter, dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { Client } from "./client.js";
 import { QuorateError, refusal } from "./transport.js";
+import { encode, kindOf, type TemporalTime } from "./values.js";
 
 export interface Addresses {
   url: string;
@@ -46,6 +47,8 @@ export class TestLedger {
     const program = join(__dirname, "../bin/quorate");
     const child = spawn(program, ["demo", "--test", "--until-eof", "--output=text"], {
       stdio: ["pipe", "pipe", "inherit"],
+      // The program is a script for Node.js, which an editor may have started without a PATH.
+      env: { ...process.env, PATH: [dirname(process.execPath), process.env.PATH ?? []].flat().join(delimiter) },
     });
     const ended = once(child, "close");
     const started = once(createInterface(child.stdout), "line") as Promise<string[]>;
@@ -75,10 +78,11 @@ export class TestLedger {
   }
 
   /** Advances the clock by a duration such as "7d", or to a time. Resolves when the holds that are then due have expired. */
-  async advance(step: string | Date): Promise<void> {
+  async advance(step: string | Date | TemporalTime | { readonly [Symbol.toStringTag]: "Temporal.Duration" }): Promise<void> {
     if (typeof step === "number") throw new TypeError('the step has no unit; give a text such as "7d", or a Date');
-    const query = typeof step === "string" ? `by=${encodeURIComponent(step)}` : `to=${step.toISOString()}`;
-    await this.#control("POST", `/clock?${query}`);
+    if (kindOf(step) === "Temporal.Duration") step = `${Math.ceil((step as Temporal.Duration).total("milliseconds"))}ms`;
+    const query = new URLSearchParams(typeof step === "string" ? { by: step } : { to: encode(step, "the time") as string });
+    await this.#control("POST", `/clock?${query.toString()}`);
   }
 
   async now(): Promise<Date> {

@@ -1,6 +1,7 @@
-// Sends a request to one node after the other, until it has an outcome.
+// Sends a request to one node after the other, until it has an outcome. Only Quorate's own answers are final,
+// because a proxy without a node behind it may answer with any status.
 
-import { setTimeout as sleep } from "node:timers/promises";
+import { after, now, sleep } from "./clock.js";
 import { encode, refuseLoss } from "./values.js";
 
 /** The time for which the first attempt waits. It doubles whenever all nodes were silent. */
@@ -8,6 +9,8 @@ export const FIRST_WAIT_MS = 5_000;
 export const PAUSE_MAX_MS = 1_000;
 /** Each call needs a connection, and a node shares 1,024 among all its clients. */
 const CALLS_MAX = 64;
+/** A longer cursor of changes, as with thousands of groups, travels in a header, because a URL is limited. */
+const CURSOR_IN_URL_MAX = 8_000;
 
 /** A call has no result. */
 export class QuorateError extends Error {
@@ -18,7 +21,7 @@ export class QuorateError extends Error {
 export class Refused extends QuorateError {
   constructor(
     readonly status: number,
-    /** The kind of error, such as `not-found`, or null if a proxy has answered. */
+    /** The kind of error, such as `not-found`, or null if a proxy has answered in place of a test ledger. */
     readonly kind: string | null,
     readonly detail: string,
   ) {
@@ -53,6 +56,8 @@ export interface Route {
   writes: boolean;
   /** Whether the route takes the parameters `amounts` and `times`. */
   presents: boolean;
+  /** A member that every reply has, or `[]` for a list, or nothing. It tells a reply from a proxy's own. */
+  mark: string;
 }
 
 interface Reply {
@@ -80,6 +85,20 @@ function isOfHandshake(error: Error): boolean {
   );
 }
 
+/** Returns whether waiting is unlikely to help, as when a proxy redirects, or wants a login or a smaller body. */
+function isOfSetup(error: Error): boolean {
+  if (!(error instanceof Refused)) return isOfHandshake(error);
+  return !error.kind && (Math.trunc(error.status / 100) === 3 || [400, 401, 403, 407, 413].includes(error.status));
+}
+
+async function valueOf({ mark }: Route, response: Response): Promise<unknown> {
+  if (response.status !== 200) throw await refusal(response);
+  const value: unknown = await response.json();
+  const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
+  if (mark === "[]" ? Array.isArray(value) : isObject && (!mark || mark in value)) return value;
+  throw new Refused(200, null, JSON.stringify(value).slice(0, 200));
+}
+
 function mayHaveEffect(error: Error): boolean {
   if (isOfHandshake(error)) return false;
   if (error instanceof Refused) {
@@ -95,11 +114,8 @@ function mayHaveEffect(error: Error): boolean {
 /** Fails if the token has not come by the deadline. */
 function before<T>(deadline: number, headers: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
-    const timer = setTimeout(
-      () => reject(new Unavailable("the function for the token has not returned in time")),
-      Math.max(1, deadline - performance.now()),
-    );
-    void headers.then(resolve, reject).finally(() => clearTimeout(timer));
+    const cancel = after(deadline - now(), () => reject(new Unavailable("the function for the token has not returned in time")));
+    void headers.then(resolve, reject).finally(cancel);
   });
 }
 
@@ -158,20 +174,23 @@ export class Transport {
   ): Promise<Reply> {
     const [id, params] = [String(encode(variable, "the id")), this.#params(route, query)];
     if (["", ".", ".."].includes(id)) throw new TypeError(`"${id}" is no id; a name begins with @`);
+    const cursor = params.get("after") ?? "";
+    const more: Record<string, string> = cursor.length > CURSOR_IN_URL_MAX ? { "last-event-id": cursor } : {};
+    if (cursor.length > CURSOR_IN_URL_MAX) params.delete("after");
     const target = `${route.path.replace("{}", encodeURIComponent(id))}?${params.toString()}`;
     const body = JSON.stringify(encode(content, "the body"), refuseLoss);
 
     const longPoll = Number(params.get("wait_ms"));
-    const repeat = () => this.#repeat(route, target, body, longPoll, stop);
+    const repeat = () => this.#repeat(route, { target, more, body }, longPoll, stop);
     return longPoll ? repeat() : this.#inTurn(repeat);
   }
 
   /** Runs a call once fewer than the limit are running. Its wait for that has a timeout of its own. */
   async #inTurn(call: () => Promise<Reply>): Promise<Reply> {
-    const deadline = performance.now() + this.#options.timeoutMs;
+    const deadline = now() + this.#options.timeoutMs;
     if (++this.#calls > CALLS_MAX) await new Promise<void>((resolve) => this.#waiting.add(resolve));
     try {
-      if (performance.now() > deadline)
+      if (now() > deadline)
         throw new Unavailable("the call has waited too long behind this client's other calls");
       return await call();
     } finally {
@@ -183,46 +202,40 @@ export class Transport {
 
   async #repeat(
     route: Route,
-    target: string,
-    body: string | undefined,
+    { target, more, body }: { target: string; more: Record<string, string>; body: string | undefined },
     longPoll: number,
     stop?: AbortSignal,
   ): Promise<Reply> {
     const { timeoutMs, fetch = globalThis.fetch } = this.#options;
     const count = this.#nodes.length;
-    const deadline = performance.now() + timeoutMs + longPoll;
+    const deadline = now() + timeoutMs + longPoll;
     let [node, wait, isUnknown] = [this.#current, Math.min(FIRST_WAIT_MS, timeoutMs / count), false];
     try {
-      for (let attempts = 1, badHandshakes = 0, isRenewed = false; ; attempts++) {
+      for (let attempts = 1, setupFaults = 0, isRenewed = false; ; attempts++) {
         const [headers, attempt] = [await before(deadline, this.#headers()), new AbortController()];
         stop?.throwIfAborted();
         const abort = () => attempt.abort(new Error("it is silent"));
-        const timer = setTimeout(abort, Math.max(1, Math.min(wait + longPoll, deadline - performance.now())));
+        const cancel = after(Math.min(wait + longPoll, deadline - now()), abort);
         stop?.addEventListener("abort", abort);
         let failure: Error;
         try {
           const response = await fetch(this.#nodes[node] + target, {
             method: route.method,
-            headers,
+            headers: { ...headers, ...more },
             body,
             signal: attempt.signal,
             redirect: "manual",
           });
-          if (response.status === 200)
-            return {
-              value: await response.json(),
-              cursor: response.headers.get("next-cursor"),
-              isRepetition: isUnknown,
-            };
-          failure = await refusal(response);
+          const value = await valueOf(route, response);
+          return { value, cursor: response.headers.get("next-cursor"), isRepetition: isUnknown };
         } catch (error) {
           failure = error as Error;
         } finally {
-          clearTimeout(timer);
+          cancel();
           stop?.removeEventListener("abort", abort);
         }
         isUnknown ||= route.writes && mayHaveEffect(failure);
-        if (failure instanceof Refused && failure.status < 500 && ![408, 429].includes(failure.status)) {
+        if (failure instanceof Refused && failure.kind && failure.status < 500 && ![408, 429].includes(failure.status)) {
           // The application may have replaced its token while the request was waiting.
           if (failure.status !== 401 || isRenewed) throw failure;
           if ((await before(deadline, this.#headers())).authorization === headers.authorization) throw failure;
@@ -233,10 +246,10 @@ export class Transport {
         if (attempt.signal.aborted) wait *= 2 ** (1 / count);
         const pause =
           attempts % count ? 0 : (0.5 + Math.random() / 2) * Math.min(PAUSE_MAX_MS, (50 * attempts) / count);
-        badHandshakes += Number(isOfHandshake(failure));
-        if (performance.now() + pause >= deadline || (attempts === count && badHandshakes === count))
+        setupFaults += Number(isOfSetup(failure));
+        if (now() + pause >= deadline || (attempts === 2 * count && setupFaults === attempts))
           throw new Unavailable(`no node has served the request; the last was ${cause}`, { cause: failure });
-        await sleep(pause);
+        if (pause) await sleep(pause);
       }
     } catch (cause) {
       if (!isUnknown) throw cause;

@@ -1,7 +1,7 @@
 // Makes ids, and turns JavaScript's values into those of the API without rounding any.
 
 import { randomBytes } from "node:crypto";
-import { isDate, isMap, isSet } from "node:util/types";
+import { isDate } from "node:util/types";
 
 let lastId = 0n;
 
@@ -11,6 +11,25 @@ export function newId(): bigint {
   const floor = BigInt(Date.now()) << 80n;
   lastId = floor > lastId ? floor | BigInt(`0x${randomBytes(10).toString("hex")}`) : lastId + 1n;
   return lastId;
+}
+
+/** A value of Temporal that names a day or a moment. This type needs no declarations of Temporal, and fits its polyfills. */
+export interface TemporalTime {
+  readonly [Symbol.toStringTag]: "Temporal.Instant" | "Temporal.PlainDate" | "Temporal.ZonedDateTime";
+}
+
+/** Returns the name of an object's built-in kind, such as `Map`. It is `Object` for a record of any ordinary class. */
+export function kindOf(value: unknown): string {
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
+}
+
+function encodeBuiltIn(value: object, name: string): string {
+  const kind = kindOf(value);
+  if (kind === "Temporal.Instant") return (value as Temporal.Instant).toString();
+  if (kind === "Temporal.ZonedDateTime") return (value as Temporal.ZonedDateTime).toInstant().toString();
+  if (kind === "Temporal.PlainDate") return (value as Temporal.PlainDate).toString({ calendarName: "never" });
+  const fix = kind.startsWith("Temporal.") ? "an Instant, a ZonedDateTime or a PlainDate" : "a string, a list or a plain object";
+  throw new TypeError(`${name} is a ${kind}, which the API does not take; give ${fix}`);
 }
 
 /** Returns a value that `JSON.stringify` can write. `name` is that of its field. */
@@ -23,13 +42,14 @@ export function encode(value: unknown, name: string): unknown {
   if (isDate(value)) return value.toISOString();
   if (Array.isArray(value)) return value.map((element) => encode(element, name));
   if (typeof value !== "object") return value;
+  if (kindOf(value) !== "Object") return encodeBuiltIn(value, name);
   return Object.fromEntries(Object.entries(value).map(([field, member]) => [field, encode(member, field)]));
 }
 
 /** Keeps `JSON.stringify` from writing `null` or `{}` for a value in metadata that JSON cannot hold. */
 export function refuseLoss(name: string, value: unknown): unknown {
-  const isLost =
-    typeof value === "number" ? !Number.isFinite(value) : typeof value === "bigint" || isMap(value) || isSet(value);
+  const isOpaque = typeof value === "object" && !["Object", "Array", "Null"].includes(kindOf(value));
+  const isLost = typeof value === "number" ? !Number.isFinite(value) : typeof value === "bigint" || isOpaque;
   if (isLost) throw new TypeError(`${name} is ${String(value)}, which JSON cannot hold; give a string`);
   return value;
 }

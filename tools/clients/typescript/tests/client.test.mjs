@@ -31,14 +31,15 @@ async function proxy(context, answer, node) {
     if (node)
       await fetch(node + request.url, { method: "POST", body, headers: { "content-type": "application/json" } });
     if (answer === "hang-up") response.destroy();
-    else if (answer !== "silence") response.writeHead(answer).end();
+    else if (answer === "unauthorized") response.writeHead(401).end('{"type": "/problems/unauthorized", "detail": ""}');
+    else if (answer !== "silence") response.writeHead(answer).end('{"status": "ok"}');
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   context.after(() => server.close().closeAllConnections());
   return `http://127.0.0.1:${server.address().port}`;
 }
 
-for (const answer of ["hang-up", "silence", 502, 503, 504]) {
+for (const answer of ["hang-up", "silence", 200, 502, 503, 504]) {
   test(`after ${answer}, a chain is booked once`, async (context) => {
     const { client, url } = await setUp(context);
     const events = [{ flags: ["linked"] }, {}].map(transfer);
@@ -49,7 +50,7 @@ for (const answer of ["hang-up", "silence", 502, 503, 504]) {
 }
 
 test("a refusal does not hide an unknown outcome, and a closed port causes none", async (context) => {
-  const nodes = [await proxy(context, 502), await proxy(context, 401)];
+  const nodes = [await proxy(context, 502), await proxy(context, "unauthorized")];
   await assert.rejects(new Client(nodes).createTransfers([transfer()]), OutcomeUnknown);
   await assert.rejects(new Client(nodes).lookupAccounts([1n]), Refused);
   const ledger = await testLedger(context);
@@ -75,7 +76,7 @@ test("a refusal that spends no id reports an unanswered attempt", async (context
 
 test("a replaced token is tried, and a failing one is an outage", async (context) => {
   const [nodes, tokens] = [
-    [await proxy(context, 401), (await setUp(context)).url],
+    [await proxy(context, "unauthorized"), (await setUp(context)).url],
     ["old", "new", "new"],
   ];
   const client = new Client(nodes, { token: () => tokens.shift() ?? Promise.reject(new Error("down")) });
@@ -123,4 +124,51 @@ test("a burst of calls takes few connections", async (context) => {
   const client = new Client((await setUp(context)).url, { fetch: counting });
   await Promise.all(Array.from({ length: 200 }, () => client.createTransfers([transfer()])));
   assert.deepEqual([most, (await client.getAccount(2n)).credits_posted], [64, "200"]);
+});
+
+for (const status of [200, 302, 403, 404]) {
+  test(`a proxy's own ${status} is not final`, async (context) => {
+    const [{ url }, ingress] = [await setUp(context), await proxy(context, status)];
+    assert.equal((await new Client([ingress, url]).getAccount(1n)).id, "1");
+    await assert.rejects(new Client(ingress, { timeoutMs: 200 }).getAccount(1n), Unavailable);
+    await assert.rejects(new Client([ingress, url]).getAccount(3n), { kind: "not-found" });
+  });
+}
+
+test("the stream waits while an ingress has no node", async (context) => {
+  const { client, url } = await setUp(context);
+  let refusals = 0;
+  const ingress = (...request) => (refusals-- > 0 ? new Response("no such page", { status: 404 }) : fetch(...request));
+  const stream = (await new Client(url, { fetch: ingress }).follow({ after: "now" }))[Symbol.asyncIterator]();
+  await stream.next();
+  await client.createTransfers([transfer({ id: 9n })]);
+  refusals = 3;
+  assert.equal((await stream.next()).value.changes[0].transfer.id, "9");
+});
+
+test("a call times out although the test has stopped the clock", async (context) => {
+  const nodes = [await proxy(context, "silence"), await proxy(context, 503)];
+  context.mock.timers.enable();
+  context.mock.method(performance, "now", () => 0);
+  await assert.rejects(new Client(nodes, { timeoutMs: 300 }).getAccount(1n), Unavailable);
+  context.mock.timers.reset();
+});
+
+test("the days and moments of Temporal are understood, and other built-in objects are named", async (context) => {
+  const ledger = await setUp(context);
+  const [{ client }, noon] = [ledger, Temporal.ZonedDateTime.from("2100-03-01T12:00[Europe/Oslo]")];
+  await ledger.advance(noon);
+  await ledger.advance(Temporal.Duration.from({ days: 1 }));
+  const [{ id }] = await client.createTransfers([transfer({ value_date: noon.toPlainDate().withCalendar("japanese") })]);
+  assert.equal((await client.getTransfer(id, { details: true })).value_date, "2100-03-01");
+  const since = async (time) => (await Array.fromAsync(client.listTransfers({ timestamp_min: time }))).length;
+  assert.deepEqual([await since(noon.add({ hours: 23 }).toInstant()), await since(noon.add({ hours: 25 }))], [1, 0]);
+  await assert.rejects(since(noon.toPlainDateTime()), /timestamp_min is a Temporal.PlainDateTime/);
+  for (const lossy of [{ flags: new Set(["pending"]) }, { metadata: { pattern: /a/ } }])
+    await assert.rejects(client.createTransfers([transfer(lossy)]), TypeError);
+});
+
+test("a cursor that no URL could hold reaches the node", async (context) => {
+  const { client } = await setUp(context);
+  await assert.rejects(client.listChanges({ after: "x".repeat(66_000) }), /is no cursor/);
 });
