@@ -1,6 +1,6 @@
 """Runs the pods of the Helm chart as processes, with every feature on, in the Debian system that .ci/packages has made.
 
-Each pod has its own network and mounts, the image's user and a read-only root. Usage: pods.py SYSTEM
+Each pod has its own network and mounts, the image's user and a read-only root. Usage: pods.py SYSTEM ipv4|ipv6
 """
 
 import http.client
@@ -23,6 +23,7 @@ import yaml
 ROOT, SYSTEM = Path(__file__).resolve().parents[1], Path(sys.argv[1]).resolve()
 CHART, MANUAL = ROOT / "tools/packaging/chart", (ROOT / "docs/kubernetes.md").read_text()
 USER = 9640
+NETWORK, MASK = {"ipv4": ("10.9.0.", "/24"), "ipv6": ("fd09::", "/64 nodad")}[sys.argv[2]]
 # This takes the place of `kubectl create secret generic`, so that the manual's commands make a folder for each secret.
 KUBECTL = "kubectl() { local from=${5#--from-file=}; mkdir -p secrets/$4; if [ -d $from ]; then cp $from/* secrets/$4; else cp $from secrets/$4; fi; }"
 
@@ -37,7 +38,9 @@ def render(*flags: str) -> dict[str, Any]:
     subprocess.run(["helm", "lint", "--strict", "--quiet", CHART, *flags], check=True)
     objects = [
         one
-        for one in yaml.safe_load_all(subprocess.check_output(["helm", "template", "bank", CHART, *flags]))
+        for one in yaml.safe_load_all(
+            subprocess.check_output(["helm", "template", "bank", CHART, "--namespace=default", *flags])
+        )
         if one
     ]
     Path("objects.yaml").write_text(
@@ -57,13 +60,17 @@ def until(is_so: Callable[[], object]) -> None:
         time.sleep(0.3)
 
 
+def ip_of(pod: int) -> str:
+    return f"{NETWORK}{pod + 1}"
+
+
 class Pod:
     def __init__(self, number: int, objects: dict[str, Any]) -> None:
-        self.name, self.ip = f"bank-{number}", f"10.9.0.{number + 1}"
+        self.name, self.ip = f"bank-{number}", ip_of(number)
         template = objects["StatefulSet/bank"]["spec"]["template"]
         spec = template["spec"]
         [self.container], volumes = spec["containers"], {one["name"]: one for one in spec["volumes"]}
-        self.mounts = {"/store": "store", "/dev": "/dev", "/proc": "/proc"}
+        self.mounts = {"/dev": "/dev", "/proc": "/proc"}
         for mount in self.container["volumeMounts"]:
             folder, volume = Path(self.name, mount["name"]), volumes.get(mount["name"], {})
             folder.mkdir(parents=True, exist_ok=True)
@@ -71,6 +78,9 @@ class Pod:
                 shell(
                     f"install -g {USER} -m {secret['defaultMode']:o} secrets/{secret['secretName']}/* {folder}"
                 )
+            elif claim := volume.get("persistentVolumeClaim"):
+                folder = Path(claim["claimName"])
+                shell(f"install -d -g {USER} -m 2775 {folder}")
             elif "projected" in volume:
                 script, settings = volume["projected"]["sources"]
                 for name, text in objects[f"ConfigMap/{script['configMap']['name']}"]["data"].items():
@@ -122,15 +132,15 @@ class Pod:
 
 def make_the_network() -> None:
     shell(
-        "mount -t tmpfs none /run; ip link add pods type bridge; ip address add 10.9.0.254/24 dev pods; ip link set pods up"
+        f"mount -t tmpfs none /run; ip link add pods type bridge; ip address add {NETWORK}254{MASK} dev pods; ip link set pods up"
     )
     (SYSTEM / "etc/hosts").write_text(
-        "".join(f"10.9.0.{number + 1} bank-{number}.bank\n" for number in range(3))
+        "".join(f"{ip_of(number)} bank-{number}.bank.default.svc.cluster.local.\n" for number in range(3))
     )
     for number in range(3):
         pod = f"bank-{number}"
         shell(f"""ip netns add {pod}; ip link add {pod} up master pods type veth peer name eth0 netns {pod}
-            ip -n {pod} address add 10.9.0.{number + 1}/24 dev eth0; ip -n {pod} link set eth0 up; ip -n {pod} link set lo up""")
+            ip -n {pod} address add {ip_of(number)}{MASK} dev eth0; ip -n {pod} link set eth0 up; ip -n {pod} link set lo up""")
 
 
 def check() -> None:
@@ -152,9 +162,10 @@ def check() -> None:
         ).returncode, values
 
     blocks = re.findall(r"```\w+\n(.*?)```", MANUAL, re.DOTALL)
-    shell(f"{KUBECTL}\n{blocks[1]}\ninstall -d -o {USER} store")
+    shell(f"{KUBECTL}\n{blocks[1]}")
     Path("bank.yaml").write_text(blocks[2])
-    flags = ["--values=bank.yaml", "--set=backup.store=file:///store,groups=2,cores=2,tigerbeetle=true"]
+    Path("share.yaml").write_text(next(block for block in blocks if "extraVolumes" in block))
+    flags = ["--values=bank.yaml,share.yaml", "--set=groups=2,cores=2,tigerbeetle=true"]
     objects, token = render(*flags), Path("shop.token").read_text().strip()
     assert objects["PrometheusRule/bank"]["spec"]["groups"] and json.loads(
         objects["ConfigMap/bank-dashboard"]["data"]["quorate.json"]
@@ -189,7 +200,7 @@ def check() -> None:
     until(lambda: '"exists"' in pods[2].request(8400, "/v1/transfers", token, payment)[1])
     for pod in pods[1:]:
         pod.stop()
-    shell("quorate backup verify --cold file://$PWD/store --keys file:keys")
+    shell("quorate backup verify --cold file://$PWD/bank-backup/bank --keys file:keys")
     shutil.rmtree("bank-0")
     assert Pod(0, founded).process.wait(120) != 0 and not Path("bank-0/data/node/quorate.toml").exists()
     assert not Path("bank-0/data/flags").exists()

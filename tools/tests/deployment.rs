@@ -1,6 +1,7 @@
 //! Tests what deployments do to nodes: they interrupt `format`, add members before these exist, and
 //! move pods to new addresses.
 
+mod chart;
 mod kubernetes;
 mod package;
 

@@ -179,8 +179,11 @@ pub struct CoreConfig {
 }
 
 /// Listens on an address without `SO_REUSEPORT`, so that a second process on the same port gets an
-/// error and cannot take connections.
-pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+/// error and cannot take connections. `[::]` means all IPv6 and IPv4 addresses, also on a machine without IPv6.
+///
+/// # Errors
+/// Fails if the address is in use, or is not one of this machine.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = bind(address)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())

@@ -1,5 +1,11 @@
 # docs/kubernetes.md explains how to make the secrets that these values name.
 
+# The name of the StatefulSet, and the start of all other names. Without it, the release's name is used. Never change
+# it, because the names of the volumes follow from it.
+fullnameOverride: ""
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
 # The image from tools/packaging/Containerfile. Without a tag, the chart's version is used.
 image: { repository: quorate, tag: "", pullSecrets: [] }
 
@@ -22,6 +28,15 @@ resources:
   # Without a limit of processors, a node would pin its cores to processors that it shares with other pods.
   limits: { cpu: "2", memory: 4Gi }
 storage: { size: 100Gi, className: "" }
+# Further volumes and their mounts, in the form of Kubernetes, such as a share for a folder store or a key file.
+extraVolumes: []
+extraVolumeMounts: []
+# The pods read their volumes and secrets through `fsGroup`. Set it to "" where the platform assigns one, as OpenShift does.
+podSecurityContext:
+  runAsNonRoot: true
+  fsGroup: 9640
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
 
 # No two pods share a machine. With DoNotSchedule, they must also be spread evenly over the zones that have machines.
 # A cluster without zones needs ScheduleAnyway.

@@ -1,6 +1,6 @@
 # promtool test rules quorate.rules.test.yml
 # In each case without a comment, nothing fires at the first moment, and the alert at the second.
-rule_files: [quorate.rules.yml]
+rule_files: [../chart/files/quorate.rules.yml]
 tests:
   - interval: 1m
     input_series:

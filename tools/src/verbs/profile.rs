@@ -1,7 +1,7 @@
 //! `quorate debug profile` fetches a processor profile, or the slowest requests, from a running node's admin port.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -172,10 +172,9 @@ impl Port {
             address = node.operation.address()?.ok_or_else(is_off)?;
             token_file = token_file.or(node.operation.token_file().map(Path::to_owned));
         }
-        match address {
-            _ if !address.ip().is_unspecified() => {}
-            SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-            SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        // `[::]` takes IPv4 too, and a machine without IPv6 has no `::1`.
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
         Ok(Self {
             address: arguments.admin.clone().unwrap_or(address.into()),

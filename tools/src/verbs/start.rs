@@ -7,7 +7,6 @@ mod protections;
 mod reload;
 mod values;
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -452,7 +451,10 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     protections::remember(arguments)?;
     let scheme = tokens.as_ref().and_then(api::Tokens::scheme);
     let no_api = |error| http::cannot_listen(&error, arguments);
-    let listener = api.map(TcpListener::bind).transpose().map_err(no_api)?;
+    let listener = api
+        .map(engine::driver::listen)
+        .transpose()
+        .map_err(no_api)?;
     let refuse = |error| refusal::of_engine(&error, &location);
     let builder = builder.security(options::with_keys(arguments, security.clone())?);
     let server = builder

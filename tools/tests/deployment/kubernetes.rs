@@ -11,9 +11,10 @@ use std::process::{Command, Stdio};
 use engine::{Account, LedgerClient};
 use serde_json::Value;
 
+use super::chart::CHART;
 use crate::processes::{KillOnDrop, outcome, quorate, results_of, transfers, until};
 
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/chart");
+const DOMAIN: &str = "quorate.shop.svc.cluster.local.";
 /// The variable that gives the folder of the test to its run inside the namespaces.
 const INSIDE: &str = "KUBERNETES_TEST_FOLDER";
 
@@ -66,6 +67,7 @@ fn block(pod: usize, start: &str) -> String {
         "template",
         "quorate",
         CHART,
+        "--namespace=shop",
         "--set=cluster=7,tigerbeetle=true,settings.trust_network=true",
         if pod < 3 {
             "--set=replicas=3"
@@ -108,7 +110,7 @@ impl Pods {
     fn name(&self, hosts: [u8; 4]) {
         let lines = (0..)
             .zip(hosts)
-            .map(|(pod, host)| format!("127.0.1.{host} quorate-{pod}.quorate\n"));
+            .map(|(pod, host)| format!("127.0.1.{host} quorate-{pod}.{DOMAIN}\n"));
         fs::write(self.base.join("hosts"), String::from_iter(lines)).expect("a file");
     }
 
@@ -179,10 +181,10 @@ impl Pods {
         until("three are healthy", || {
             self.exec(0, &["status"]).0 == Some(0)
         });
-        let one = "--addresses=quorate-2.quorate:4000";
+        let one = &*format!("--addresses=quorate-2.{DOMAIN}:4000");
         let (_watch, mut reports) = follow(&["status", one, "--watch=200ms", "--output=json"]);
         let (_feed, mut changes) = follow(&["changes", one, "--follow", "--timeout=2m"]);
-        let addresses = ["quorate-1.quorate:3000".parse().expect("a name")];
+        let addresses = [format!("quorate-1.{DOMAIN}:3000").parse().expect("a name")];
         let clients = [
             LedgerClient::connect(7, &[([127, 0, 1, 3], 4000).into()]),
             LedgerClient::connect_to_gateways_by_name(7, &addresses, None),
@@ -199,16 +201,8 @@ impl Pods {
         pay(1);
 
         pods.push(self.start(3, 4));
-        let (code, printed) = self.exec(
-            0,
-            &[
-                "cluster",
-                "members",
-                "--add",
-                "4=quorate-3.quorate:4000",
-                "--timeout=2m",
-            ],
-        );
+        let fourth = format!("--add=4=quorate-3.{DOMAIN}:4000");
+        let (code, printed) = self.exec(0, &["cluster", "members", &fourth, "--timeout=2m"]);
         assert_eq!(code, Some(0), "{printed}");
         let has_four =
             |report: &Value| report["verdict"] == "healthy" && report["nodes"][3].is_object();

@@ -77,13 +77,13 @@ fn the_manual_lists_every_setting_trouble_event_and_metric() {
 #[test]
 fn every_trouble_of_a_node_has_an_alert_and_every_alert_a_test() {
     let read = |name| {
-        fs::read_to_string(format!(
-            "{}/packaging/prometheus/{name}",
-            env!("CARGO_MANIFEST_DIR")
-        ))
-        .expect("a file")
+        fs::read_to_string(format!("{}/packaging/{name}", env!("CARGO_MANIFEST_DIR")))
+            .expect("a file")
     };
-    let (rules, tests) = (read("quorate.rules.yml"), read("quorate.rules.test.yml"));
+    let (rules, tests) = (
+        read("chart/files/quorate.rules.yml"),
+        read("prometheus/quorate.rules.test.yml"),
+    );
     let selected = |start: &str| -> BTreeSet<&str> {
         let selectors = rules.split(start).skip(1);
         let lists = selectors.filter_map(|rest| rest.split('"').nth(1));

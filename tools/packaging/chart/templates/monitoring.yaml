@@ -1,9 +1,10 @@
-{{- $labels := merge (include "quorate.labels" . | fromYaml) .Values.monitoring.labels | toJson }}
+{{- $name := include "quorate.name" . }}
+{{- $labels := merge (include "quorate.labels" . | fromYaml) (include "quorate.strings" .Values.monitoring.labels | fromJson) | toJson }}
 {{- if .Values.monitoring.prometheus }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{ $labels }}
 spec:
   selector:
@@ -31,7 +32,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{ $labels }}
 spec: {{- .Files.Get "files/quorate.rules.yml" | nindent 2 }}
 {{- end }}
@@ -40,7 +41,7 @@ spec: {{- .Files.Get "files/quorate.rules.yml" | nindent 2 }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-dashboard
+  name: {{ print $name "-dashboard" | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
     grafana_dashboard: "1"
 data: {{- (.Files.Glob "files/quorate.json").AsConfig | nindent 2 }}

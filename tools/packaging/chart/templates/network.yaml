@@ -1,7 +1,8 @@
+{{- $name := include "quorate.name" . -}}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
   clusterIP: None
@@ -16,9 +17,9 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-api
+  name: {{ print $name "-api" | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
-  annotations: {{ toJson .Values.http.serviceAnnotations }}
+  annotations: {{ include "quorate.strings" .Values.http.serviceAnnotations }}
 spec:
   type: {{ .Values.http.serviceType }}
   selector: {{- include "quorate.selector" . | nindent 4 }}
@@ -32,12 +33,12 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-{{ . }}
+  name: {{ print $name "-" . | quote }}
   labels: {{- include "quorate.labels" $ | nindent 4 }}
 spec:
   publishNotReadyAddresses: true
   selector:
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ . }}
+    statefulset.kubernetes.io/pod-name: {{ print $name "-" . | quote }}
   ports:
     - { name: tigerbeetle, port: 3000 }
 {{- end }}
@@ -47,7 +48,7 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
   podSelector:

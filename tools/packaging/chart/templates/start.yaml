@@ -1,19 +1,18 @@
+{{- $name := include "quorate.name" . }}
 {{- if and .Values.founding (gt (int .Values.replicas) 15) }}
   {{- fail "at most 15 replicas can found a cluster; add the others later" }}
 {{- end }}
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
-  {{- fail "the release's name must begin with a letter, and have at most 52 letters, digits and hyphens" }}
-{{- end }}
+{{- $domain := include "quorate.domain" . }}
 {{- $addresses := list }}
 {{- $founders := list }}
 {{- range $pod, $node := include "quorate.nodes" . | splitList " " | compact }}
-  {{- $addresses = printf "%s-%d.%s:4000" $.Release.Name $pod $.Release.Name | append $addresses }}
+  {{- $addresses = printf "%s-%d.%s:4000" $name $pod $domain | append $addresses }}
   {{- $founders = printf "%s=%s" $node (last $addresses) | append $founders }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 data:
   # The script is not in the pod's template, so that a change of `founding` restarts no pod.
@@ -36,7 +35,7 @@ data:
       # A node that joins a running cluster with a new volume has lost its disk.
       echo --lost-disk >$flags
       sync $flags ${flags%/*}
-      format --join {{ join "," $addresses }} --address $HOSTNAME.{{ .Release.Name }}:4000 {{- if .Values.secrets.nodeTls }} --tls /tmp/tls{{ end }} ||
+      format --join {{ join "," $addresses }} --address $HOSTNAME.{{ $domain }}:4000 {{- if .Values.secrets.nodeTls }} --tls /tmp/tls{{ end }} ||
         # A restore may fill this volume next, and its node must not start with that flag.
         { [ -e $data/quorate.toml ] || rm -f $flags; exit 1; }
       {{- end }}

@@ -208,7 +208,7 @@ impl Operation {
     ) -> Result<Option<TcpListener>, Failure> {
         let is_secured = security.tls().is_some() && !address.ip().is_loopback();
         let scheme = if is_secured { "https" } else { "http" };
-        match TcpListener::bind(address) {
+        match engine::driver::listen(address) {
             Ok(listener) => {
                 events::say(
                     Level::Info,
