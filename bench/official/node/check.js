@@ -5,13 +5,16 @@ const { spawn } = require('node:child_process');
 const readline = require('node:readline');
 const assert = require('node:assert');
 const tb = require('tigerbeetle-node');
+// Releases before 0.18 take the addresses as a list.
+const TAKES_LIST = require('tigerbeetle-node/package.json').version.localeCompare('0.18', 'en', { numeric: true }) < 0;
 
 class Cluster {
   static async start(replicas, groups) {
     const cluster = new Cluster();
     cluster.process = spawn(process.argv[2], [String(replicas), String(groups)], { stdio: ['pipe', 'pipe', 'inherit'] });
     cluster.lines = readline.createInterface({ input: cluster.process.stdout })[Symbol.asyncIterator]();
-    cluster.addresses = (await cluster.lines.next()).value.split(',');
+    const addresses = (await cluster.lines.next()).value;
+    cluster.addresses = TAKES_LIST ? addresses.split(',') : addresses;
     return cluster;
   }
 
