@@ -204,7 +204,7 @@ impl Feed {
             }
             let presented = tokio::time::timeout(
                 TIMEOUT,
-                self.options.present(&self.client, &self.scales, &mut value),
+                (self.options).present_change(&self.client, &self.scales, &mut value),
             );
             tokio::runtime::Handle::current()
                 .block_on(presented)

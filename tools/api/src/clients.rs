@@ -234,6 +234,13 @@ impl Clients {
         (all, has_foreign || has_own && has_unmapped && has_chain())
     }
 
+    /// Returns the name of the region that keeps a ledger, if the map of regions has that ledger.
+    pub(crate) fn region_of(&self, ledger: u32) -> Option<String> {
+        let region = self.region.as_ref()?.0.refreshed();
+        let map = region.map();
+        Some(map.all[map.keeper_of(ledger)?].name.clone())
+    }
+
     /// Returns whether the map of regions says that this cluster was restored from another.
     pub(crate) fn is_successor(&self) -> bool {
         let region = self.region.as_ref().map(|(region, _)| region.refreshed());

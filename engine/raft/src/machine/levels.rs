@@ -104,6 +104,8 @@ pub struct Features {
     pub ordered_restarts: bool,
     /// Transfers and accounts can have details, such as attachments, and ledgers can be defined.
     pub details: bool,
+    /// The currency of a ledger cannot change once the ledger has accounts.
+    pub fixed_currencies: bool,
     /// A group records that an operator has settled another region's lost payments by hand.
     pub settled_losses: bool,
     /// An upload receipt names the object store that it is about.
@@ -147,6 +149,7 @@ impl Features {
             last_agent: level >= ORIGINS_LEVEL,
             ordered_restarts: level >= ORIGINS_LEVEL,
             details: level >= ORIGINS_LEVEL,
+            fixed_currencies: level >= DIGESTS_LEVEL,
             settled_losses: level >= DIGESTS_LEVEL,
             receipts_name_store: level >= DIGESTS_LEVEL,
             loss_records: level >= DIGESTS_LEVEL,
