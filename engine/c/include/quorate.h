@@ -170,6 +170,7 @@
 #define QUORATE_PUT_EXISTS 46u
 #define QUORATE_PUT_EXISTS_WITH_DIFFERENT_ATTACHMENT 1010u
 #define QUORATE_PUT_SCALE_MUST_NOT_CHANGE 1018u
+#define QUORATE_PUT_CURRENCY_MUST_NOT_CHANGE 1019u
 #define QUORATE_PUT_FULL 1002u
 
 // The outcome of a call.
@@ -716,7 +717,7 @@ QuorateStatus quorate_open_holds(const QuorateClient *client,
                                  size_t *found,
                                  uint64_t timeout_ms);
 
-// Defines a ledger, or changes its name and its currency.
+// Defines a ledger, or changes its name.
 //
 // # Safety
 // `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many

@@ -326,7 +326,7 @@ pub unsafe extern "C" fn quorate_open_holds(
     }
 }
 
-/// Defines a ledger, or changes its name and its currency.
+/// Defines a ledger, or changes its name.
 ///
 /// # Safety
 /// `client` came from `quorate_connect` and is not closed yet, and every other pointer is valid for as many

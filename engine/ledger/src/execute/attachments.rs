@@ -229,7 +229,10 @@ impl Books {
                 let facts = account_facts(owner.id.get(), 0, new.ledger, 0);
                 self.forbid(digest, trail::Subject::Definition, &facts, at)
             }
-            Some(new) => self.definitions.put(new),
+            Some(new) => {
+                let keeps_currency = self.features.fixed_currencies && owner.user_data_64 == 0;
+                self.definitions.put(new, keeps_currency)
+            }
         }
     }
 

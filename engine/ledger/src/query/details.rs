@@ -168,6 +168,10 @@ impl Found {
             Subject::Readable => permit
                 .allows(Right::Read, key.ledger.get())
                 .then(Vec::new)?,
+            Subject::ReadRights => {
+                found.part.timestamp.set(permit.hash_of_readable());
+                Vec::new()
+            }
             Subject::Change | Subject::Note | Subject::LastReplacement => return None,
         };
         Some(found)

@@ -222,6 +222,8 @@ pub enum Subject {
     /// The [stretches](crate::value_dates) of the account with this id, in place of an attachment. They are not found
     /// if it has no distant value date.
     DistantDates,
+    /// A hash of the set of ledgers that the caller may read, in place of a timestamp. It is 0 for all ledgers.
+    ReadRights,
 }
 
 impl Subject {
@@ -237,6 +239,7 @@ impl Subject {
             Self::Readable,
             Self::LastLoss,
             Self::DistantDates,
+            Self::ReadRights,
         ];
         all.into_iter().find(|one| *one as u16 == number)
     }
@@ -346,9 +349,11 @@ impl Events {
         );
     }
 
-    /// Adds the event of `put_attachments` that defines a ledger.
-    pub fn definition(&mut self, definition: &LedgerDefinition) {
-        let owner = Transfer::new(definition.ledger.into(), 0, Subject::Ledger as u16);
+    /// Adds the event of `put_attachments` that defines a ledger. It can change the currency only if the ledger
+    /// `is_unused`. The sender finds that out, because the accounts may be in another group than the definition.
+    pub fn definition(&mut self, definition: &LedgerDefinition, is_unused: bool) {
+        let mut owner = Transfer::new(definition.ledger.into(), 0, Subject::Ledger as u16);
+        owner.user_data_64.set(is_unused.into());
         self.push(&owner, &Terms::default(), &definition.encode(), 0);
     }
 

@@ -395,6 +395,8 @@ statuses! {
         ExistsWithDifferentAttachment = 1010, "exists_with_different_attachment";
         /// The ledger is defined with another scale.
         ScaleMustNotChange = 1018, "scale_must_not_change";
+        /// The ledger is defined with another currency.
+        CurrencyMustNotChange = 1019, "currency_must_not_change";
         /// The group has reached its limit of transfers, or of defined ledgers.
         Full = 1002, "full";
     }

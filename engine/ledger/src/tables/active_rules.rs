@@ -105,6 +105,17 @@ impl Permit {
         (self.ledgers(Right::Read)).is_none_or(|own| own.overlaps(ledgers))
     }
 
+    /// Returns a hash of the set of ledgers that the caller may read, or 0 if that has all.
+    pub(crate) fn hash_of_readable(&self) -> u64 {
+        let some = self.ledgers(Right::Read).filter(|own| !own.is_all());
+        some.map_or(0, |own| {
+            let ends = own
+                .ranges()
+                .flat_map(|range| [*range.start(), *range.end()]);
+            xxhash_rust::xxh3::xxh3_64(&Vec::from_iter(ends.flat_map(u32::to_le_bytes))) | 1
+        })
+    }
+
     fn ledgers(&self, right: Right) -> Option<&Numbers> {
         let (edition, caller) = self.restricted.as_ref()?;
         Some(edition.policy().rights_of(caller)?.ledgers(right))

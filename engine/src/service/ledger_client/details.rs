@@ -101,7 +101,7 @@ impl LedgerClient {
         self.submit_events(PUT_ATTACHMENTS, events)
     }
 
-    /// Defines a ledger, or changes its name and its currency. The result has a [`put_status`](CreateResult::put_status).
+    /// Defines a ledger, or changes its name. The result has a [`put_status`](CreateResult::put_status).
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.
@@ -109,8 +109,19 @@ impl LedgerClient {
         &self,
         definition: &LedgerDefinition,
     ) -> Result<Pending<CreateResult>, LedgerClientError> {
+        self.put_definition(definition, false)
+    }
+
+    /// Acts as [`Self::define_ledger`], but may also change the currency if the caller has found that the ledger
+    /// `is_unused`, which means that it has no accounts.
+    #[doc(hidden)]
+    pub fn put_definition(
+        &self,
+        definition: &LedgerDefinition,
+        is_unused: bool,
+    ) -> Result<Pending<CreateResult>, LedgerClientError> {
         let mut events = Events::default();
-        events.definition(definition);
+        events.definition(definition, is_unused);
         self.submit_events(PUT_ATTACHMENTS, events)
     }
 

@@ -91,8 +91,10 @@ fn define_ledgers(client: &LedgerClient, count: u32) {
     for first in (1..=count).step_by(1_000) {
         let mut events = Events::default();
         for ledger in first..=count.min(first + 999) {
-            events
-                .definition(&LedgerDefinition::new(ledger, &name, "EUR", 0).expect("it is valid"));
+            events.definition(
+                &LedgerDefinition::new(ledger, &name, "EUR", 0).expect("it is valid"),
+                false,
+            );
         }
         let sent = client.submit_events::<engine::CreateResult>(PUT_ATTACHMENTS, events);
         sent.and_then(|sent| sent.wait()).expect("it answers");
