@@ -87,12 +87,13 @@ pub(crate) fn hand_over_details(
 }
 
 /// Writes the file again if it is out of date, and returns the number of its rows. An account that
-/// was created after `time` has no balances.
+/// was created after `time` has no balances. `scope` has the version of the directory and the hash of the client's
+/// rights, which decide what accounts the source has.
 pub(crate) fn update(
     folder: &Folder,
     source: &mut impl Source,
     group: GroupId,
-    directory_version: u32,
+    scope: [u64; 2],
     time: u64,
     progress: &dyn Fn(u64),
 ) -> Result<u64, ExportError> {
@@ -108,9 +109,10 @@ pub(crate) fn update(
     let Some(newest) = newest else {
         return Ok(0);
     };
-    let mut version = match directory_version {
-        0 => format!("{time}-{newest}"),
-        _ => format!("{time}-{newest}-{directory_version}"),
+    let mut version = match scope {
+        [0, 0] => format!("{time}-{newest}"),
+        [directory, 0] => format!("{time}-{newest}-{directory}"),
+        [directory, rights] => format!("{time}-{newest}-{directory}-r{rights}"),
     };
     let attached_at = time_of(source, group, Subject::LastReplacement)?;
     version.extend(attached_at.map(|time| format!("-a{time}")));

@@ -10,6 +10,7 @@
 //! - A file appears whole or not at all, and is durable before the next one is begun.
 //! - Each file's footer records how far the export had got. An export therefore continues after an
 //!   interruption, and notices if a restore has removed rows that were already exported.
+//! - An export fails if its client may now read earlier transfers that the folder lacks.
 //! - After a group is split, a transfer stays with the group that executed it, and an account moves
 //!   with its ledger.
 //! - The balances are those after the group's last exported transfer, even while payments go on.
@@ -20,6 +21,7 @@ mod details;
 mod error;
 mod folder;
 mod losses;
+mod rights;
 mod transfers;
 
 use std::path::Path;
@@ -112,9 +114,19 @@ impl Export {
         let (version, born_at) =
             directory.map_or((0, 0), |it| (it.version_of(group.0), it.born_at(group.0)));
         let remains = &mut Remains::of(source, group)?;
+        let rights = rights::check(&self.0, remains, group)?;
         let (transfers, time) = transfers::update(&self.0, remains, group, split_at, progress)?;
         let time = if time == 0 { born_at } else { time };
-        let accounts = accounts::update(&self.0, remains, group, version, time, progress)?;
+        let accounts = accounts::update(
+            &self.0,
+            remains,
+            group,
+            [version.into(), rights],
+            time,
+            progress,
+        )?;
+        // The rules may have changed meanwhile.
+        rights::check(&self.0, remains, group)?;
         if group.0 == 0 {
             details::update_ledgers(&self.0, remains)?;
         }

@@ -5,16 +5,16 @@
 //! of that file. It does not after an accepted loss, or if the caller's rights have changed.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use engine::GroupId;
 use engine::changes::{Cursor, Source};
 use jiff::Timestamp;
 use jiff::tz::Offset;
-use ledger::change::{Change, ChangeEvent, ChangeKind};
+use ledger::change::{Change, ChangeEvent, ChangeKind, ChangesFilter};
 use ledger::details::StoredDetails;
 use ledger::filter::QueryFilter;
-use ledger::instruction::operation::QUERY_TRANSFERS;
+use ledger::instruction::operation::{GET_CHANGES, QUERY_TRANSFERS};
 use ledger::limits::CHANGES_MAX;
 use ledger::transfer::Transfer;
 use tables::changes::{TYPES, moves_money};
@@ -94,11 +94,14 @@ impl End {
     fn find(dir: &Path) -> Result<Self, ExportError> {
         for day in folder::newest_first(dir, "day=", "")? {
             if let Some(path) = folder::newest_first(&day, "0", ".parquet")?.first() {
-                let end = Self::of(&folder::footer(path)?, path);
-                return end.ok_or_else(|| ExportError::Foreign(path.clone()));
+                return Self::read(path);
             }
         }
         Ok(Self::default())
+    }
+
+    fn read(path: &Path) -> Result<Self, ExportError> {
+        Self::of(&folder::footer(path)?, path).ok_or_else(|| ExportError::Foreign(path.to_owned()))
     }
 
     fn of(footer: &Footer, path: &Path) -> Option<Self> {
@@ -168,6 +171,42 @@ impl<S: Source> Rows<'_, S> {
     }
 }
 
+fn dir_of(folder: &Folder, group: GroupId) -> PathBuf {
+    folder.path.join(format!("transfers/group={}", group.0))
+}
+
+/// Returns a group's files, the newest first.
+pub(crate) fn files(folder: &Folder, group: GroupId) -> Result<Vec<PathBuf>, ExportError> {
+    let mut files = Vec::new();
+    for day in folder::newest_first(&dir_of(folder, group), "day=", "")? {
+        files.extend(folder::newest_first(&day, "0", ".parquet")?);
+    }
+    Ok(files)
+}
+
+/// Counts by ledger the rows that the source now gives for the part of the stream that a file covers.
+pub(crate) fn count_in_source(
+    source: &mut impl Source,
+    group: GroupId,
+    file: &Path,
+) -> Result<BTreeMap<u32, u64>, ExportError> {
+    let End { after, last, .. } = End::read(file)?;
+    let [start, end] = [after, last].map(|cursor| cursor.map_or(0, Cursor::next));
+    // The cursors are not verified, because their changes may be lost, or hidden by now.
+    let (mut filter, mut counts) = (ChangesFilter::new_zeroed(), BTreeMap::new());
+    (filter.number_min, filter.limit) = (start.into(), (PAGE as u32).into());
+    filter.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
+    while filter.number_min < end {
+        let page: Vec<Change> = source.records(group, GET_CHANGES, filter.as_bytes())?;
+        let rows = page
+            .iter()
+            .filter(|one| one.number < end && moves_money(&one.event));
+        rows.for_each(|one| *counts.entry(one.event.ledger.get()).or_default() += 1);
+        filter.number_min = page.last().map_or(end.into(), |last| last.number + 1);
+    }
+    Ok(counts)
+}
+
 /// Exports the new rows of a group. Returns their number, and the time of the last exported row.
 pub(crate) fn update(
     folder: &Folder,
@@ -176,7 +215,7 @@ pub(crate) fn update(
     split_at: u64,
     progress: &dyn Fn(u64),
 ) -> Result<(u64, u64), ExportError> {
-    let dir = folder.path.join(format!("transfers/group={}", group.0));
+    let dir = dir_of(folder, group);
     let (mut end, mut filter) = (End::find(&dir)?, QueryFilter::new_zeroed());
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
     let newest: Vec<Transfer> = source.records(group, QUERY_TRANSFERS, filter.as_bytes())?;

@@ -410,6 +410,15 @@ fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
                 "if the folder was exported from the nodes a moment ago: wait for the backup to catch up".to_owned(),
             ])
         }
+        ExportError::Incomplete(_) => {
+            let fix = "export into an empty folder, or with the rights that this folder was exported with";
+            Failure::new(
+                &disk::EXPORT_FAILED,
+                error.to_string(),
+                location(&arguments.out),
+            )
+            .with_fix(vec![fix.to_owned()])
+        }
         _ => Failure::new(
             &disk::EXPORT_FAILED,
             error.to_string(),
