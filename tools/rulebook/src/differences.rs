@@ -67,6 +67,7 @@ pub fn between(old: Option<&Policy>, new: &Policy) -> Vec<Difference> {
 pub fn warnings(old: Option<&Policy>, new: &Policy, has_tls: Option<bool>) -> Vec<String> {
     let none = Policy::default();
     let mut warnings = of_totals(old.unwrap_or(&none), new);
+    warnings.extend(of_reports(old.unwrap_or(&none), new));
     warnings.extend(of_marks(old, new));
     warnings.extend(of_holds(old.unwrap_or(&none), new));
     let sites = new.residency.sites.iter().flatten();
@@ -128,6 +129,20 @@ fn of_totals(old: &Policy, new: &Policy) -> Vec<String> {
             )
         });
     begun.chain(dropped).collect()
+}
+
+/// Warns of the reported sums that begin at zero, although their rules may be meant to replace others.
+fn of_reports(old: &Policy, new: &Policy) -> Vec<String> {
+    let renamed = crate::report::renamed(old, new);
+    let has_dropped = crate::report::only_in(old, new).len() > renamed.len();
+    let is_begun =
+        |rule: &&Rule| has_dropped && renamed.iter().all(|(_, new)| new.name != rule.name);
+    let begun = crate::report::only_in(new, old)
+        .into_iter()
+        .filter(is_begun);
+    begun.map(|rule| {
+        format!("The sums that rule {:?} reports begin at zero. If it replaces a rule, rename that in one version, and change it in the next.", rule.name)
+    }).collect()
 }
 
 /// Warns of the marks (labels such as `frozen`) that cease to have an effect, and of those that no

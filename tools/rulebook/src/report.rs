@@ -63,11 +63,41 @@ fn rolling_length(total: &Total) -> Option<u64> {
     (calendar.every == Every::Rolling).then(|| u64::from(calendar.seconds) * SECOND)
 }
 
+/// Returns the sum that a rule reports, if it has one.
+fn reported_total(rule: &Rule) -> Option<&Total> {
+    match &rule.report {
+        Some(Report::Above(total)) => Some(total),
+        _ => None,
+    }
+}
+
+/// Returns the rules of `policy` that report sums, and whose names `other` lacks.
+pub(crate) fn only_in<'a>(policy: &'a Policy, other: &Policy) -> Vec<&'a Rule> {
+    let is_alone = |rule: &&Rule| other.rules.iter().all(|one| one.name != rule.name);
+    let summing = (policy.rules.iter()).filter(|rule| reported_total(rule).is_some());
+    summing.filter(is_alone).collect()
+}
+
+/// Returns the rules that report sums and have only been renamed, each as it was and as it is. Such a rule sums the same
+/// transfers in the same way, although its threshold may differ.
+pub(crate) fn renamed<'a>(old: &'a Policy, new: &'a Policy) -> Vec<(&'a Rule, &'a Rule)> {
+    let meaning = |rule: &'a Rule| {
+        let sum = reported_total(rule).map(|total| total.sum);
+        (rule.is_outgoing, &rule.when, &rule.unless, sum)
+    };
+    let mut gone = only_in(old, new);
+    let pair = |rule| {
+        let at = gone.iter().position(|old| meaning(old) == meaning(rule))?;
+        Some((gone.remove(at), rule))
+    };
+    only_in(new, old).into_iter().filter_map(pair).collect()
+}
+
 /// One customer's sum under one rule.
 struct Sum {
     /// The sum of all its transfers.
     item: Item,
-    /// The time of the latest transfer, whose account and ledger the item names.
+    /// The time of the latest transfer, whose account, ledger and name of the rule the item has.
     latest: u64,
     /// The lowest threshold that was in force for any transfer in the sum.
     threshold: u128,
@@ -76,11 +106,12 @@ struct Sum {
 }
 
 impl Sum {
-    fn add(&mut self, total: &Total, one: &Happening) {
+    fn add(&mut self, name: &str, total: &Total, one: &Happening) {
         let (item, value) = (&mut self.item, total.sum.of.of(&one.facts));
         (item.value, item.transfers) = (item.value.saturating_add(value), item.transfers + 1);
         if one.time >= self.latest {
             self.latest = one.time;
+            name.clone_into(&mut item.rule);
             (item.account, item.ledger) = (total.sum.per.party(&one.facts).id, one.facts.ledger);
         }
         self.threshold = self.threshold.min(total.most);
@@ -142,13 +173,37 @@ struct Judges {
     marks: Vec<String>,
     /// The versions that report nothing, and 0, which stands for the time without rules.
     silent: BTreeSet<u64>,
+    /// For each rule of each version, a number that it keeps in later versions, also if it is renamed.
+    identities: BTreeMap<u64, Vec<usize>>,
+}
+
+/// Numbers the rules of all versions so that a rule keeps its number. See [`Judges::identities`].
+fn identities(policies: &BTreeMap<u64, Policy>) -> BTreeMap<u64, Vec<usize>> {
+    let (mut all, mut by_name, mut count) = (BTreeMap::new(), BTreeMap::<&str, usize>::new(), 0);
+    let mut previous = None;
+    for (version, policy) in policies {
+        for (old, new) in previous.map_or_else(Vec::new, |old| renamed(old, policy)) {
+            let number = by_name.remove(&*old.name);
+            by_name.extend(number.map(|number| (&*new.name, number)));
+        }
+        let mut numbers = Vec::new();
+        for rule in &policy.rules {
+            count += 1;
+            numbers.push(*by_name.entry(&rule.name).or_insert(count));
+        }
+        all.insert(*version, numbers);
+        previous = Some(policy);
+    }
+    all
 }
 
 impl Judges {
     fn read(source: &mut impl Source) -> Result<Self, ReadError> {
         let (mut by_version, mut marks, mut silent) =
             (BTreeMap::new(), Vec::new(), BTreeSet::from([0]));
-        for (version, policy) in stored::policies(source)? {
+        let policies = stored::policies(source)?;
+        let identities = identities(&policies);
+        for (version, policy) in policies {
             policy.add_marks(&mut marks);
             if policy.rules.iter().any(|rule| rule.report.is_some()) {
                 by_version.insert(version, Judge::new(policy, &marks));
@@ -160,6 +215,7 @@ impl Judges {
             by_version,
             marks,
             silent,
+            identities,
         })
     }
 
@@ -224,7 +280,7 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
             return;
         }
         let (rules, facts) = (judge.policy().rules.iter().enumerate(), &one.facts);
-        for (_, rule) in
+        for (at, rule) in
             rules.filter(|(at, rule)| rule.report.is_some() && judge.matches(*at, None, facts))
         {
             let item = |kind, id, value, time_ns| Item {
@@ -243,7 +299,7 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
                     let length = rolling_length(total);
                     let sum = sums
                         .entry((
-                            rule.name.clone(),
+                            judges.identities[&one.version][at],
                             (total.sum.per as u8, total.sum.of.name(), length.is_some()),
                             key,
                         ))
@@ -256,7 +312,7 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
                             latest: 0,
                             rolling: length.map(|length| (length, Vec::new())),
                         });
-                    sum.add(total, one);
+                    sum.add(&rule.name, total, one);
                 }
                 Some(Report::Each) if day.times.contains(&one.time) => {
                     items.push(item("transfer", facts.id, facts.amount, one.time))

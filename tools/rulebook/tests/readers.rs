@@ -195,6 +195,43 @@ fn structured_deposits_are_reported_and_machines_have_rolling_limits() {
     assert_eq!(small, [true, true, true, true, false]);
 }
 
+#[test]
+fn a_report_keeps_its_sums_when_its_rule_is_renamed_and_a_replacement_is_warned_of() {
+    let file = |version, name: &str, codes: &str| {
+        let report =
+            "report = { above = 10_000, per = 'account', every = 'day', begins = '00:00Z' }";
+        let head = INDIA.split("[[rule]]").next().expect("a head");
+        let head = head.replace("version = 1", &format!("version = {version}"));
+        signed(&format!(
+            "{head}[[rule]]\nname = '{name}'\nwhen = {{ ledgers = [356], codes = [{codes}] }}\n{report}\n"
+        ))
+    };
+    let mut bank = Bank::open(356);
+    let files = [
+        file(1, "csah", "1"),
+        file(2, "cash", "1"),
+        file(3, "csah", "1, 2"),
+    ];
+    for (id, file) in (1..).zip(&files) {
+        bank.put(file);
+        let payment = Transfer::new(id, 356, 1).between(1, 9).with_amount(6_000);
+        assert_eq!(bank.pay(payment), CREATED);
+    }
+    let midnight = time("2027-03-30T00:00Z");
+    let day = Day::new(midnight..midnight + 24 * HOUR, midnight + 12 * HOUR);
+    let items = report::run(&mut bank, 1, &day).expect("it answers");
+    let found = Vec::from_iter(items.iter().map(|one| (&*one.rule, one.value)));
+    assert_eq!(found, [("cash", 12_000)]);
+    let warns = |at: usize| {
+        let [old, new] = [at, at + 1].map(|at| files[at].policy());
+        let warnings = rulebook::differences::warnings(Some(old), new, None);
+        warnings
+            .iter()
+            .any(|text| text.contains("reports begin at zero"))
+    };
+    assert_eq!([0, 1].map(warns), [false, true]);
+}
+
 /// Returns a version for the ledger 356 with one rule.
 fn with_rule(version: u64, rule: &str) -> rulebook::file::File {
     let head = INDIA.split("[[rule]]").next().expect("a head");
