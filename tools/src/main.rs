@@ -16,7 +16,6 @@ mod client;
 mod doctor;
 mod ending;
 mod failure;
-mod instants;
 mod keys;
 mod logger;
 mod membership_change;
@@ -34,20 +33,22 @@ mod table;
 mod verbs;
 
 use std::env;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use admin::events;
 use admin::words::printable_lines;
+use tables::instants;
 
 use crate::answer::{Answer, Exit, is_still_read};
 use crate::arguments::{Cli, ParsedLine};
-use crate::choices::Output;
+use crate::choices::{Format, Output};
 use crate::failure::Failure;
 
 fn main() -> ExitCode {
     settings::tidy_environment();
     panics::install();
+    let mut is_csv = false;
     let (output, result) = match Cli::read(env::args_os()) {
         ParsedLine::Help(text) => (Output::Text, Ok(Answer::done(text))),
         ParsedLine::Refused(output, failure) => {
@@ -56,14 +57,19 @@ fn main() -> ExitCode {
         }
         ParsedLine::Verb(cli) => {
             logger::install(cli.log.unwrap_or(cli.verb.usual_log()));
+            is_csv = cli.output == Format::Csv;
             (cli.output.of_errors(), verbs::run(&cli.verb, cli.output))
         }
     };
     events::flush();
     let answer = result.unwrap_or_else(|failure| report(output, &failure));
-    // The text may quote paths, values and messages of peers, so control characters are escaped.
-    let text = printable_lines(&answer.text);
     let mut out = io::stdout().lock();
+    // The text may quote paths, values and messages of peers, so control characters are escaped. CSV has no escapes,
+    // so in a file that would change the data.
+    let text = match is_csv && !out.is_terminal() {
+        true => answer.text,
+        false => printable_lines(&answer.text),
+    };
     match is_still_read(out.write_all(text.as_bytes()).and_then(|()| out.flush())) {
         Ok(_) => answer.exit.into(),
         // The subcommand has already reported this write error. The flush only failed again on the

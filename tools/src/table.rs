@@ -7,6 +7,7 @@ use std::fmt::{self, Display, Write};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use tables::fields::flag_names;
 use tables::numbers::SPREADSHEET_DIGITS;
+use tables::spreadsheet;
 
 use crate::answer::{SCHEMA_VERSION, to_json};
 use crate::choices::Format;
@@ -23,7 +24,7 @@ pub(crate) enum Cell {
     Flags(&'static [&'static str], u16),
     /// A time as the module `instants` displays it.
     Time(String),
-    /// One line of text that a user has written, or that quotes one.
+    /// A text that a user has written, or that quotes one.
     Text(String),
     /// An amount with a decimal point.
     Decimal(String),
@@ -55,36 +56,13 @@ impl Cell {
     fn to_csv(&self) -> String {
         let text = self.to_string();
         if matches!(self, Self::Text(_)) && !text.is_empty() {
-            let apostrophe = if text.starts_with(char::is_alphabetic) {
-                ""
-            } else {
-                "'"
-            };
-            return format!(
-                "\"{apostrophe}{}\"",
-                without_formulas(&text).replace('"', "\"\"")
-            );
+            return format!("\"{}\"", spreadsheet::marked(&text).replace('"', "\"\""));
         }
         match self.is_number() && text.trim_start_matches('-').len() > SPREADSHEET_DIGITS {
             true => format!("'{text}"),
             false => text,
         }
     }
-}
-
-/// Puts an apostrophe where a formula would begin in a spreadsheet that separates at semicolons or tabs. Such a
-/// spreadsheet does not see the cell's quotes, because they follow a comma.
-fn without_formulas(text: &str) -> String {
-    let mut parts = text.split_inclusive([';', '\t', '\r', '\n']);
-    let mut safe = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let first = part.trim_start_matches(|letter: char| letter == '"' || letter.is_whitespace());
-        if first.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) {
-            safe.push('\'');
-        }
-        safe.push_str(part);
-    }
-    safe
 }
 
 impl Display for Cell {
@@ -286,17 +264,4 @@ pub(crate) fn columns<const N: usize>(rows: &[[String; N]]) -> String {
         Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
     };
     rows.iter().map(line).collect()
-}
-
-#[test]
-fn no_part_of_a_text_becomes_a_formula_whatever_the_separator() {
-    for (text, expected) in [
-        ("=1+1", "\"'=1+1\""),
-        ("Thanks;=1+1;", "\"Thanks;'=1+1;\""),
-        ("a\n@b\t -c", "\"a\n'@b\t' -c\""),
-        ("a;\"+b", "\"a;'\"\"+b\""),
-        ("Rent; May - June", "\"Rent; May - June\""),
-    ] {
-        assert_eq!(Cell::Text(text.to_owned()).to_csv(), expected);
-    }
 }

@@ -19,7 +19,7 @@ use crate::choices::Output;
 use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
 use crate::instants::{
-    TypedTime, display_instant, display_local, display_zone, parse_instant, parse_zone,
+    TypedTime, display_instant, display_local, display_zone, parse_bound, parse_instant, parse_zone,
 };
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
@@ -56,15 +56,15 @@ pub(crate) struct Arguments {
 
     /// Show totals of debits and credits instead of balances, from this time on [default: the first
     /// transfer]
-    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
+    #[arg(long, value_name = "TIME", value_parser = parse_bound)]
     pub(crate) since: Option<TypedTime>,
 
     /// Show totals up to and including this time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
+    #[arg(long, value_name = "TIME", value_parser = parse_bound)]
     pub(crate) to: Option<TypedTime>,
 
     /// Show totals up to this time, but without it
-    #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "to")]
+    #[arg(long, value_name = "TIME", value_parser = parse_bound, conflicts_with = "to")]
     pub(crate) before: Option<TypedTime>,
 
     /// Time zone of the periods, of the output, and of times that name no zone: a name such as

@@ -12,6 +12,7 @@ use crate::fault::{Fault, quoted};
 use crate::fields::{self, Event, Field, is_same_name};
 use crate::notation;
 use crate::numbers::{self, Notation, SPREADSHEET_DIGITS};
+use crate::spreadsheet;
 use crate::units::AmountReader;
 
 /// The largest number of events in one request, and therefore in one chain.
@@ -448,10 +449,13 @@ fn broken_chain<T: Event>(events: &Events<T>) -> Option<Fault> {
         )
     };
     if let Some(chain) = chains(&events.all).find(|chain| events.size_of(chain) > BATCH_MAX) {
-        let cause = format!(
-            "a chain of {} rows begins here, and the limit is {BATCH_MAX}, or less with descriptions",
-            chain.len()
-        );
+        let (rows, size) = (chain.len(), events.size_of(&chain));
+        let mut cause = format!("a chain of {rows} rows begins here, and the limit is {BATCH_MAX}");
+        if size > rows {
+            cause += &format!(
+                "; with the names in its ids and its other details, it counts as {size} rows"
+            );
+        }
         return fault(chain.start, cause, "link fewer rows");
     }
     events.all.last().filter(|last| last.has("linked"))?;
@@ -466,23 +470,22 @@ fn broken_chain<T: Event>(events: &Events<T>) -> Option<Fault> {
 fn details(cells: &[(&'static str, &str)]) -> Result<Details, Fault> {
     let (mut details, mut attachment) = (Details::default(), Attachment::default());
     for &(field, cell) in cells {
-        // An apostrophe marks a cell as text, unless it begins a word, as in 's-Hertogenbosch.
-        let unmarked = cell
-            .strip_prefix('\'')
-            .filter(|rest| !rest.starts_with(char::is_alphabetic));
-        let text = cell.strip_prefix(VERBATIM).or(unmarked).unwrap_or(cell);
+        let text = || match cell.strip_prefix(VERBATIM) {
+            Some(text) => text.to_owned(),
+            None => spreadsheet::unmarked(cell),
+        };
         match field {
             _ if numbers::is_missing(cell) => {}
-            "description" => attachment.description = Some(text.to_owned()),
+            "description" => attachment.description = Some(text()),
             "metadata" => {
-                attachment.metadata =
-                    Some(Attachment::parse_metadata(text).map_err(|fault| fault.in_column(field))?)
+                let json = Attachment::parse_metadata(text().trim_start_matches('\''));
+                attachment.metadata = Some(json.map_err(|fault| fault.in_column(field))?)
             }
             "value_date" => {
                 details.value_date =
                     notation::of_iso(numbers::bare(cell), false).ok_or_else(|| {
                         Fault::of_value(
-                            text,
+                            numbers::bare(cell),
                             "is no date in ISO 8601, or is not between 1970 and 2262",
                             "write it as in 2026-06-30 or 2026-06-30T14:05:00+02:00",
                         )

@@ -46,7 +46,9 @@ impl<'de> Visitor<'de> for Object {
 fn cell(value: &Value, field: &str) -> Result<String, Fault> {
     match value {
         Value::Null => Ok(String::new()),
-        Value::String(text) if field == "description" => Ok(format!("{VERBATIM}{text}")),
+        Value::String(text) if ["description", "metadata"].contains(&field) => {
+            Ok(format!("{VERBATIM}{text}"))
+        }
         Value::String(text) => Ok(format!("'{text}")),
         Value::Number(number) if number.as_u64().is_some_and(|one| one <= EXACT_MAX) => {
             Ok(format!("'{number}"))

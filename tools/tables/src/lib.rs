@@ -15,10 +15,12 @@ pub mod fault;
 pub mod fields;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+pub mod instants;
 mod json;
 pub mod notation;
 pub mod numbers;
 pub mod plausibility;
+pub mod spreadsheet;
 pub mod units;
 
 use std::borrow::Cow;

@@ -23,6 +23,12 @@ fn currency_of(ledger: u32) -> Option<Currency> {
     Currency::from_numeric(u16::try_from(ledger).ok().filter(|number| *number >= 100)?)
 }
 
+/// Returns the decimal places of the currency whose ISO 4217 code is this ledger's number.
+#[must_use]
+pub fn usual_places(ledger: u32) -> Option<u16> {
+    currency_of(ledger)?.exponent()
+}
+
 /// Splits a cell into the currency before or after its number, which may be empty, and that number.
 fn split_currency(cell: &str) -> (&str, &str) {
     let text = numbers::bare(cell);
@@ -66,8 +72,8 @@ fn sign_in(text: &str) -> Option<&str> {
 /// Reads the amounts of one file or one command line.
 pub struct AmountReader<'a> {
     options: &'a Options,
-    /// The ledgers whose amounts were read with the default decimal places, having none of their
-    /// own.
+    /// The ledgers whose amounts were read with the default decimal places, having neither places of their
+    /// own nor a definition.
     sharing: BTreeSet<u32>,
     /// The first currency that an amount has named, for each ledger.
     currencies: BTreeMap<u32, String>,
@@ -150,6 +156,7 @@ impl<'a> AmountReader<'a> {
                 let cause = format!("--decimals does not name ledger {ledger}");
                 return Err(Fault::new(cause, format!("add it, as in  {ledger}=2")));
             }
+            None if self.options.definitions.contains_key(&ledger) => {}
             None => self.sharing.extend((ledger != 0).then_some(ledger)),
         }
         match (self.options.definitions.get(&ledger), notation.decimals) {
@@ -192,10 +199,10 @@ impl<'a> AmountReader<'a> {
         None
     }
 
-    /// Returns a warning if the decimal places that are given for all ledgers may not suit one of them.
+    /// Returns a warning if the same decimal places are used for several ledgers whose currencies are not known.
     ///
     /// # Errors
-    /// Fails if they were used for currencies whose decimal places differ.
+    /// Fails if they were used for a currency that has other decimal places.
     pub fn finish(&self) -> Result<Option<String>, Fault> {
         // A number with neither decimal places nor a currency is already in the smallest unit of any
         // ledger, so it needs no warning.
@@ -204,32 +211,28 @@ impl<'a> AmountReader<'a> {
             return Ok(None);
         };
         let of_currency = |ledger: &u32| {
-            let currency = currency_of(*ledger)?;
+            let named = || Currency::from_code(self.currencies.get(ledger)?);
+            let currency = currency_of(*ledger).or_else(named)?;
             Some((*ledger, currency.code(), currency.exponent()?))
         };
         let known = Vec::from_iter(self.sharing.iter().filter_map(of_currency));
-        let is_alone = self.sharing.len() < 2;
-        let Some((ledger, code, decimal_places)) =
-            known.iter().find(|one| one.2 != u16::from(decimals))
+        let Some((ledger, code, places)) = known.iter().find(|one| one.2 != u16::from(decimals))
         else {
             let warning = format!(
                 "--decimals {decimals} is used for {} ledgers alike; to set each, write LEDGER={decimals} with commas between",
                 self.sharing.len()
             );
-            return Ok((!is_alone && known.len() < self.sharing.len()).then_some(warning));
+            let is_doubtful = self.sharing.len() > 1 && known.len() < self.sharing.len();
+            return Ok(is_doubtful.then_some(warning));
         };
+        let evidence = currency_of(*ledger).map_or("amounts in", |_| "the number of");
         let cause = format!(
-            "ledger {ledger} has the number of {code}, which has {decimal_places} decimal places, but its amounts are read with {decimals}"
+            "ledger {ledger} has {evidence} {code}, which has {places} decimal places, but its amounts are read with {decimals}"
         );
-        if known.iter().all(|one| one.2 == *decimal_places) {
-            return Ok(Some(format!(
-                "{cause}; if that is meant, write  --decimals {ledger}={decimals}"
-            )));
-        }
         let each = Vec::from_iter(known.iter().map(|one| format!("{}={}", one.0, one.2))).join(",");
-        Err(Fault::new(
-            cause,
-            format!("give each ledger its own, as in  --decimals {each}"),
-        ))
+        let fix = format!(
+            "give each ledger its own, as in  --decimals {each};  if its unit really has {decimals} places, write  {ledger}={decimals}"
+        );
+        Err(Fault::new(cause, fix))
     }
 }

@@ -290,7 +290,11 @@ fn an_amount_in_another_unit_is_refused_or_gets_a_warning() {
             [("12.50", 978), ("1200", 392)],
             "Err(\"ledger 392 has the number of JPY",
         ),
-        ([("12", 392), ("1200", 392)], "if that is meant"),
+        ([("12", 392), ("1200", 392)], "Err(\"ledger 392 has the"),
+        (
+            [("5 JPY", 1), ("1", 1)],
+            "Err(\"ledger 1 has amounts in JPY",
+        ),
         ([("12", 1), ("1200", 2)], "2 ledgers alike"),
         ([("12", 978), ("$5", 840)], "Ok(([1200, 500], None))"),
         ([("$5", 978), ("1", 978)], "has the number of EUR"),
@@ -317,6 +321,25 @@ fn an_amount_in_another_unit_is_refused_or_gets_a_warning() {
         read(both, &options),
         Err("--decimals does not name ledger 978".to_owned())
     );
+}
+
+#[test]
+fn a_description_keeps_an_apostrophe_that_hides_no_formula() {
+    for (cell, description) in [("'24 season", "'24 season"), ("'=1;'-2", "=1;-2")] {
+        let file = format!("id,description\n1,{cell}");
+        let events = Account::read(file.as_bytes(), &in_euros()).expect(cell);
+        let stored = tables::attachment::Attachment::decode(&events.details[&0].attachment);
+        assert_eq!(stored.description.as_deref(), Some(description));
+    }
+}
+
+#[test]
+fn a_chain_that_is_too_long_only_with_its_names_says_so() {
+    let rows = (0..BATCH_MAX / 2).map(|at| format!("@row-{at},linked\n"));
+    let file = format!("id,flags\n{}@last,\n", String::from_iter(rows));
+    let faults = Account::read(file.as_bytes(), &in_euros()).expect_err("it is too long");
+    let expected = "with the names in its ids and its other details, it counts as 12003 rows";
+    assert!(faults[0].cause.ends_with(expected), "{faults:?}");
 }
 
 #[test]

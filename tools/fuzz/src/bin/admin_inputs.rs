@@ -8,10 +8,10 @@
     reason = "the program is no library: its parsers are compiled in"
 )]
 
-#[path = "../../../src/instants.rs"]
-mod instants;
 #[path = "../../../src/quantity.rs"]
 mod quantity;
+
+use tables::instants;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     admin::fuzz::check(bytes);
@@ -21,7 +21,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = quantity::parse_duration(&text);
     let _ = quantity::parse_cluster(&text);
     let zone = instants::parse_zone(&text).unwrap_or(jiff::tz::TimeZone::UTC);
-    if let Ok(moment) = instants::parse_instant(&text).and_then(|it| it.resolve(&zone, 1 << 60)) {
+    if let Ok(moment) = instants::parse_bound(&text).and_then(|it| it.resolve(&zone, 1 << 60)) {
         // The range is empty for a day that the time zone has skipped.
         assert!(moment.first <= moment.last + 1);
     }

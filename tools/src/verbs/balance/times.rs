@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 use super::Arguments;
 use crate::catalogue::usage;
 use crate::failure::Failure;
-use crate::instants::{TimeSpan, TypedTime, display_local, display_zone};
+use crate::instants::{Bound, TimeSpan, TypedTime, display_local, display_zone};
 
 /// The times that a command queries. Both ends of a range are included.
 pub(super) struct Times {
@@ -21,40 +21,20 @@ impl Times {
     /// Rejects a time in the future, and a range that ends before it begins.
     pub(super) fn of(arguments: &Arguments, now: u64) -> Result<Self, Failure> {
         let usual = arguments.time_zone.clone().unwrap_or(TimeZone::UTC);
-        let resolve = |flag: &str, typed: &Option<TypedTime>| {
-            let span = typed
-                .as_ref()
-                .map(|typed| span_of(flag, typed, &usual, now));
-            span.transpose()
-        };
-        let (at, from) = (
-            resolve("--at", &arguments.at)?,
-            resolve("--since", &arguments.since)?,
-        );
-        let before = resolve("--before", &arguments.before)?;
-        let last = resolve("--to", &arguments.to)?.map(|to| to.last);
-        let last = last.or(before.map(|before| before.first.saturating_sub(1)));
-        let first = from.map(|from| from.first);
+        let at = (arguments.at.as_ref()).map(|at| span_of("--at", at, &usual, now));
+        let at = at.transpose()?;
+        let typed = [&arguments.since, &arguments.to, &arguments.before].map(Option::clone);
+        let (first, last) = period_of(&typed, &usual, now)?;
         let ends = [first.or(last), last.or(first)].map(|end| end.unwrap_or(now).min(now));
         let zone = zone(arguments, &usual, ends)?;
         let shown = |instant| display_local(instant, &zone);
-        for (flag, span) in [("--at", at), ("--since", from)] {
-            if let Some(TimeSpan { first, .. }) = span.filter(|span| span.first > now) {
+        for (flag, first) in [("--at", at.map(|at| at.first)), ("--since", first)] {
+            if let Some(first) = first.filter(|first| *first > now) {
                 let (then, now) = (shown(first), shown(now));
                 let cause = format!("{then} is in the future: this machine's clock says {now}");
                 return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flag)
                     .with_fix(vec![format!("give {flag} a time in the past")]));
             }
-        }
-        if let Some((first, last)) = first.zip(last).filter(|(first, last)| first > last) {
-            let (first, last) = (shown(first), shown(last));
-            let cause = format!("the period begins at {first} and ends before that, at {last}");
-            let flags = if before.is_some() {
-                "--since and --before"
-            } else {
-                "--since and --to"
-            };
-            return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags));
         }
         // For a day or month that has not ended yet, show the current balances.
         let at = at.map(|at| at.last).filter(|last| *last < now);
@@ -74,10 +54,43 @@ pub(crate) fn span_of(
     usual: &TimeZone,
     now: u64,
 ) -> Result<TimeSpan, Failure> {
-    typed.resolve(usual, now).map_err(|cause| {
-        let fix = "give the time with the offset that you mean, as in 2026-10-25T02:30+02:00";
-        Failure::new(&usage::COMMAND_LINE, cause, flag).with_fix(vec![fix.to_owned()])
-    })
+    typed
+        .resolve(usual, now)
+        .map_err(|cause| unclear(cause, flag))
+}
+
+fn unclear(cause: String, flag: &str) -> Failure {
+    let fix = "give the time with the offset that you mean, as in 2026-10-25T02:30+02:00";
+    Failure::new(&usage::COMMAND_LINE, cause, flag).with_fix(vec![fix.to_owned()])
+}
+
+/// Returns the first and the last nanosecond of the period that the values of `--since`, `--to` and `--before`
+/// describe. Rejects a period that ends before it begins.
+pub(crate) fn period_of(
+    typed: &[Option<TypedTime>; 3],
+    usual: &TimeZone,
+    now: u64,
+) -> Result<(Option<u64>, Option<u64>), Failure> {
+    let resolve = |flag: &str, typed: &Option<TypedTime>, bound| match typed {
+        Some(typed) => (typed.bound(bound, usual, now)).map_err(|cause| unclear(cause, flag)),
+        None => Ok(None),
+    };
+    let [since, to, before] = typed;
+    let first = resolve("--since", since, Bound::Since)?;
+    let (last, flags) = match before {
+        Some(_) => (
+            resolve("--before", before, Bound::Before)?,
+            "--since and --before",
+        ),
+        None => (resolve("--to", to, Bound::To)?, "--since and --to"),
+    };
+    if let Some((first, last)) = first.zip(last).filter(|(first, last)| first > last) {
+        let zone = since.as_ref().and_then(|since| since.zone(usual));
+        let [first, last] = [first, last].map(|time| display_local(time, zone.unwrap_or(usual)));
+        let cause = format!("the period begins at {first} and ends before that, at {last}");
+        return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags));
+    }
+    Ok((first, last))
 }
 
 /// Returns the zone of `--time-zone`, or else that of the typed times. If those have two zones that

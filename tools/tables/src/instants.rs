@@ -6,20 +6,20 @@
 //!   last second of a minute, or the last minute of a quarter hour). As the start of a period, such a
 //!   text means its first nanosecond, and as the end, its last.
 //! - A large number is a timestamp as other commands print it, in nanoseconds since 1970.
+//! - The commands and the HTTP API read the bounds of a period with [`TypedTime::bound`].
 //! - Nothing is guessed: a time that a zone's clocks skip or show twice is refused.
-
-use std::time::Duration;
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::rfc2822;
 use jiff::fmt::temporal::DateTimeParser;
-use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+pub use jiff::tz::TimeZone;
+use jiff::tz::{AmbiguousOffset, Offset};
 use jiff::{Span, Timestamp, ToSpan};
-use tables::plausibility::TIMESTAMP_MIN;
 
-use crate::quantity::parse_duration_in;
+use crate::plausibility::TIMESTAMP_MIN;
 
-pub(crate) const SECOND: u64 = 1_000_000_000;
+/// The nanoseconds of a second.
+pub const SECOND: u64 = 1_000_000_000;
 /// The last timestamp that a ledger can have. Later times count as this one, and times before 1970
 /// count as 0, which no account or transfer has.
 const INSTANT_MAX: u64 = i64::MAX as u64;
@@ -28,14 +28,27 @@ const EXPECTED: &str = "expected a date or a time, as in 2026-06-30, 2026-06, 20
 
 /// The first and the last nanosecond since 1970 that the user's text covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TimeSpan {
-    pub(crate) first: u64,
-    pub(crate) last: u64,
+pub struct TimeSpan {
+    /// The first nanosecond.
+    pub first: u64,
+    /// The last nanosecond.
+    pub last: u64,
+}
+
+/// The way in which a time limits a period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bound {
+    /// The period begins with the time.
+    Since,
+    /// The period ends with the time.
+    To,
+    /// The period ends just before the time.
+    Before,
 }
 
 /// A point in time as it was typed.
 #[derive(Clone, Debug)]
-pub(crate) struct TypedTime {
+pub struct TypedTime {
     form: Form,
     /// The time zone or the offset that the text names.
     zone: Option<TimeZone>,
@@ -43,10 +56,11 @@ pub(crate) struct TypedTime {
 
 #[derive(Clone, Copy, Debug)]
 enum Form {
+    /// No limit at all.
+    Unbounded,
     Timestamp(u64),
-    /// A time before now, in units that depend on the calendar.
-    CalendarAgo(Span),
-    Ago(Duration),
+    /// A time before now.
+    Ago(Span),
     /// The whole day that lies this many days before today.
     DaysAgo(i32),
     /// The days from a date on.
@@ -57,7 +71,7 @@ enum Form {
 }
 
 /// Parses a time zone: a name such as `Europe/Berlin`, an offset such as `+09:00`, or `local`.
-pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
+pub fn parse_zone(text: &str) -> Result<TimeZone, String> {
     let zone = match text.trim() {
         "local" => TimeZone::try_system().ok(),
         text if text.starts_with(['+', '-']) => offset(text).map(TimeZone::fixed),
@@ -69,7 +83,20 @@ pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
     })
 }
 
-pub(crate) fn parse_instant(text: &str) -> Result<TypedTime, String> {
+/// Parses a bound of a period. That may also be 0 or 2^64 - 1, with which programs say that there is none.
+pub fn parse_bound(text: &str) -> Result<TypedTime, String> {
+    match text.parse() {
+        Ok(0) => Ok(TypedTime {
+            form: Form::Unbounded,
+            zone: None,
+        }),
+        Ok(u64::MAX) => Ok(TypedTime::at(INSTANT_MAX)),
+        _ => parse_instant(text),
+    }
+}
+
+/// Parses a point in time. The error says what is expected.
+pub fn parse_instant(text: &str) -> Result<TypedTime, String> {
     // This also replaces no-break spaces.
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Ok(mail) = rfc2822::parse(&text) {
@@ -121,28 +148,17 @@ fn split_zone(text: &str) -> Result<(&str, Option<TimeZone>), String> {
 /// Parses the forms without a date.
 fn relative(text: &str) -> Option<Form> {
     if let Some(length) = text.strip_suffix("ago") {
-        let span = length.trim().parse::<Span>().ok();
-        let is_calendar = |span: &Span| {
-            let long = [
-                span.get_years().into(),
-                span.get_months(),
-                span.get_weeks(),
-                span.get_days(),
-            ];
-            long.iter().any(|count: &i32| *count > 0)
-        };
-        let fixed = || parse_duration_in(length, "s").ok().map(Form::Ago);
-        return span
-            .filter(is_calendar)
-            .map(Form::CalendarAgo)
-            .or_else(fixed);
+        // `1,500ms` means 1.5 ms to some people and 1.5 s to others.
+        let is_clear = length.split(',').skip(1).all(|rest| rest.starts_with(' '));
+        let span = length.trim().parse::<Span>().ok()?;
+        return (is_clear && !span.is_negative()).then_some(Form::Ago(span));
     }
     if let Some(seconds) = text.strip_prefix('@') {
         let instant = seconds.parse::<u64>().ok()?.checked_mul(SECOND)?;
         return (instant <= INSTANT_MAX).then_some(Form::Timestamp(instant));
     }
     match text {
-        "now" => Some(Form::Ago(Duration::ZERO)),
+        "now" => Some(Form::Ago(Span::new())),
         "today" => Some(Form::DaysAgo(0)),
         "yesterday" => Some(Form::DaysAgo(1)),
         _ => {
@@ -202,9 +218,47 @@ fn offset(text: &str) -> Option<Offset> {
 }
 
 impl TypedTime {
+    /// Returns the time with this timestamp.
+    #[must_use]
+    pub const fn at(timestamp: u64) -> Self {
+        Self {
+            form: Form::Timestamp(timestamp),
+            zone: None,
+        }
+    }
+
+    /// Returns the same date and time of day on the calendar of value dates, whose days are stored as those of UTC.
+    /// The 30th of June is then the value date 2026-06-30, in whatever zone it was named.
+    #[must_use]
+    pub fn as_value_date(&self, usual: &TimeZone, now: u64) -> Self {
+        let form = match self.form {
+            Form::DaysAgo(ago) => {
+                let zone = self.zone.as_ref().unwrap_or(usual);
+                let today = timestamp(now).to_zoned_datetime(zone.clone()).date();
+                Form::Days(today.saturating_sub(ago.days()), 1.day())
+            }
+            Form::Clock(time, _, length) => Form::Clock(time, None, length),
+            form => form,
+        };
+        let zone = Some(TimeZone::UTC);
+        Self { form, zone }
+    }
+
+    /// Returns the first nanosecond of a period that begins with this time, or the last of one that ends with it or
+    /// before it. Returns `None` if the period has no such limit, and fails like [`Self::resolve`].
+    pub fn bound(&self, bound: Bound, usual: &TimeZone, now: u64) -> Result<Option<u64>, String> {
+        let span = self.resolve(usual, now)?;
+        Ok(match bound {
+            _ if matches!(self.form, Form::Unbounded) => None,
+            Bound::Since => Some(span.first),
+            Bound::To => Some(span.last),
+            Bound::Before => Some(span.first.saturating_sub(1)),
+        })
+    }
+
     /// Returns the time zone in which the text is read, if it is a date or a time of day. `usual`
     /// is the zone for a text that names none.
-    pub(crate) fn zone<'a>(&'a self, usual: &'a TimeZone) -> Option<&'a TimeZone> {
+    pub fn zone<'a>(&'a self, usual: &'a TimeZone) -> Option<&'a TimeZone> {
         let is_local = matches!(
             self.form,
             Form::DaysAgo(_) | Form::Days(..) | Form::Clock(..)
@@ -213,7 +267,7 @@ impl TypedTime {
     }
 
     /// Returns the nanoseconds that the text covers. The error says why it names no single time.
-    pub(crate) fn resolve(&self, usual: &TimeZone, now: u64) -> Result<TimeSpan, String> {
+    pub fn resolve(&self, usual: &TimeZone, now: u64) -> Result<TimeSpan, String> {
         let zone = self.zone.as_ref().unwrap_or(usual);
         let today = || timestamp(now).to_zoned_datetime(zone.clone());
         let days = |first: Date, length: Span| TimeSpan {
@@ -221,11 +275,9 @@ impl TypedTime {
             last: start_of(first.saturating_add(length), zone).saturating_sub(1),
         };
         let (first, length) = match self.form {
+            Form::Unbounded => (0, i128::from(u64::MAX)),
             Form::Timestamp(instant) => (instant.into(), 1),
-            Form::Ago(length) => (i128::from(now) - length.as_nanos().cast_signed(), 1),
-            Form::CalendarAgo(span) => {
-                (today().saturating_sub(span).timestamp().as_nanosecond(), 1)
-            }
+            Form::Ago(span) => (today().saturating_sub(span).timestamp().as_nanosecond(), 1),
             Form::DaysAgo(ago) => {
                 return Ok(days(today().date().saturating_sub(ago.days()), 1.day()));
             }
@@ -273,12 +325,12 @@ fn nanos_of(time: DateTime, offset: Offset) -> i128 {
 }
 
 /// Returns the nearest time that a ledger can have.
-pub(crate) fn clamp(nanos: i128) -> u64 {
+pub fn clamp(nanos: i128) -> u64 {
     nanos.clamp(0, INSTANT_MAX.into()) as u64
 }
 
 /// Returns the first instant of a day, which is not midnight if the clocks skip midnight.
-pub(crate) fn start_of(date: Date, zone: &TimeZone) -> u64 {
+pub fn start_of(date: Date, zone: &TimeZone) -> u64 {
     let start = zone.to_zoned_datetime(date.to_datetime(Time::midnight()));
     match start.and_then(|start| start.start_of_day()) {
         Ok(start) => clamp(start.timestamp().as_nanosecond()),
@@ -287,17 +339,18 @@ pub(crate) fn start_of(date: Date, zone: &TimeZone) -> u64 {
     }
 }
 
-pub(crate) fn timestamp(instant: u64) -> Timestamp {
+/// Converts nanoseconds since 1970.
+pub fn timestamp(instant: u64) -> Timestamp {
     Timestamp::from_nanosecond(instant.into()).expect("64 bits end before the year 9999")
 }
 
 /// Formats nanoseconds since 1970 as `2026-06-30T14:05:00Z`, with a fraction of a second if needed.
-pub(crate) fn display_instant(instant: u64) -> String {
+pub fn display_instant(instant: u64) -> String {
     timestamp(instant).to_string()
 }
 
 /// Formats an instant like `display_instant`, but as the clocks of a zone show it, with its offset.
-pub(crate) fn display_local(instant: u64, zone: &TimeZone) -> String {
+pub fn display_local(instant: u64, zone: &TimeZone) -> String {
     let at = timestamp(instant);
     match zone.to_offset(at) {
         offset if offset.is_zero() => at.to_string(),
@@ -306,7 +359,7 @@ pub(crate) fn display_local(instant: u64, zone: &TimeZone) -> String {
 }
 
 /// Returns the name of a zone, or its offset.
-pub(crate) fn display_zone(zone: &TimeZone) -> String {
+pub fn display_zone(zone: &TimeZone) -> String {
     let printed = jiff::fmt::temporal::DateTimePrinter::new().time_zone_to_string(zone);
     printed.unwrap_or_else(|_| "local".to_owned())
 }
@@ -399,6 +452,41 @@ mod tests {
     }
 
     #[test]
+    fn a_period_has_open_and_exclusive_ends_and_a_value_date_has_no_zone() {
+        let tokyo = parse_zone("Asia/Tokyo").expect("a zone");
+        let typed = |text| parse_bound(text).expect(text);
+        for (text, bound, expected) in [
+            ("2026-07", Bound::Since, Some(JULY - 9 * HOUR)),
+            ("2026-07", Bound::Before, Some(JULY - 9 * HOUR - 1)),
+            ("2026-06-30T23:59:59Z", Bound::To, Some(JULY - 1)),
+            ("0", Bound::Before, None),
+            ("0001-01-01T00:00:00Z", Bound::Since, Some(0)),
+            ("9999-12-31T23:59:59.9999999Z", Bound::To, Some(INSTANT_MAX)),
+            ("18446744073709551615", Bound::To, Some(INSTANT_MAX)),
+        ] {
+            assert_eq!(
+                typed(text).bound(bound, &tokyo, JULY),
+                Ok(expected),
+                "{text}"
+            );
+        }
+        for text in [
+            "2026-06",
+            "2026-06-30 America/New_York",
+            "2026-06-30T23:59:59-04:00",
+            "yesterday",
+        ] {
+            // It is already July in Tokyo.
+            let day = typed(text).as_value_date(&tokyo, JULY - HOUR);
+            assert_eq!(
+                day.bound(Bound::To, &tokyo, 0),
+                Ok(Some(JULY - 1)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
     fn what_is_no_single_moment_is_refused() {
         for (text, cause) in [
             ("2026-03-29 02:30 Europe/Berlin", "skip"),
@@ -412,7 +500,7 @@ mod tests {
         }
         let wrong = "|2026|1782864000|2026-13-01|2026-06-31|2025-02-29|2026-6-3|2026-06-30T24:00|\
             2026-06-30T12|2026-06-30T12:00+25:00|2026-06-30T12:00+1é1|2026-06T12:00|30.06.2026|\
-            06/07/2026|18446744073709551615|2026-06-30-01|99999h99999999999w ago|-1d ago";
+            06/07/2026|18446744073709551615|2026-06-30-01|99999h99999999999w ago|-1d ago|1,500ms ago";
         for text in wrong.split('|') {
             assert!(read(text).is_err(), "{text}");
         }
