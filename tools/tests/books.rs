@@ -216,8 +216,8 @@ fn a_load_that_is_interrupted_and_repeated_books_each_row_once() {
     let faulty = bank.run(&load(&format!("{text}70000,1,2,1.500,1,\n")), 2);
     assert_contains!(faulty, "line 60002, column amount: \"1.500\" is ambiguous");
     let load = load(&format!("{text}70000,2,1,999999,1,\n"));
-    let totals = bank.csv(&format!("{load} --dry-run"), 0);
-    assert_eq!(totals, ["1,40001,1059999,0,0,0", "2,20000,60000,0,0,0"]);
+    let totals = bank.csv(&format!("{load} --dry-run"), 1);
+    assert_eq!(totals, ["1,40001,1059999,0,0,1", "2,20000,60000,0,0,0"]);
     assert_eq!(bank.balance(1), "0");
 
     let mut first = bank
@@ -306,6 +306,62 @@ fn a_load_in_the_wrong_order_sends_nothing_and_can_be_repeated() {
 }
 
 #[test]
+fn a_file_with_its_newest_row_first_spends_no_id() {
+    let bank = Bank::open();
+    let load = |rows: &str| {
+        let file = bank.file(&format!("id,debit,credit,amount\n{rows}"));
+        format!("transfer load {} --ledger 1 --code 1", file.display())
+    };
+    for flag in ["", " --dry-run"] {
+        let printed = bank.run(&(load("11,2,3,5\n10,1,2,5\n") + flag), 2);
+        assert_contains!(
+            printed,
+            "line 2: account 2 would be overdrawn",
+            "oldest row first"
+        );
+    }
+    let forced = bank.json(&(load("11,2,3,5\n10,1,2,5\n") + " --exact --dry-run"), 1);
+    assert_eq!(forced["refused"][0]["status"], "exceeds_credits");
+    bank.run(&load("10,1,2,5\n11,2,3,5\n"), 0);
+    assert_eq!(bank.balance(3), "5");
+}
+
+#[test]
+fn a_dry_run_foresees_the_rows_that_the_balances_do_not_cover() {
+    let bank = Bank::open();
+    bank.run("account credit --ledger 1 --account 2 --set 10", 0);
+    bank.run("transfer make --debit 3 --credit 1 --amount 1 --id 5", 1);
+    let rows = [
+        "5,1,2,1,,",
+        "10,1,2,100,,",
+        "11,2,3,60,pending,",
+        "12,2,3,5100,,",
+        "13,,,20,post_pending_transfer,11",
+        "14,2,3,80,linked,",
+        "15,3,1,9000,,",
+        "16,2,3,max,balancing_debit,",
+        "17,2,1,10,,",
+        "18,2,1,1,pending,",
+        "19,,,,post_pending_transfer,18",
+    ];
+    let file = bank.file(&format!(
+        "id,debit,credit,amount,flags,pending_id\n{}",
+        rows.join("\n")
+    ));
+    let load = format!("transfer load {} --ledger 1 --code 1", file.display());
+    let printed = bank.run(&format!("{load} --dry-run"), 1);
+    assert_contains!(printed, "would be refused. Nothing was sent.");
+    let foreseen = bank.json(&format!("{load} --dry-run"), 1)["refused"].take();
+    let ids = foreseen
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|row| &row["id"]);
+    assert_eq!(Vec::from_iter(ids), [5, 12, 15, 18, 19]);
+    assert_eq!(bank.json(&load, 1)["refused"], foreseen);
+}
+
+#[test]
 fn history_that_would_leave_a_hole_is_not_begun() {
     const SECOND: u64 = 1_760_000_000_000_000_000;
     let cluster = Cluster::of(1).groups(2).started();
@@ -369,6 +425,11 @@ fn the_unit_of_an_amount_follows_its_ledger_on_the_command_line() {
     assert_contains!(printed, "ledger 392 has the number of JPY");
     bank.run("transfer post 30 --amount 7 --decimals 392=0,978=2", 0);
     bank.run("transfer post 31", 0);
+    let printed = bank.run(
+        "transfer make --debit 21 --credit 22 --amount 500JPY --decimals 2",
+        2,
+    );
+    assert_contains!(printed, "--decimals 392=0");
     let printed = bank.run("transfer make --debit 11 --credit 12 --amount max", 2);
     assert_contains!(printed, "no flag limits it");
     assert_eq!([12, 22].map(|id| bank.balance(id)), ["700", "1200"]);

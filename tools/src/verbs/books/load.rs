@@ -1,20 +1,24 @@
 //! `quorate account load` and `quorate transfer load` book the rows of a file, in its order.
 
+mod balances;
 mod checks;
 mod rejections;
 mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use foundation::text::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use rulebook::words;
-use tables::events::{Events, Options};
+use tables::events::{Events, Options, chains};
 use tables::fault::Fault;
 use tables::fields::Event;
 
+use self::balances::Refusal;
+use self::rejections::Rejection;
 use self::stored::Pendings;
 use super::booking::{self, Booked, Outcome};
 use super::{Amounts, Connection};
@@ -53,7 +57,8 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     ignore: Vec<String>,
 
-    /// Accept values that look as if a spreadsheet had rounded them, or as if they had another unit
+    /// Accept values that look as if a spreadsheet had rounded them, or as if they had another unit, and
+    /// rows that seem to be in the wrong order
     #[arg(long)]
     exact: bool,
 
@@ -101,7 +106,11 @@ struct LoadReport {
 }
 
 pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
-    let (events, ledger) = read_and_check::<T>(arguments)?;
+    let Checked {
+        events,
+        ledger,
+        refusals,
+    } = read_and_check::<T>(arguments)?;
     let mut report = LoadReport {
         ledgers: BTreeMap::new(),
         refused: Table::new(&["line", "id", "status"]),
@@ -114,8 +123,9 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
             totals.amount = Some(amount.saturating_add(totals.amount.unwrap_or(0)));
         }
     }
-    if let Some(ledger) = ledger.as_ref().filter(|_| !arguments.dry_run) {
-        send(ledger, &events, &mut report)?;
+    match ledger.as_ref().filter(|_| !arguments.dry_run) {
+        Some(ledger) => send(ledger, &events, &mut report)?,
+        None => report.foresee(&events, &refusals),
     }
     let (totals, refused) = (report.totals(arguments.dry_run), &report.refused);
     let text = match format {
@@ -126,7 +136,7 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
             totals.to_text()
                 + "\nThe file is valid. Nothing was sent. Give --addresses to check it against a cluster too.\n"
         }
-        Format::Text if arguments.dry_run => {
+        Format::Text if arguments.dry_run && report.statuses.is_empty() => {
             totals.to_text() + "\nThe file is valid. Nothing was sent.\n"
         }
         Format::Text if report.statuses.is_empty() => totals.to_text(),
@@ -135,10 +145,16 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
                 .statuses
                 .iter()
                 .map(|name| booking::explained::<T>(name));
+            let end = match arguments.dry_run {
+                true => {
+                    "\nWith the present balances, the rows above would be refused. Nothing was sent.\n"
+                }
+                false => "",
+            };
+            let explained = String::from_iter(explained);
             format!(
-                "{}{}\n{}",
+                "{}{explained}\n{}{end}",
                 refused.to_text(),
-                String::from_iter(explained),
                 totals.to_text()
             )
         }
@@ -151,16 +167,34 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
     Ok(Answer { text, exit })
 }
 
-/// Reads the file, and fails if the ledger is certain to refuse a row. Returns the rows and the
-/// connection to the cluster, which only a dry run may lack.
-fn read_and_check<T: Booked>(
-    arguments: &Arguments,
-) -> Result<(Events<T>, Option<Ledger<'_>>), Failure> {
+/// A file that may be sent.
+struct Checked<'a, T> {
+    events: Events<T>,
+    /// The connection to the cluster, which only a dry run may lack.
+    ledger: Option<Ledger<'a>>,
+    refusals: Vec<Refusal>,
+}
+
+fn connect(arguments: &Arguments) -> Result<Option<Ledger<'_>>, Failure> {
+    match arguments.connection.open() {
+        Err(failure) if arguments.dry_run && failure.is(&usage::NO_CLUSTER_NAMED) => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+/// Reads the file, and fails if the ledger is certain to refuse a row, or if the rows are in the wrong order.
+fn read_and_check<T: Booked>(arguments: &Arguments) -> Result<Checked<'_, T>, Failure> {
     let mut options = arguments.amounts.options(&arguments.connection)?;
     (options.ledger, options.code) = (arguments.ledger, arguments.code);
     (options.is_exact, options.encoding) = (arguments.exact, arguments.text.encoding);
     options.ignored.clone_from(&arguments.ignore);
     let (bytes, name) = (bytes_of(&arguments.file)?, name_of(&arguments.file));
+    let (has_decimals, mut ledger) = (!arguments.amounts.decimals.is_empty(), None);
+    if has_decimals {
+        ledger = connect(arguments)?;
+        let definitions = ledger.as_ref().map(super::details::definitions);
+        options.definitions = definitions.transpose()?.unwrap_or_default();
+    }
     // A transfer that posts a hold may omit its ledger, so the scale of its amount is not known yet. This first pass
     // accepts the largest scale, and the file is parsed again once those ledgers have been looked up.
     let mut lenient = options.clone();
@@ -179,36 +213,39 @@ fn read_and_check<T: Booked>(
     }
     let mut events = parse::<T>(&bytes, &lenient, &name)?;
     rejections::refuse(&checks::in_file(&events.all), &events, &name)?;
-    let ledger = match arguments.connection.open() {
-        Err(failure) if arguments.dry_run && failure.is(&usage::NO_CLUSTER_NAMED) => None,
-        opened => Some(opened?),
-    };
+    if !has_decimals {
+        ledger = connect(arguments)?;
+    }
     let pendings = Pendings::of(&events.all, ledger.as_ref())?;
-    if !arguments.amounts.decimals.is_empty() {
-        options.definitions = ledger
-            .as_ref()
-            .map(super::details::definitions)
-            .transpose()?
-            .unwrap_or_default();
+    if has_decimals {
         // A post may leave out its ledger, on which the unit of its amount depends.
         let posts = events.all.iter().filter(|event| event.ledger() == 0);
         options.ledgers_by_id = posts
             .filter_map(|post| Some((post.id(), pendings.find(post)?.ledger.get())))
             .collect();
     }
-    if !options.ledgers_by_id.is_empty() || !options.definitions.is_empty() {
+    if has_decimals && events.all.iter().any(|event| event.ledger() == 0) {
         events = parse(&bytes, &options, &name)?;
     }
     drop(bytes);
-    if let Some(ledger) = &ledger {
-        rejections::refuse(
-            &checks::in_cluster(&events.all, &pendings, ledger)?,
-            &events,
-            &name,
-        )?;
-    }
+    let (mut found, refusals) = match &ledger {
+        Some(ledger) => checks::in_cluster(&events.all, &pendings, ledger, arguments.dry_run)?,
+        None => Default::default(),
+    };
+    let early = |one: &Refusal| Some((one.row, Rejection::CoveredLater(one.covered_later?)));
+    found.extend(
+        refusals
+            .iter()
+            .filter_map(early)
+            .filter(|_| !arguments.exact),
+    );
+    rejections::refuse(&found, &events, &name)?;
     warn_of_doubts(&events, &name);
-    Ok((events, ledger))
+    Ok(Checked {
+        events,
+        ledger,
+        refusals,
+    })
 }
 
 fn is_standard_input(file: &Path) -> bool {
@@ -311,22 +348,7 @@ fn send<T: Booked>(
             ))
         })?;
         for (chain, outcome) in outcomes {
-            for event in &rows[chain] {
-                let totals = report.ledgers.entry(event.ledger()).or_default();
-                match outcome {
-                    Outcome::Created => totals.created += 1,
-                    Outcome::Exists => totals.existed += 1,
-                    Outcome::Refused(..) => totals.refused += 1,
-                }
-            }
-            if let Outcome::Refused(at, status) = outcome {
-                report.refused.push([
-                    Cell::of(lines[at] as u64),
-                    Cell::of(rows[at].id()),
-                    Cell::Word(status),
-                ]);
-                report.statuses.insert(status);
-            }
+            report.count(rows, lines, chain, outcome);
         }
         bar.inc(rows.len() as u64);
     }
@@ -335,6 +357,43 @@ fn send<T: Booked>(
 }
 
 impl LoadReport {
+    /// Counts the outcome of a chain among these rows, which begin on these lines.
+    fn count<T: Booked>(
+        &mut self,
+        rows: &[T],
+        lines: &[usize],
+        chain: Range<usize>,
+        outcome: Outcome,
+    ) {
+        for event in &rows[chain] {
+            let totals = self.ledgers.entry(event.ledger()).or_default();
+            match outcome {
+                Outcome::Created => totals.created += 1,
+                Outcome::Exists => totals.existed += 1,
+                Outcome::Refused(..) => totals.refused += 1,
+            }
+        }
+        if let Outcome::Refused(at, status) = outcome {
+            self.refused.push([
+                Cell::of(lines[at] as u64),
+                Cell::of(rows[at].id()),
+                Cell::Word(status),
+            ]);
+            self.statuses.insert(status);
+        }
+    }
+
+    /// Counts the refusals that a dry run expects.
+    fn foresee<T: Booked>(&mut self, events: &Events<T>, refusals: &[Refusal]) {
+        let mut refusals = refusals.iter().peekable();
+        for chain in chains(&events.all) {
+            if let Some(one) = refusals.next_if(|one| chain.contains(&one.row)) {
+                let outcome = Outcome::Refused(one.row, one.status.name());
+                self.count(&events.all, &events.lines, chain, outcome);
+            }
+        }
+    }
+
     fn totals(&self, is_dry: bool) -> Table {
         let table = Table::new(&["ledger", "rows", "amount", "created", "existed", "refused"]);
         let mut table = table.showing(if is_dry { 3 } else { 6 });

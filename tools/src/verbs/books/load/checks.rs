@@ -1,8 +1,8 @@
 //! Finds the rows that the ledger is certain to refuse, before any is sent.
 //!
 //! Some refusals cannot be undone: a transfer that names a missing account makes its id unusable
-//! for ever, and an imported row cannot be booked after a row with a later timestamp. Balances and
-//! rules may change at any time, so they are not judged here.
+//! for ever, and an imported row cannot be booked after a row with a later timestamp. Rules are not
+//! judged here, and balances only by a forecast, because other payments may change them.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +13,9 @@ use ledger::account::AccountFlags;
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::transfer::TransferFlags;
-use zerocopy::FromZeros;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
+use super::balances::{Forecast, Refusal};
 use super::rejections::{Found, Rejection};
 use super::stored::{self, Pendings};
 use crate::client::Ledger;
@@ -67,12 +68,14 @@ fn out_of_order<T: Booked>(events: &[T], group_of: impl Fn(&T) -> Option<u64>) -
 
 /// Returns the rejections that follow from the cluster's accounts and transfers. Rows that are
 /// already stored unchanged, or whose id is spent (used up by a failed transfer), are not rejected,
-/// so that a file can be loaded a second time.
+/// so that a file can be loaded a second time. If no row is rejected, it also returns those that the present balances
+/// would not cover.
 pub(super) fn in_cluster<T: Booked>(
     events: &[T],
     pendings: &Pendings,
     ledger: &Ledger,
-) -> Result<Vec<Found>, Failure> {
+    is_dry: bool,
+) -> Result<(Vec<Found>, Vec<Refusal>), Failure> {
     let directory = ledger.directory()?;
     let group = |event: &T| {
         Some(pendings.ledger_of(event))
@@ -93,16 +96,25 @@ pub(super) fn in_cluster<T: Booked>(
     let mut found = BTreeMap::from_iter(misplaced_imports(events, pendings, ledger)?);
     found.extend(out_of_order(events, group));
     let transfers = events.iter().filter_map(T::as_transfer).enumerate();
-    found.extend(wrong_references(
-        transfers.filter(|(at, _)| !is_booked[*at]),
-        pendings,
-        ledger,
-    )?);
+    let unbooked = transfers.filter(|(at, _)| !is_booked[*at]);
+    let (wrong, accounts) = wrong_references(unbooked, pendings, ledger)?;
+    found.extend(wrong);
     found.retain(|at, _| !is_booked[*at]);
     let used = stored::used_ids::<T>(ledger, found.keys().map(|at| events[*at].id()))?;
     found.retain(|at, _| !used.contains(&events[*at].id()));
     found.extend(differing);
-    Ok(Vec::from_iter(found))
+    let has_transfers = events.first().and_then(T::as_transfer).is_some();
+    if !found.is_empty() || !has_transfers {
+        return Ok((Vec::from_iter(found), Vec::new()));
+    }
+    let forecast = Forecast {
+        rows: <[Transfer]>::ref_from_bytes(events.as_bytes()).expect("they are transfers"),
+        is_booked: &is_booked,
+        accounts: &accounts,
+        pendings,
+        ledger,
+    };
+    Ok((Vec::new(), forecast.refusals(is_dry)?))
 }
 
 /// The accounts and pending transfers as they will be when a row is booked.
@@ -120,12 +132,12 @@ struct Books<'a> {
 }
 
 /// Finds the rows that would be refused because of the accounts or the pending transfers that they
-/// refer to.
+/// refer to. Also returns those accounts.
 fn wrong_references<'a>(
     rows: impl Iterator<Item = (usize, &'a Transfer)> + Clone,
     pendings: &Pendings,
     ledger: &Ledger,
-) -> Result<Vec<Found>, Failure> {
+) -> Result<(Vec<Found>, ById<Account>), Failure> {
     let transfers = || rows.clone().map(|(_, transfer)| transfer);
     let ids = BTreeSet::from_iter(transfers().flat_map(sides).filter(|id| *id != 0));
     let accounts = lookup::<Account>(ledger, ids.iter().copied())?;
@@ -154,9 +166,8 @@ fn wrong_references<'a>(
             "this client may not read account {id} and others like it, so only their existence was checked"
         );
     }
-    Ok(rows
-        .filter_map(|(at, transfer)| Some((at, books.take(transfer)?)))
-        .collect())
+    let found = rows.filter_map(|(at, transfer)| Some((at, books.take(transfer)?)));
+    Ok((found.collect(), books.accounts))
 }
 
 fn sides(transfer: &Transfer) -> [u128; 2] {

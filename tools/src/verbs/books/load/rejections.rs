@@ -27,6 +27,8 @@ pub(super) enum Rejection {
     AccountInLedger(u128, u32),
     AccountClosed(u128),
     NoPending(u128),
+    /// The row would overdraw this account, which later rows would fill.
+    CoveredLater(u128),
     /// The row's id is stored with other values, in this ledger.
     StoredDifferently(u32),
 }
@@ -117,6 +119,10 @@ impl Rejection {
             Self::StoredDifferently(ledger) => (
                 format!("the id is already booked with other values, in ledger {ledger}"),
                 "restore the row as it was booked, or give it a new id; what is booked cannot be changed",
+            ),
+            Self::CoveredLater(id) => (
+                format!("account {id} would be overdrawn here, and only later rows cover that"),
+                "put the oldest row first; or give --exact to have such rows refused and their ids spent",
             ),
             Self::NoPending(id) => (
                 format!("there is no transfer {id}, and no row above makes it pending"),
