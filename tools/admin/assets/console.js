@@ -4,7 +4,21 @@ const pause = document.getElementById("pause");
 const lost = document.getElementById("lost");
 const isPaused = () => pause.getAttribute("aria-pressed") === "true";
 pause.hidden = false;
-pause.onclick = () => pause.setAttribute("aria-pressed", !isPaused());
+pause.onclick = () => {
+  pause.setAttribute("aria-pressed", !isPaused());
+  explainPause();
+};
+
+// Figures that stand still must not pass for the present ones.
+const paused = Object.assign(document.createElement("p"), { id: "paused", role: "status" });
+document.querySelector("header").append(paused);
+const hasSelection = () => !getSelection().isCollapsed;
+function explainPause() {
+  const since = document.getElementById("time").textContent;
+  const ofSelection = hasSelection() ? `The figures are paused since ${since}, while text is selected. The verdict is up to date.` : "";
+  const text = isPaused() ? `This page is paused since ${since}.` : ofSelection;
+  if (paused.textContent !== text) paused.textContent = text;
+}
 
 function renew(old, fresh) {
   if (old.isEqualNode(fresh)) return;
@@ -41,13 +55,15 @@ addEventListener("resize", centreMap);
 centreMap();
 
 async function refresh() {
-  if (!isPaused() && !document.hidden && getSelection().isCollapsed) {
+  // A hidden page goes on, because its title has the verdict.
+  if (!isPaused()) {
     try {
       const answer = await fetch(location.origin + location.pathname + location.search, { signal: AbortSignal.timeout(5000) });
       const text = await answer.text();
       if (answer.ok) {
         const page = new DOMParser().parseFromString(text, "text/html");
-        for (const part of ["main", "#time", "#who"]) renew(document.querySelector(part), page.querySelector(part));
+        // New figures would end a selection before it can be copied.
+        for (const part of hasSelection() ? [".verdict"] : ["main", "#time", "#who"]) renew(document.querySelector(part), page.querySelector(part));
         document.title = page.title;
         centreMap();
       }
@@ -57,6 +73,7 @@ async function refresh() {
       warn("This node does not answer; what you see is old. Start it again, or open the console of another node.");
     }
   }
+  explainPause();
   setTimeout(refresh, 2000);
 }
 setTimeout(refresh, 2000);
