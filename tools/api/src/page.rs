@@ -9,15 +9,18 @@ use crate::response::{self, Body, Response};
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
 /// Returns the response if the request is for one of the page's files.
 pub(crate) fn file(request: &Parts) -> Option<Response> {
     let (media_type, text) = match request.uri.path() {
         _ if !request.method.is_safe() => return None,
         "/books" => ("text/html; charset=utf-8", include_str!("page/books.html")),
-        "/books.js" => (
-            "text/javascript; charset=utf-8",
-            include_str!("page/books.js"),
-        ),
+        "/books.js" => (SCRIPT, include_str!("page/books.js")),
+        "/books-api.js" => (SCRIPT, include_str!("page/books-api.js")),
+        "/books-chart.js" => (SCRIPT, include_str!("page/books-chart.js")),
+        "/books-parts.js" => (SCRIPT, include_str!("page/books-parts.js")),
+        "/books-views.js" => (SCRIPT, include_str!("page/books-views.js")),
         "/books.css" => ("text/css; charset=utf-8", include_str!("page/books.css")),
         _ => return None,
     };
