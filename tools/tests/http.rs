@@ -5,9 +5,11 @@ mod details;
 mod duplicates;
 mod erasures;
 mod lists;
+mod mistakes;
 mod outages;
 mod regions;
 pub(crate) mod roles;
+mod statements;
 mod tokens;
 mod waiting;
 

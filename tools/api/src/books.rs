@@ -3,6 +3,7 @@
 //! The history is in the order of booking. A result by value date reads only those periods of it in which, by the
 //! account's [`ValueDates`], a transfer can count.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
@@ -16,8 +17,9 @@ use engine::{
     Account, LedgerClient, LedgerClientError, LedgerDefinition, StoredDetails, Transfer,
     TransferFlags,
 };
+use ledger::credit_limit::CreditLimitFilter;
 use ledger::detail_lookup::DetailKey;
-use ledger::filter::AccountFilter;
+use ledger::filter::{AccountFilter, QueryFilter};
 use ledger::limits::TIMESTAMP_MAX;
 use ledger::period::{BalanceAt, Moment};
 use ledger::pieces::Subject;
@@ -91,6 +93,42 @@ pub(crate) async fn last_loss(client: &LedgerClient, ledger: u32) -> Result<Opti
     let key = DetailKey::new(Subject::LastLoss, 0, ledger);
     let found = client.details([key], |found| Some(found.timestamp));
     Ok(found.await?.remove(0))
+}
+
+/// Returns the amount by which an account may be overdrawn.
+pub async fn credit_limit(client: &LedgerClient, account: &Account) -> Result<u128> {
+    let client = client.clone().reading_group_of(account.ledger.get());
+    let filter = CreditLimitFilter {
+        account_id: account.id,
+        timestamp_max: 0.into(),
+        limit: 1.into(),
+        reserved: CreditLimitFilter::ONLY_AMOUNT.into(),
+    };
+    let in_force = client.credit_limits(&filter)?.await?;
+    Ok(in_force.first().map_or(0, |limit| limit.amount.get()))
+}
+
+/// Returns whether the client has the right to read this ledger.
+pub(crate) async fn may_read(client: &LedgerClient, ledger: u32) -> Result<bool> {
+    let key = DetailKey::new(Subject::Readable, 0, ledger);
+    Ok(client.details([key], |_| Some(())).await?[0].is_some())
+}
+
+/// Returns whether the client can see that a ledger has no accounts.
+async fn is_unused(client: &LedgerClient, ledger: u32) -> Result<bool> {
+    let filter = QueryFilter {
+        ledger: ledger.into(),
+        limit: 1.into(),
+        ..QueryFilter::new_zeroed()
+    };
+    Ok(may_read(client, ledger).await? && client.query_accounts(&filter)?.await?.is_empty())
+}
+
+/// Returns whether a definition has another currency than the stored one, in a ledger that has no accounts yet.
+pub async fn corrects_currency(client: &LedgerClient, new: &LedgerDefinition) -> Result<bool> {
+    let stored = client.ledger_definitions(&[new.ledger]).await?.remove(0);
+    Ok(stored.is_some_and(|old| old.currency != new.currency)
+        && is_unused(client, new.ledger).await?)
 }
 
 /// Returns all definitions of ledgers that the client may see, in the order of their numbers.
@@ -186,6 +224,15 @@ impl Posted {
         }
     }
 
+    /// Compares the balances, which may need 129 bits.
+    pub(crate) fn cmp_balance(&self, other: &Self) -> Ordering {
+        let sum = |one: u128, other: u128| {
+            let (low, carry) = one.overflowing_add(other);
+            (carry, low)
+        };
+        sum(self.credits, other.debits).cmp(&sum(other.credits, self.debits))
+    }
+
     /// Applies `change` to the sum in which a transfer counts for this account, if there is one.
     pub(crate) fn count(
         &mut self,
@@ -215,15 +262,37 @@ impl fmt::Display for Posted {
     }
 }
 
-/// The point at which a statement goes on.
+/// The times that a statement covers, and its direction.
+#[derive(Clone, Copy, Debug)]
+pub struct Selection {
+    /// The earliest effective time to include.
+    pub first: u64,
+    /// The latest effective time to include.
+    pub last: u64,
+    /// True if the newest line comes first.
+    pub is_reversed: bool,
+}
+
+/// A line of a statement.
+#[derive(Clone, Copy, Debug)]
+pub struct Line {
+    /// The effective time, which is the value date or the time of booking.
+    pub time: u64,
+    /// The transfer.
+    pub transfer: Transfer,
+    /// The account's sums after the transfer.
+    pub posted: Posted,
+}
+
+/// The point between two lines at which a statement goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatementCursor {
     /// The timestamp of the account's latest change at the time when the statement's first page was read. Later
     /// transfers are left out, so that the pages add up.
     until: u64,
-    /// The sort key of the last line: its value date or booking time, and then its transfer's timestamp.
+    /// The highest sort key of a line before this point: its effective time, and then its transfer's timestamp.
     after: (u64, u64),
-    /// The sums after the last line.
+    /// The sums after all lines before this point.
     pub posted: Posted,
 }
 
@@ -313,7 +382,7 @@ impl History {
             return self.stored_sums(time).await;
         };
         let mut later = last_loss + 1..=TIMESTAMP_MAX;
-        match self.transfers(&mut later, 1).await?.pop() {
+        match self.transfers(&mut later, false, 1).await?.pop() {
             None => Ok((Posted::of(&self.account), last_loss)),
             Some(first) if first.timestamp > end => {
                 let (mut posted, _) = self.stored_sums(first.timestamp.get()).await?;
@@ -344,6 +413,7 @@ impl History {
     async fn transfers(
         &self,
         period: &mut RangeInclusive<u64>,
+        is_reversed: bool,
         limit: usize,
     ) -> Result<Vec<Transfer>> {
         let mut filter = AccountFilter {
@@ -351,16 +421,16 @@ impl History {
             limit: (limit as u32).into(),
             ..AccountFilter::new_zeroed()
         };
-        filter
-            .flags
-            .set(AccountFilter::DEBITS | AccountFilter::CREDITS);
-        (filter.timestamp_min, filter.timestamp_max) =
-            ((*period.start()).into(), (*period.end()).into());
+        let direction = u32::from(is_reversed) * AccountFilter::REVERSED;
+        (filter.flags).set(AccountFilter::DEBITS | AccountFilter::CREDITS | direction);
+        let (start, end) = (*period.start(), *period.end());
+        (filter.timestamp_min, filter.timestamp_max) = (start.into(), end.into());
         let page = self.client.account_transfers(&filter)?.await?;
-        *period = page
-            .get(limit - 1)
-            .map_or(*period.end(), |last| last.timestamp.get())
-            + 1..=*period.end();
+        let reached = page.get(limit - 1).map(|last| last.timestamp.get());
+        *period = match is_reversed {
+            true => start..=reached.unwrap_or(start) - 1,
+            false => reached.unwrap_or(end) + 1..=end,
+        };
         Ok(page)
     }
 
@@ -369,9 +439,10 @@ impl History {
     async fn read(
         &self,
         period: &mut RangeInclusive<u64>,
+        is_reversed: bool,
         limit: usize,
     ) -> Result<Vec<(u64, Transfer)>> {
-        let page = self.transfers(period, limit).await?;
+        let page = self.transfers(period, is_reversed, limit).await?;
         let dated = if self.value_dates.is_empty() {
             &[][..]
         } else {
@@ -394,7 +465,7 @@ impl History {
     }
 
     /// Returns the cursor after all transfers whose effective time is at most `time`.
-    pub async fn at(&self, time: u64) -> Result<StatementCursor> {
+    pub(crate) async fn at(&self, time: u64) -> Result<StatementCursor> {
         let mut cursor = StatementCursor {
             until: self.until,
             after: (time, u64::MAX),
@@ -406,7 +477,7 @@ impl History {
         (cursor.posted, _) = self.booked_at(time.min(self.until)).await?;
         let (after, mut from) = (time.saturating_add(1), 1);
         while let Some(mut period) = self.value_dates.next_period(after, time, from..=self.until) {
-            for (counts_at, transfer) in self.read(&mut period, PAGE).await? {
+            for (counts_at, transfer) in self.read(&mut period, false, PAGE).await? {
                 match (transfer.timestamp <= time, counts_at <= time) {
                     (true, false) => {
                         cursor
@@ -426,41 +497,109 @@ impl History {
         Ok(cursor)
     }
 
-    /// Returns the next `limit` transfers whose effective time is at most `last`, each with the sums after it, and
-    /// advances the cursor.
+    /// Returns the cursor before the first line of a statement.
+    pub async fn begin(&self, selection: Selection) -> Result<StatementCursor> {
+        match selection.is_reversed {
+            true => self.at(selection.last).await,
+            false => self.at(selection.first.saturating_sub(1)).await,
+        }
+    }
+
+    /// Returns the part of `booked` that is to be read next, because it may have lines of the selection.
+    fn next_period(
+        &self,
+        selection: Selection,
+        booked: &RangeInclusive<u64>,
+    ) -> Option<RangeInclusive<u64>> {
+        let Selection { first, last, .. } = selection;
+        let from = |start| (self.value_dates).next_period(first, last, start..=*booked.end());
+        let mut all = std::iter::successors(from(*booked.start()), |one| from(one.end() + 1));
+        match selection.is_reversed {
+            true => all.last(),
+            false => all.next(),
+        }
+    }
+
+    /// Returns the next `count` transfers beyond the cursor, by their sort keys.
+    async fn nearest(
+        &self,
+        cursor: &StatementCursor,
+        mut selection: Selection,
+        count: usize,
+    ) -> Result<BTreeMap<(u64, u64), Transfer>> {
+        let is_reversed = selection.is_reversed;
+        match is_reversed {
+            true => selection.last = cursor.after.0,
+            false => selection.first = cursor.after.0,
+        }
+        // No transfer is older than its account, so a young account needs no old history.
+        let mut booked = self.account.timestamp.get().max(1)..=cursor.until.min(self.until);
+        let mut found = BTreeMap::new();
+        while let Some(mut period) = self.next_period(selection, &booked) {
+            let at_once = match self.value_dates.is_empty() {
+                true => PAGE.min(count + 1 - found.len()),
+                false => PAGE,
+            };
+            for (time, transfer) in self.read(&mut period, is_reversed, at_once).await? {
+                let key = (time, transfer.timestamp.get());
+                let is_selected = (selection.first..=selection.last).contains(&time);
+                if is_selected && (key <= cursor.after) == is_reversed {
+                    found.insert(key, transfer);
+                }
+                if found.len() > count {
+                    match is_reversed {
+                        true => found.pop_first(),
+                        false => found.pop_last(),
+                    };
+                }
+            }
+            // Once enough are found, only a nearer one can take the place of the farthest.
+            let full = Some(&found).filter(|found| found.len() == count);
+            if is_reversed {
+                booked = *booked.start()..=*period.end();
+                selection.first = full
+                    .and_then(BTreeMap::first_key_value)
+                    .map_or(selection.first, |(key, _)| key.0);
+            } else {
+                booked = *period.start()..=*booked.end();
+                selection.last = full
+                    .and_then(BTreeMap::last_key_value)
+                    .map_or(selection.last, |(key, _)| key.0);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the next `limit` lines, and whether more follow. It moves the cursor past those lines.
     pub async fn page(
         &self,
         cursor: &mut StatementCursor,
-        mut last: u64,
+        selection: Selection,
         limit: usize,
-    ) -> Result<Vec<(Transfer, Posted)>> {
-        let (first, until) = (cursor.after.0, cursor.until.min(self.until));
-        let (mut from, mut next) = (1, BTreeMap::new());
-        let at_once = if self.value_dates.is_empty() {
-            PAGE.min(limit + 1)
-        } else {
-            PAGE
-        };
-        while let Some(mut period) = self.value_dates.next_period(first, last, from..=until) {
-            for (time, transfer) in self.read(&mut period, at_once).await? {
-                let order = (time, transfer.timestamp.get());
-                next.extend((order > cursor.after && time <= last).then_some((order, transfer)));
-                if next.len() > limit {
-                    next.pop_last();
-                }
+    ) -> Result<(Vec<Line>, bool)> {
+        let found = self.nearest(cursor, selection, limit + 1).await?;
+        let has_more = found.len() > limit;
+        let line = |((time, booked), transfer): ((u64, u64), Transfer)| {
+            let before = cursor.posted;
+            let posted = if selection.is_reversed {
+                cursor.after = (time, booked - 1);
+                (cursor.posted).count(&self.account, &transfer, u128::wrapping_sub);
+                before
+            } else {
+                cursor.after = (time, booked);
+                (cursor.posted).count(&self.account, &transfer, u128::wrapping_add);
+                cursor.posted
+            };
+            Line {
+                time,
+                transfer,
+                posted,
             }
-            if let Some(((time, _), _)) = next.last_key_value().filter(|_| next.len() == limit) {
-                last = *time;
-            }
-            from = *period.start();
-        }
-        let line = |(order, transfer)| {
-            cursor.after = order;
-            cursor
-                .posted
-                .count(&self.account, &transfer, u128::wrapping_add);
-            (transfer, cursor.posted)
         };
-        Ok(next.into_iter().map(line).collect())
+        let lines = match selection.is_reversed {
+            true => found.into_iter().rev().take(limit).map(line).collect(),
+            false => found.into_iter().take(limit).map(line).collect(),
+        };
+        Ok((lines, has_more))
     }
 }

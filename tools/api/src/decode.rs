@@ -11,15 +11,16 @@ use serde::de::{
 };
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
+use tables::instants::TypedTime;
 use tables::notation;
 use tables::numbers::EXACT_MAX;
 use zerocopy::FromBytes;
 
-use crate::extras;
 use crate::limits::STRING_BYTES_MAX;
+use crate::periods::{self, Times};
 use crate::plausible;
 use crate::problem::{IMPLAUSIBLE, MALFORMED, Problem, TOO_LARGE, quoted};
-use crate::records::{Field, FieldKind, Options, Record};
+use crate::records::{BY_VALUE_DATE, Field, FieldKind, Options, Record};
 use crate::routes::{Form, Route};
 
 /// The name of the parameter that holds a cursor.
@@ -32,7 +33,7 @@ pub(crate) struct Parameters {
     /// The key or the filter of the operation, if the route has one.
     pub(crate) record: Vec<u8>,
     pub(crate) after: Option<String>,
-    /// The name that the path has in place of an id.
+    /// The name that the path or the header `Idempotency-Key` has in place of an id.
     pub(crate) name: Option<String>,
 }
 
@@ -65,7 +66,7 @@ pub(crate) fn parameters(
     let variable = &*variable.map_err(|_| MALFORMED.because("the path is not UTF-8"))?;
     let in_path = route.variable().map(|name| (name.into(), variable.into()));
     let in_query = url::form_urlencoded::parse(query.as_bytes());
-    let (mut given, mut after) = (0_u32, None);
+    let (mut given, mut after, mut times) = (0_u32, None, Times::default());
     for (name, text) in in_path.into_iter().chain(in_query) {
         if route.has_cursor() && name == AFTER && after.is_none() {
             after = Some(text.into_owned());
@@ -83,16 +84,21 @@ pub(crate) fn parameters(
             let cause = format!("the parameter {name} is unknown or repeated; use {names}");
             return Err(MALFORMED.because(cause));
         };
-        if matches!(field.kind, FieldKind::Text) {
-            field.set_text(&mut filled[at], &text);
-        } else {
-            field.set(&mut filled[at], number_of_parameter(field, &text)?);
+        match field.kind {
+            FieldKind::Text => field.set_text(&mut filled[at], &text),
+            FieldKind::String => times.set_zone(&text)?,
+            _ if field.is_time() => times.push(field.name, time_of_parameter(field, &text)?)?,
+            _ => field.set(&mut filled[at], number_of_parameter(field, &text)?),
         }
         given |= 1 << position;
     }
-    for (_, (at, field)) in (fields.enumerate()).filter(|(position, _)| given >> position & 1 == 0)
-    {
-        field.set(&mut filled[at], field.default.unwrap_or(0).into());
+    let by_value_date = BY_VALUE_DATE.value("by_value_date", &filled[0]) > Some(0);
+    for (position, (at, field)) in fields.enumerate() {
+        if field.is_time() {
+            field.set(&mut filled[at], times.of(field.name, by_value_date)?.into());
+        } else if given >> position & 1 == 0 {
+            field.set(&mut filled[at], field.default.unwrap_or(0).into());
+        }
     }
     let [options, record] = filled;
     if let Form::Query(filter, _) = route.form {
@@ -106,12 +112,17 @@ pub(crate) fn parameters(
     })
 }
 
+/// Parses a date, a time, a number that stands for no bound, or a timestamp.
+fn time_of_parameter(field: &Field, text: &str) -> Result<TypedTime, Problem> {
+    match notation::looks_like_date(text) || decimal(text) == Some(u64::MAX.into()) || text == "0" {
+        true => periods::parse(text, field.name),
+        false => Ok(TypedTime::at(number_of_parameter(field, text)? as u64)),
+    }
+}
+
 /// Parses and checks the value of a parameter that is no text.
 fn number_of_parameter(field: &Field, text: &str) -> Result<u128, Problem> {
     let name = field.name;
-    if field.is_time() && notation::looks_like_date(text) {
-        return extras::time(text, name != "timestamp_min", name).map(u128::from);
-    }
     let refuse = || format!("{name} is {}; give {}", quoted(text), expected(field));
     let value = of_text(field, text).ok_or_else(|| MALFORMED.because(refuse()))?;
     plausible::check_parameter(name, value)?;

@@ -1,25 +1,28 @@
 //! Processes the values of a request that cannot be parsed directly into the ledger's fixed-size records: details,
 //! dates and decimal amounts. These values are called *extras*.
 
-use engine::{Details, LedgerClient, Transfer, TransferFlags};
+use engine::{Details, LedgerClient, LedgerDefinition, Transfer, TransferFlags};
 use ledger::pieces::Events;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tables::attachment::Attachment;
-use tables::notation;
+use tables::{notation, units};
 use zerocopy::FromBytes;
 
 use crate::decode::Parsed;
 use crate::handler::unsent;
-use crate::plausible;
 use crate::presentation::Scales;
 use crate::problem::{IMPLAUSIBLE, Problem, quoted};
 use crate::records::{MOMENT, Record};
+use crate::{periods, plausible};
 
-/// Parses a time in ISO 8601. `origin` says where the request has it.
-pub(crate) fn time(text: &str, is_end: bool, origin: &str) -> Result<u64, Problem> {
-    notation::of_iso(text, is_end).ok_or_else(|| {
-        let fix = "write 2026-06-30 or 2026-06-30T14:05:00Z, and in a query %2B for a plus sign";
+/// Parses a time in an element of the type `of`. `origin` says where the body has it.
+fn time(of: &Record, text: &str, origin: &str) -> Result<u64, Problem> {
+    if of.name == MOMENT.name {
+        return periods::end_of(text, origin);
+    }
+    notation::of_iso(text, false).ok_or_else(|| {
+        let fix = "write 2026-06-30 or 2026-06-30T14:05:00Z";
         IMPLAUSIBLE.because(format!(
             "{origin}: {} is no date and no time with an offset from 1970-01-02 to 2261; {fix}",
             quoted(text)
@@ -60,11 +63,9 @@ pub(crate) fn details(of: &Record, parsed: &mut Parsed) -> Result<Vec<Given>, Pr
             details,
         } = &mut all[index];
         let number = match &value {
-            Value::String(text) if field.is_time() => time(
-                text,
-                of.name == MOMENT.name,
-                &format!("/{index}/{}", field.name),
-            )?,
+            Value::String(text) if field.is_time() => {
+                time(of, text, &format!("/{index}/{}", field.name))?
+            }
             other => other.as_u64().unwrap_or(0),
         };
         // A date cannot be in the wrong unit, so only numbers are checked for that.
@@ -145,9 +146,9 @@ pub(crate) async fn ledgers(
     Ok(transfers.iter().map(ledger_of).collect())
 }
 
-/// Returns the index and the text of the first amount that is a number such as `12.00` in a ledger with decimal places.
-/// JSON Schema counts it as the integer 12, but its sender may mean 1,200 cents.
-async fn first_float_with_scale(
+/// Returns the index and the text of the first amount that is a number such as `12.00`, unless its ledger is known to have no
+/// decimal places. JSON Schema counts it as the integer 12, but its sender may mean 1,200 cents.
+async fn first_doubtful_float(
     client: &LedgerClient,
     of: &Record,
     parsed: &Parsed,
@@ -164,16 +165,15 @@ async fn first_float_with_scale(
         floats.clone().map(|(index, _)| ledgers[index]),
     ));
     let defined = client.ledger_definitions(&distinct).await?;
-    let scaled = BTreeSet::from_iter(
-        defined
-            .iter()
-            .flatten()
-            .filter(|one| one.scale > 0)
-            .map(|one| one.ledger),
-    );
+    let places = |(ledger, defined): &(u32, Option<LedgerDefinition>)| match defined {
+        Some(defined) => Some(defined.scale.into()),
+        None => units::usual_places(*ledger),
+    };
+    let all = distinct.into_iter().zip(defined);
+    let whole = BTreeMap::from_iter(all.filter(|one| places(one) == Some(0)));
     let first = floats
         .clone()
-        .find(|(index, _)| scaled.contains(&ledgers[*index]));
+        .find(|(index, _)| !whole.contains_key(&ledgers[*index]));
     Ok(first.map(|(index, float)| (index, float.to_string())))
 }
 
@@ -194,10 +194,10 @@ pub(crate) async fn amounts(
             .filter_map(|(index, _, text)| Some((*index, text.as_str()?))),
     );
     let Some((scales, field)) = scales.zip(of.field("amount")) else {
-        let cause = "has a decimal point, but amounts count the ledger's smallest unit; add  amounts=decimal  to the query";
+        let cause = "has a decimal point, but amounts count the ledger's smallest unit; write it without the point, or add  amounts=decimal  to the query";
         return match decimals.first_key_value() {
             Some((index, text)) => Err(refuse(*index, text, cause)),
-            None => match first_float_with_scale(client, of, parsed).await? {
+            None => match first_doubtful_float(client, of, parsed).await? {
                 Some((index, float)) => Err(refuse(index, &float, cause)),
                 None => Ok(()),
             },

@@ -4,6 +4,7 @@
 //! steps that most requests skip are therefore boxed.
 
 mod adorning;
+mod idempotency_key;
 mod sent_write;
 
 use std::net::IpAddr;
@@ -166,7 +167,9 @@ impl Handler {
         timing.route = Some(route);
         let holder = caller.holder_with_new_keys().await?;
         check_rights(holder, route)?;
-        let parameters = decode::parameters(route, variable, request.uri.query().unwrap_or(""))?;
+        let query = request.uri.query().unwrap_or("");
+        let mut parameters = decode::parameters(route, variable, query)?;
+        idempotency_key::take(request, route, &mut parameters)?;
         let request_timeout = timeout_of(&parameters.options);
         let admitted = Admitted {
             route,
@@ -371,7 +374,10 @@ impl Handler {
             _ if admitted.parameters.options.by_value_date != 0 => Class::Scan,
             _ if matches!(
                 route.form,
-                Form::Query(..) | Form::Resource(Resource::Statement | Resource::TrialBalance)
+                Form::Query(..)
+                    | Form::Resource(
+                        Resource::Statement | Resource::Extremes | Resource::TrialBalance
+                    )
             ) =>
             {
                 Class::Scan

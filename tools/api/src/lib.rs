@@ -8,6 +8,7 @@
 //! handler    takes one request from its bytes to its response
 //! changes    the stream of changes, in pages and as server-sent events
 //! paging     the cursors of lists
+//! periods    the bounds of the period that a query names
 //! plausible  refuses values that are valid, but cannot be meant
 //! timing     records how long each request takes
 //! stopping   lets the requests in flight end before the API stops
@@ -51,6 +52,7 @@ mod listener;
 mod openapi;
 mod page;
 mod paging;
+mod periods;
 mod plausible;
 mod presentation;
 mod problem;

@@ -8,7 +8,7 @@ use tables::numbers::EXACT_MAX;
 use crate::decode::AFTER;
 use crate::encode::ACCOUNT_CREATED;
 use crate::paging::NEXT_CURSOR;
-use crate::presentation::Quantity;
+use crate::presentation::{Quantity, UNSCALED};
 use crate::problem::{self, KINDS, TYPE_PREFIX};
 use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, FieldKind, Record, TRANSFER};
 use crate::resources::Resource;
@@ -344,7 +344,7 @@ impl Schemas {
     }
 
     fn page_of_changes(&mut self) -> Value {
-        let types = [&[ACCOUNT_CREATED][..], &tables::changes::TYPES].concat();
+        let types = [&[ACCOUNT_CREATED, UNSCALED][..], &tables::changes::TYPES].concat();
         let account = self.record(&ACCOUNT, ValueSite::Reply);
         let properties = json!({
             "type": self.named("ChangeType", json!({ "type": "string", "enum": types })),
@@ -356,6 +356,10 @@ impl Schemas {
             "credit_account": account,
             "credit_limit": self.record(&CREDIT_LIMIT, ValueSite::Reply),
             "attachment": self.changed_attachment(),
+            UNSCALED: {
+                "$ref": "#/components/schemas/Change",
+                "description": "With `amounts=decimal`, a change in a ledger that has no scale. Its amounts count the smallest unit.",
+            },
             "id": quantity("id", "The id that a refused transfer has used up."),
         });
         let change = self.named("Change", object(properties, &["type", "group"]));

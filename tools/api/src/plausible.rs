@@ -8,7 +8,7 @@ use tables::plausibility;
 use zerocopy::FromBytes;
 
 use crate::problem::{IMPLAUSIBLE, Problem};
-use crate::records::{NEW_TRANSFER, Record};
+use crate::records::{BEFORE, NEW_TRANSFER, Record};
 
 /// Timestamps below this are accepted, because some imported histories use a row counter as their
 /// timestamp. Any date or time of this century is larger, whatever its unit.
@@ -26,14 +26,14 @@ fn of_timestamp(value: u128) -> Option<Fault> {
 /// Checks a parameter of a filter that the request has given.
 pub(crate) fn check_parameter(name: &str, value: u128) -> Result<(), Problem> {
     let cause = match (name, value) {
-        ("ledger" | "code" | "user_data_128" | "user_data_64" | "user_data_32" | "amount_max" | "timestamp_max", 0) => {
+        ("ledger" | "code" | "user_data_128" | "user_data_64" | "user_data_32" | "amount_max", 0) => {
             Some("the ledger takes 0 for no condition, and would select every row; leave the parameter out if that is meant".to_owned())
         }
-        ("timestamp" | "timestamp_min" | "timestamp_max" | "value_date", _) if value > TIMESTAMP_MAX.into() => {
+        ("timestamp" | "timestamp_min" | "timestamp_max" | BEFORE | "value_date", _) if value > TIMESTAMP_MAX.into() => {
             Some(format!("{value} is beyond the last timestamp, which is {TIMESTAMP_MAX}; leave the parameter out"))
         }
         ("timestamp" | "timestamp_min", _) => of_timestamp(value).as_ref().map(explained),
-        ("timestamp_max" | "value_date", _) => plausibility::of_timestamp(value as u64).as_ref().map(explained),
+        ("timestamp_max" | BEFORE | "value_date", _) => plausibility::of_timestamp(value as u64).as_ref().map(explained),
         ("interval", 1..SECOND) => {
             Some(format!("{value} nanoseconds are less than a second; a day is {}", 86_400 * SECOND))
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use engine::LedgerClient;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tables::notation;
 
 use crate::handler::unsent;
@@ -16,6 +16,9 @@ use crate::records::Options;
 /// The value that `amounts`, `times` or `id_form` has if the request chooses the form that is not the default:
 /// decimals, ISO 8601 or UUIDs.
 const CHOSEN: u32 = 2;
+
+/// The type of a change that wraps one whose amounts cannot be decimals, and the name of that member.
+pub(crate) const UNSCALED: &str = "unscaled";
 
 /// The kinds of value that have two forms.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +33,9 @@ impl Quantity {
     pub(crate) fn named(name: &str) -> Option<Self> {
         match name {
             "amount" | "balance" | "available" | "credit_limit" | "opening_balance"
-            | "closing_balance" | "debit" | "credit" => Some(Self::Amount),
+            | "closing_balance" | "lowest_balance" | "highest_balance" | "debit" | "credit" => {
+                Some(Self::Amount)
+            }
             "debits_pending" | "debits_posted" | "debits_reserved" | "credits_pending"
             | "credits_posted" | "credits_reserved" => Some(Self::Amount),
             "timestamp" | "timestamp_first" | "timestamp_last" | "changed" | "next"
@@ -109,13 +114,54 @@ impl Options {
         scales: &Scales,
         reply: &mut Value,
     ) -> Result<(), Problem> {
-        if self.has_decimals() {
-            let mut ledgers = Vec::new();
-            visit(reply, 0, &mut |quantity, ledger, _| {
-                ledgers.extend((quantity == Quantity::Amount).then_some(ledger))
-            });
-            scales.learn(client, ledgers).await?;
+        self.learn_scales(client, scales, reply).await?;
+        self.rewrite(scales, reply)
+    }
+
+    /// Acts as [`Self::present`] for a change. One with an amount that has no scale must neither stop the stream nor
+    /// be taken for a decimal, so it is wrapped in a change of a type of its own.
+    pub(crate) async fn present_change(
+        &self,
+        client: &LedgerClient,
+        scales: &Scales,
+        change: &mut Value,
+    ) -> Result<(), Problem> {
+        if self.learn_scales(client, scales, change).await? {
+            return self.rewrite(scales, change);
         }
+        let mut in_units = *self;
+        in_units.amounts.set(0);
+        in_units.rewrite(scales, change)?;
+        let inner = change.take();
+        *change = json!({ "type": UNSCALED, "group": inner["group"] });
+        change[UNSCALED] = inner;
+        Ok(())
+    }
+
+    /// Looks up the scales that the reply's amounts need, and returns whether all of them exist.
+    async fn learn_scales(
+        &self,
+        client: &LedgerClient,
+        scales: &Scales,
+        reply: &mut Value,
+    ) -> Result<bool, Problem> {
+        if !self.has_decimals() {
+            return Ok(true);
+        }
+        let mut needs = BTreeMap::<u32, bool>::new();
+        visit(reply, 0, &mut |quantity, ledger, text| {
+            if quantity == Quantity::Amount {
+                *needs.entry(ledger).or_default() |= text != "0";
+            }
+        });
+        scales
+            .learn(client, needs.keys().copied().collect())
+            .await?;
+        let known = scales.known();
+        Ok((needs.iter()).all(|(ledger, is_needed)| !is_needed || known.contains_key(ledger)))
+    }
+
+    fn rewrite(&self, scales: &Scales, reply: &mut Value) -> Result<(), Problem> {
         let mut outcome = Ok(());
         visit(
             reply,
@@ -123,6 +169,8 @@ impl Options {
             &mut |quantity, ledger, text| match (quantity, text.parse::<u128>()) {
                 (Quantity::Amount, _) if self.has_decimals() => match scales.of(ledger) {
                     Ok(scale) => *text = notation::to_decimal(text, scale),
+                    // Nothing is nothing in every scale, so an empty account needs none.
+                    Err(_) if text == "0" => {}
                     Err(problem) => outcome = Err(problem),
                 },
                 (Quantity::Time, Ok(time @ 1..)) if self.times == CHOSEN => {

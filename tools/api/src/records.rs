@@ -276,7 +276,7 @@ record!(NEW_LEG "NewLeg" Transfer {
 });
 
 record!(NEW_TRANSACTION "NewTransaction" Id {
-    id "The transaction's idempotency key, which is also the id of its first leg." .required();
+    id "The transaction's idempotency key, which is also the id of its first leg. The header `Idempotency-Key` may give it instead." .required();
 });
 
 pub(crate) const NEW_ATTACHMENT: Record = Record {
@@ -471,7 +471,10 @@ pub(crate) struct Options {
     pub(crate) id: U128,
     pub(crate) timestamp_min: U64,
     pub(crate) timestamp_max: U64,
+    /// The parser applies the zone to the request's times, and does not store it.
+    time_zone: (),
     pub(crate) by_value_date: U32,
+    pub(crate) reversed: U32,
     pub(crate) by_account: U32,
     pub(crate) details: U32,
     pub(crate) amounts: U32,
@@ -492,6 +495,27 @@ record!(BY_VALUE_DATE "ByValueDate" Options {
     by_value_date "Count each posted transfer at its value date, if it has one." .being(FieldKind::Switch(1));
 });
 
+record!(TIME_ZONE "TimeZone" Options {
+    time_zone "The zone of the dates and times in the query that name none, such as Europe/Berlin. It is UTC if it is left out." .being(FieldKind::String);
+});
+
+/// The name of the exclusive end, which a request may give in place of `timestamp_max`.
+pub(crate) const BEFORE: &str = "timestamp_before";
+
+pub(crate) const EXCLUSIVE_END: Record = Record {
+    name: "ExclusiveEnd",
+    bytes: size_of::<Options>(),
+    fields: &[Field {
+        description: "The earliest time to leave out, in place of `timestamp_max`.",
+        ..STATEMENT_PERIOD.fields[1].named(BEFORE)
+    }],
+};
+
+record!(OF_ACCOUNT "OfAccount" Options {
+    id "The id, or `@` and the name." .required();
+    ledger "The account's ledger, which chooses among duplicates of its id." .being(FieldKind::Between(1, u32::MAX - 1));
+});
+
 record!(OF_ID "OfId" Options { id "The id, or `@` and the name." .required(); });
 
 record!(ATTACHMENT_OPTIONS "AttachmentOptions" Options {
@@ -504,10 +528,11 @@ record!(REVERSAL_OPTIONS "ReversalOptions" Options {
 
 record!(OF_LEDGER "OfLedger" Options { ledger "The ledger's number." .being(FieldKind::Between(1, u32::MAX)) .required(); });
 
-record!(STATEMENT_OPTIONS "StatementOptions" Options {
+record!(STATEMENT_PERIOD "StatementPeriod" Options {
     timestamp_min "The earliest time to include.";
     timestamp_max "The latest time to include.";
     limit "The most lines." .being(FieldKind::Between(1, 1_000)) .or(LIMIT_DEFAULT);
+    reversed "Return the newest first." .being(FieldKind::Switch(1));
 });
 
 record!(TRIAL_BALANCE_OPTIONS "TrialBalanceOptions" Options {

@@ -1,6 +1,7 @@
 //! The routes whose answers take several calls of the ledger.
 
 mod reports;
+mod statements;
 pub(crate) mod turns;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,8 +18,8 @@ use crate::problem::{
     CONFLICT, FORBIDDEN, IMPLAUSIBLE, MALFORMED, NOT_FOUND, Problem, UNAVAILABLE,
 };
 use crate::records::{
-    ATTACHMENT_OPTIONS, BY_VALUE_DATE, NEW_ATTACHMENT, OF_ID, OF_LEDGER, PRESENTATION,
-    REVERSAL_OPTIONS, Record, STATEMENT_OPTIONS, TRIAL_BALANCE_OPTIONS,
+    ATTACHMENT_OPTIONS, BY_VALUE_DATE, EXCLUSIVE_END, NEW_ATTACHMENT, OF_ACCOUNT, OF_ID, OF_LEDGER,
+    PRESENTATION, REVERSAL_OPTIONS, Record, STATEMENT_PERIOD, TIME_ZONE, TRIAL_BALANCE_OPTIONS,
 };
 use crate::response::{Reply, Response};
 use crate::{books, decode, details, extras};
@@ -26,6 +27,7 @@ use crate::{books, decode, details, extras};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resource {
     Statement,
+    Extremes,
     Available,
     TrialBalance,
     ReplaceAttachment,
@@ -58,15 +60,23 @@ impl Resource {
     /// Returns the parameters of the path and the query, other than the timeout.
     pub(crate) const fn options(self) -> &'static [Record] {
         match self {
-            Self::Statement => &[OF_ID, STATEMENT_OPTIONS, BY_VALUE_DATE, PRESENTATION],
-            Self::TrialBalance => &[OF_LEDGER, TRIAL_BALANCE_OPTIONS, PRESENTATION],
+            Self::Statement | Self::Extremes => &[
+                OF_ACCOUNT,
+                STATEMENT_PERIOD,
+                EXCLUSIVE_END,
+                TIME_ZONE,
+                BY_VALUE_DATE,
+                PRESENTATION,
+            ],
+            Self::TrialBalance => &[OF_LEDGER, TRIAL_BALANCE_OPTIONS, TIME_ZONE, PRESENTATION],
             Self::Ledger | Self::DefineLedger => &[OF_LEDGER, PRESENTATION],
             Self::Ledgers | Self::CreateTransaction => &[PRESENTATION],
             Self::ReplaceAttachment | Self::EraseAttachment => {
                 &[OF_ID, ATTACHMENT_OPTIONS, PRESENTATION]
             }
             Self::ReverseTransaction => &[OF_ID, REVERSAL_OPTIONS, PRESENTATION],
-            Self::Available | Self::Transaction => &[OF_ID, PRESENTATION],
+            Self::Available => &[OF_ACCOUNT, PRESENTATION],
+            Self::Transaction => &[OF_ID, PRESENTATION],
         }
     }
 }
@@ -134,6 +144,7 @@ impl Exchange {
         }
         let mut reply = match resource {
             Resource::Statement => self.statement().await?,
+            Resource::Extremes => self.extremes().await?,
             Resource::Available => self.available().await?,
             Resource::TrialBalance => self.trial_balance().await?,
             Resource::ReplaceAttachment => self.replace_attachment(Some(body)).await?,
@@ -210,12 +221,13 @@ impl Exchange {
     }
 
     async fn account(&self) -> Result<Account, Problem> {
-        let found = self
-            .reader
-            .lookup_accounts(&[self.admitted.parameters.options.id.get()])?
-            .await?
-            .pop();
-        found.ok_or_else(|| self.unknown("account"))
+        let options = &self.admitted.parameters.options;
+        let (id, ledger) = (options.id.get(), options.ledger.get());
+        let client = self.reader.clone().reading_group_of(ledger);
+        let found = client.lookup_accounts(&[id])?.await?.pop();
+        found
+            .filter(|one| ledger == 0 || one.ledger == ledger)
+            .ok_or_else(|| self.unknown("account"))
     }
 
     async fn replace_attachment(&self, body: Option<&[u8]>) -> Result<Value, Problem> {
@@ -291,7 +303,13 @@ impl Exchange {
                     "a name may have {name} bytes and a currency {currency}; shorten them"
                 ))
             })?;
-        match stored(self.writer.define_ledger(&definition)?, ledger).await? {
+        let is_correction = books::corrects_currency(&self.reader, &definition).await?;
+        self.check_deadline()?;
+        let sent = self.writer.put_definition(&definition, is_correction)?;
+        match stored(sent, ledger).await? {
+            PutStatus::CurrencyMustNotChange => Err(CONFLICT.because(format!(
+                "ledger {ledger} has another currency, and it has accounts or this client may not read them; keep that currency, or use another ledger"
+            ))),
             PutStatus::ScaleMustNotChange => Err(CONFLICT.because(format!(
                 "ledger {ledger} has another scale than {scale}, on which its amounts depend; keep that scale, or use another ledger"
             ))),

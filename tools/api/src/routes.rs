@@ -126,6 +126,8 @@ pub(crate) const ROUTES: &[Route] = routes! {
         "Lists the open pending transfers of an account, in order of time.";
     get_statement "/v1/accounts/{id}/statement" GET_ACCOUNT_TRANSFERS Form::Resource(Resource::Statement),
         "Lists the transfers of an account with their descriptions and a running balance.";
+    get_extremes "/v1/accounts/{id}/extremes" GET_ACCOUNT_TRANSFERS Form::Resource(Resource::Extremes),
+        "Divides a statement into equal periods, and lists the lowest and the highest balance of each.";
     get_available "/v1/accounts/{id}/available" LOOKUP_ACCOUNTS Form::Resource(Resource::Available),
         "Returns how much an account may still spend.";
     replace_attachment "/v1/accounts/{id}/attachment" PUT_ATTACHMENTS Form::Resource(Resource::ReplaceAttachment),
@@ -137,7 +139,7 @@ pub(crate) const ROUTES: &[Route] = routes! {
     get_ledger "/v1/ledgers/{ledger}" LOOKUP_DETAILS Form::Resource(Resource::Ledger),
         "Returns the name, the currency and the scale of a ledger.";
     define_ledger "/v1/ledgers/{ledger}" PUT_ATTACHMENTS Form::Resource(Resource::DefineLedger),
-        "Gives a ledger a name, a currency and a scale. The scale can never change.";
+        "Gives a ledger a name, a currency and a scale. The scale can never change, and the currency not once the ledger has accounts.";
     get_trial_balance "/v1/ledgers/{ledger}/trial-balance" QUERY_ACCOUNTS Form::Resource(Resource::TrialBalance),
         "Lists the debit and credit balances of a ledger at one instant.";
     create_transaction "/v1/transactions" CREATE_TRANSFERS Form::Resource(Resource::CreateTransaction),
@@ -189,13 +191,12 @@ impl Route {
     pub(crate) fn option_fields(&self) -> impl Iterator<Item = &'static Field> + Clone + use<> {
         let more: &[Record] = match self.form {
             Form::Resource(resource) => resource.options(),
-            Form::Get(..) if self.operation == GET_BALANCES_AT => &[BY_VALUE_DATE, PRESENTATION],
+            Form::Get(..) if self.operation == GET_BALANCES_AT => {
+                &[BY_VALUE_DATE, TIME_ZONE, PRESENTATION]
+            }
             Form::Write(..) if self.operation == AMEND_ACCOUNTS => &[],
-            Form::Write(..)
-            | Form::Lookup(..)
-            | Form::Get(..)
-            | Form::Query(..)
-            | Form::Changes => &[PRESENTATION],
+            Form::Query(..) => &[EXCLUSIVE_END, TIME_ZONE, PRESENTATION],
+            Form::Write(..) | Form::Lookup(..) | Form::Get(..) | Form::Changes => &[PRESENTATION],
             _ => &[],
         };
         [self.options()]
@@ -226,7 +227,9 @@ impl Route {
     pub(crate) const fn has_cursor(&self) -> bool {
         matches!(
             self.form,
-            Form::Query(..) | Form::Changes | Form::Resource(Resource::Statement)
+            Form::Query(..)
+                | Form::Changes
+                | Form::Resource(Resource::Statement | Resource::Extremes)
         )
     }
 

@@ -189,12 +189,20 @@ fn in_legs(problem: Problem) -> Problem {
     }
 }
 
-/// Parses a body into the transaction's id, its details and its legs.
+/// Parses the body of a request that has no header `Idempotency-Key`.
+#[cfg(any(test, feature = "testing"))]
 pub(crate) fn parse(body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
-    let (legs, others): (Vec<_>, Vec<_>) = decode::document::<Members<'_>>(body)?
+    parse_with(body, None)
+}
+
+/// Parses a body into the transaction's id, its details and its legs. `key` is the id for a body that has none.
+fn parse_with(body: &[u8], key: Option<&RawValue>) -> Result<(u128, Given, Parsed), Problem> {
+    let (legs, mut others): (Vec<_>, Vec<_>) = decode::document::<Members<'_>>(body)?
         .0
         .into_iter()
         .partition(|(name, _)| name == "legs");
+    let key = key.filter(|_| others.iter().all(|(name, _)| name != "id"));
+    others.extend(key.map(|key| ("id".to_owned(), key)));
     let names = Vec::from_iter(
         others
             .iter()
@@ -228,8 +236,26 @@ fn view(records: &mut [u8]) -> &mut [Transfer] {
 }
 
 impl Exchange {
+    /// Parses the request's body, whose id the header `Idempotency-Key` may give.
+    fn parse(&self, body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
+        let parameters = &self.admitted.parameters;
+        let key = parameters.options.id.get();
+        if key == 0 {
+            return parse_with(body, None);
+        }
+        let text = (parameters.name.as_ref()).map_or(key.to_string(), |name| format!("@{name}"));
+        let json = serde_json::value::to_raw_value(&text).expect("it is a string");
+        let parsed = parse_with(body, Some(&json))?;
+        match parsed.0 == key {
+            true => Ok(parsed),
+            false => Err(MALFORMED.because(
+                "the header Idempotency-Key and /id differ, and a transaction has one key; leave one of them out",
+            )),
+        }
+    }
+
     pub(crate) async fn create_transaction(&self, body: &[u8]) -> Result<Value, Problem> {
-        let (id, head, legs) = parse(body)?;
+        let (id, head, legs) = self.parse(body)?;
         self.reserve(legs.records.len() / NEW_LEG.bytes * DETAILED_ROW_BYTES)?;
         let conflict = match self.prepare(id, head, legs).await {
             // The hold of a booked post may be lost, and with it the ledger that the request leaves out.
@@ -251,7 +277,7 @@ impl Exchange {
     /// a number, or the reverse. And the lookup of an omitted ledger may give another result once another group has a
     /// hold with the same id. The legs in other regions are those of the first time too, because the map may have changed.
     async fn prepare_as_first_time(&self, body: &[u8]) -> Result<Chain, Problem> {
-        let (id, mut head, mut legs) = parse(body)?;
+        let (id, mut head, mut legs) = self.parse(body)?;
         let RequestNote {
             ledgers,
             name,
@@ -341,14 +367,35 @@ impl Exchange {
             let found = Some(ledger)
                 .filter(|ledger| *ledger != 0)
                 .or(of_accounts.get(&leg.debit_account_id).copied());
-            let cause = "has no ledger, and its debit account or its pending transfer was not found; check that id, or name the ledger";
-            leg.ledger
-                .set(found.ok_or_else(|| IMPLAUSIBLE.because(format!("/legs/{index} {cause}")))?);
+            let Some(found) = found else {
+                let cause = self.why_without_ledger(leg).await?;
+                return Err(IMPLAUSIBLE.because(format!("/legs/{index} {cause}")));
+            };
+            leg.ledger.set(found);
             if leg.code == 0 && !leg.flags().has(TransferFlags::RESOLVING) {
                 leg.code.set(1);
             }
         }
         Ok(())
+    }
+
+    /// Says why the ledger that a leg has left out cannot be looked up.
+    async fn why_without_ledger(&self, leg: &Transfer) -> Result<&'static str, Problem> {
+        if !leg.flags().has(TransferFlags::RESOLVING) {
+            return Ok(
+                "has no ledger, and its debit account was not found; check that id, or name the ledger",
+            );
+        }
+        let named = self.reader.lookup_holds(&[leg.pending_id.get()]).await?;
+        Ok(match named[..] {
+            [] => {
+                "has no ledger, and its pending transfer was not found; check that id, or name the ledger"
+            }
+            _ => {
+                "has a pending_id whose transfer is no hold; the id of a transaction is that of its first leg, so \
+                 give the id of the leg that has the flag `pending`"
+            }
+        })
     }
 
     /// Links the legs, and gives them their ids and their details. A leg in another region gets no attachment.
@@ -431,7 +478,7 @@ impl Exchange {
             } else {
                 self.legs(chain.id, &chain.note).await?
             };
-            Ok(reading::to_value(chain.id, &chain.note, refusal, legs))
+            Ok(self.shown(chain.id, &chain.note, refusal, legs))
         };
         shown
             .await

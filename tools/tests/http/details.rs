@@ -12,7 +12,7 @@ use crate::processes::{files_below, until};
 use crate::rules::border::has_bytes;
 
 /// Starts a node with euros in the ledger 1 and yen in the ledger 2. The shop has 100 euros, and may not overdraw.
-fn books() -> (Cluster, Http) {
+pub(super) fn books() -> (Cluster, Http) {
     let (cluster, mut http) = alone("");
     cluster.remote().await_health();
     cluster
@@ -43,11 +43,11 @@ fn books() -> (Cluster, Http) {
     (cluster, http)
 }
 
-fn leg(payer: &str, payee: &str, amount: &str) -> Value {
+pub(super) fn leg(payer: &str, payee: &str, amount: &str) -> Value {
     json!({ "debit_account_id": format!("@{payer}"), "credit_account_id": format!("@{payee}"), "amount": amount })
 }
 
-fn book(http: &mut Http, key: &str, legs: &[Value]) -> Value {
+pub(super) fn book(http: &mut Http, key: &str, legs: &[Value]) -> Value {
     let body = json!({ "id": key, "description": "Goods", "legs": legs });
     http.request(
         "POST /v1/transactions?amounts=decimal",
@@ -58,7 +58,7 @@ fn book(http: &mut Http, key: &str, legs: &[Value]) -> Value {
 }
 
 /// Returns a transfer of one euro to the shop, with these further members.
-fn deposit(id: u64, members: Value) -> Value {
+pub(super) fn deposit(id: u64, members: Value) -> Value {
     let mut transfer = json!({ "id": id, "debit_account_id": "@bank", "credit_account_id": "@shop", "amount": 100, "ledger": 1, "code": 1 });
     members
         .as_object()

@@ -127,7 +127,7 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
         ("transfers?timestamp_min=1760000000000", "count nanoseconds"),
         ("transfers?timestamp_max=2026", "count nanoseconds"),
         (
-            "transfers?timestamp_max=18446744073709551615",
+            "transfers?timestamp_max=9223372036854775808",
             "beyond the last",
         ),
         ("transfers?amount_min=9&amount_max=5", "swap them"),

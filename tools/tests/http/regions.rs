@@ -260,6 +260,8 @@ fn an_attachment_leaves_its_region_only_if_the_rules_permit_it() {
         &json!({ "id": "@abroad", "description": "a secret purpose", "legs": legs }),
     );
     assert_eq!(booked["status"], "booked");
+    let regions = [0, 1].map(|at| booked["legs"][at]["region"].as_str());
+    assert_eq!(regions, [None, Some("us")]);
     let backwards = json!({ "id": 7, "legs": [legs[1], legs[0]] }).to_string();
     assert_eq!(de.request("POST /v1/transactions", JSON, &backwards).0, 422);
     until("the payee has the money", || {

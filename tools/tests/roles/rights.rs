@@ -185,7 +185,7 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
 fn changes_of_details() -> Vec<u8> {
     let mut events = pieces::Events::default();
     events.replacement(HIDDEN, 2, b"other", [1; 16], 0);
-    events.definition(&definition("other"));
+    events.definition(&definition("other"), false);
     events.bytes
 }
 
@@ -358,29 +358,74 @@ fn a_client_exports_within_the_residency_although_it_may_not_read_the_rules() {
 }
 
 #[test]
-fn an_export_neither_repeats_nor_removes_a_transfer_when_its_rights_grow() {
+fn an_export_fails_once_its_client_may_read_earlier_transfers_that_it_lacks() {
     let bank = open();
     let client = bank.client("client-wide");
-    let mut ids = vec![40];
-    for (id, holder) in (100..).zip(["narrow", "wide", "wide"]) {
-        let payments = [(id + 10, 2), (id, 4)].map(|(id, ledger)| {
-            let account = u128::from(10 * ledger);
-            Transfer::new(id, ledger, 1).between(account + 1, account)
-        });
-        results_of(client.create_transfers(&payments));
-        bank.run_as(
-            &format!("client-{holder}"),
-            "export --out lake --location Pune",
+    let pay = |id, ledger: u32| {
+        let account = u128::from(10 * ledger);
+        results_of(
+            client.create_transfers(&[Transfer::new(id, ledger, 1).between(account + 1, account)]),
         );
-        ids.push(id);
+    };
+    let shell = |holder: &str| {
+        let flags = format!(
+            "--cluster {CLUSTER} --addresses {} --tls tls/{holder}",
+            bank.address()
+        );
+        Shell::new(bank.base.path()).with(&flags)
+    };
+    let (office, mut versions) = (Office::open(shell("operator-admin"), CLUSTER), 2..);
+    let mut export = |ledgers: &str, out: &str, code, part: &str| {
+        let rules = RULES.replace("read = [4]", &format!("read = [{ledgers}]"));
+        office.put(versions.next().expect("endless"), &rules);
+        shell("client-narrow").ends(
+            &format!("export --out {out} --location Pune"),
+            code,
+            &[part],
+        );
+    };
+    let lack = "lacks earlier transfers of ledger 2";
+    export("4", "small", 0, "1 new transfer");
+    export("4, 9", "small", 0, "0 new transfers");
+    export("2, 4", "small", 1, lack);
+
+    // The rights shrink and grow again, first without a gap and then with one.
+    pay(100, 4);
+    export("2, 4", "whole", 0, "4 new transfers");
+    for ledgers in ["4", "2, 4"] {
+        export(ledgers, "whole", 0, "0 new transfers");
     }
-    // The wide client goes on after transfer 100, so it finds only the two later ones of ledger 2.
-    ids.extend([111, 112]);
-    let files = crate::processes::files_below(&bank.base.path().join("lake/transfers/group=0"));
-    let rows = files.iter().flat_map(|file| crate::export::rows_in(file));
-    let mut exported = Vec::from_iter(rows.map(|row| crate::export::number(&row, "id")));
-    exported.sort_unstable();
-    assert_eq!(exported, ids);
+    pay(101, 2);
+    pay(102, 4);
+    export("4", "whole", 0, "1 new transfer");
+    export("2, 4", "whole", 1, lack);
+}
+
+#[test]
+fn a_client_that_may_read_one_leg_of_an_exchange_sees_that_leg_alone() {
+    let (bank, address) = (open(), free_address(1));
+    let security = Security::default().with_tls(bank.tls("node-1"));
+    let port = TcpListener::bind(address).expect("a free port");
+    let _api = api::Api::start(port, &bank.server, &security).expect("it starts");
+    let [mut wide, mut narrow] = ["client-wide", "client-narrow"].map(|name| {
+        crate::http::roles::connect(address, &bank.base.path().join("tls"), Some(name))
+    });
+    let leg = |account: u64| json!({ "debit_account_id": account + 1, "credit_account_id": account, "amount": 0 });
+    for (id, accounts) in [(70, [20, 40]), (71, [40, 20]), (72, [20, 30])] {
+        let body = json!({ "id": id, "description": "Exchange", "legs": accounts.map(leg) });
+        assert_eq!(wide.post("/v1/transactions", &body)["status"], "booked");
+    }
+    for id in [70, 71] {
+        let part = narrow.get(&format!("/v1/transactions/{id}"));
+        let facts = json!([part["status"], part["partial"], part["description"]]);
+        assert_eq!(facts, json!(["booked", true, "Exchange"]));
+        assert_eq!(
+            crate::http::client::column(&part["legs"], "credit_account_id"),
+            ["40"]
+        );
+        assert!(wide.get(&format!("/v1/transactions/{id}"))["partial"].is_null());
+    }
+    assert_eq!(narrow.request("GET /v1/transactions/72", "", "").0, 404);
 }
 
 #[test]

@@ -449,7 +449,8 @@ impl Handler {
         );
         let is_long = match resource {
             Resource::Available | Resource::Ledger => false,
-            Resource::Statement | Resource::TrialBalance | Resource::Ledgers => true,
+            Resource::Statement | Resource::Extremes => true,
+            Resource::TrialBalance | Resource::Ledgers => true,
             Resource::Transaction | Resource::ReverseTransaction => true,
             _ => body.len() > INLINE_RESOURCE_BYTES_MAX,
         };

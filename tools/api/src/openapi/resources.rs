@@ -13,7 +13,7 @@ const OF_TRANSFER: &str = "value_date state ended_by ended_at";
 const BALANCES: &str = "debit_balance credit_balance";
 
 /// The members that are numbers of more than 32 bits, with their descriptions.
-const NUMBERS: [(&str, &str); 20] = [
+const NUMBERS: [(&str, &str); 24] = [
     ("id", "The id."),
     ("account_id", "The account."),
     ("counterparty_id", "The transfer's other account."),
@@ -48,9 +48,28 @@ const NUMBERS: [(&str, &str); 20] = [
     ("balance", "The posted credits minus the posted debits."),
     (
         "opening_balance",
-        "The balance before the page's first line.",
+        "The balance before the oldest transfer of the page or the period.",
     ),
-    ("closing_balance", "The balance after the page's last line."),
+    (
+        "closing_balance",
+        "The balance after the newest transfer of the page or the period.",
+    ),
+    (
+        "lowest_balance",
+        "The lowest balance after any transfer of the period.",
+    ),
+    (
+        "highest_balance",
+        "The highest balance after any transfer of the period.",
+    ),
+    (
+        "timestamp_first",
+        "The booking time or the value date of the period's oldest transfer.",
+    ),
+    (
+        "timestamp_last",
+        "The booking time or the value date of the period's newest transfer.",
+    ),
     (
         "available",
         "What the account may still spend, after its holds and with its credit limit.",
@@ -83,6 +102,14 @@ impl Schemas {
             "metadata" => typed("object", "The application's own data."),
             "attachment_hex" => typed("string", "The bytes of an attachment that is no text."),
             "currency" => typed("string", "A code such as EUR."),
+            "region" => typed(
+                "string",
+                "The region that keeps a leg, if that is another one. Its accounts are those of that region.",
+            ),
+            "partial" => typed(
+                "boolean",
+                "True if the client may not read all legs. The reply then has only the others, and does not say whether the transaction was reversed.",
+            ),
             "reason" => typed("string", "The status with which a leg was refused."),
             "cursor" => typed(
                 "string",
@@ -167,7 +194,7 @@ impl Schemas {
         let names = match schema {
             "Account" => format!("{ATTACHMENT} balance version attachment_version"),
             "Transfer" => format!(
-                "{ATTACHMENT} {OF_TRANSFER} {BALANCES} debit_account_name credit_account_name"
+                "{ATTACHMENT} {OF_TRANSFER} {BALANCES} debit_account_name credit_account_name region"
             ),
             "TransferResult" => format!("ledger {BALANCES}"),
             "Balance" => "balance version".to_owned(),
@@ -194,6 +221,13 @@ impl Schemas {
                     Some(line),
                 )
             }
+            Resource::Extremes => {
+                let members =
+                    "timestamp_first timestamp_last lowest_balance highest_balance closing_balance";
+                let line = self.having("ExtremesLine", members, "");
+                let required = "ledger opening_balance closing_balance";
+                ("Extremes", required, "cursor", Some(line))
+            }
             Resource::TrialBalance => {
                 let line = self.having("TrialBalanceLine", "code debit credit", "account_id");
                 (
@@ -217,7 +251,7 @@ impl Schemas {
                 ("Ledger", "ledger name currency scale", "", None)
             }
             Resource::CreateTransaction | Resource::Transaction | Resource::ReverseTransaction => {
-                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by may_be_reversed refused_reversals";
+                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by may_be_reversed refused_reversals partial";
                 ("Transaction", "id status legs", optional, None)
             }
         };

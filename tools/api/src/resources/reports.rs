@@ -1,32 +1,18 @@
-//! Statements, the available balance and the trial balance.
+//! The available balance and the trial balance.
 
 use std::collections::BTreeMap;
 
-use engine::{Account, AccountFlags, LedgerClient, Transfer};
-use ledger::credit_limit::CreditLimitFilter;
-use ledger::detail_lookup::DetailKey;
+use engine::{AccountFlags, LedgerClient};
 use ledger::filter::QueryFilter;
 use ledger::limits::MOMENTS_MAX;
 use ledger::period::Moment;
-use ledger::pieces::Subject;
 use serde_json::{Value, json};
 use zerocopy::FromZeros;
 
 use super::Exchange;
-use crate::books::{self, History, Posted};
-use crate::details;
-use crate::limits::{DETAILED_ROW_BYTES, ROW_BYTES, ROWS_MAX, VALUE_DATES_BYTES};
-use crate::problem::{IMPLAUSIBLE, Problem, UNKNOWN_CURSOR, quoted};
-
-fn parse_cursor(text: &str, owner: &str) -> Result<books::StatementCursor, Problem> {
-    let cursor = text.strip_prefix(owner).and_then(|rest| rest.parse().ok());
-    cursor.ok_or_else(|| {
-        UNKNOWN_CURSOR.because(format!(
-            "{} is no cursor of this statement; give the `cursor` of the page before",
-            quoted(text)
-        ))
-    })
-}
+use crate::books::{self, Posted};
+use crate::limits::{ROW_BYTES, ROWS_MAX};
+use crate::problem::{IMPLAUSIBLE, Problem};
 
 fn sums(sums: Posted) -> Value {
     json!({ "debit": sums.debits.to_string(), "credit": sums.credits.to_string() })
@@ -61,106 +47,9 @@ async fn last_booking(client: &LedgerClient, ledger: u32, end: u64) -> Result<u6
 }
 
 impl Exchange {
-    pub(super) async fn statement(&self) -> Result<Value, Problem> {
-        let (account, parameters) = (self.account().await?, &self.admitted.parameters);
-        let options = &parameters.options;
-        let (first, limit) = (options.timestamp_min.get(), options.limit.get() as usize);
-        let last = Some(options.timestamp_max.get())
-            .filter(|last| *last > 0)
-            .unwrap_or(u64::MAX);
-        if first > last {
-            return Err(IMPLAUSIBLE.because("timestamp_min is later than timestamp_max; swap them"));
-        }
-        let for_dates = usize::from(options.by_value_date != 0) * VALUE_DATES_BYTES;
-        self.reserve(for_dates + limit * ROW_BYTES)?;
-        let history = History::open(&self.reader, &account, options.by_value_date != 0).await?;
-        // A cursor carries the running balance, so it must not be used for another statement.
-        let owner = format!("{:x}.{}.", account.id.get(), options.by_value_date);
-        let mut cursor = match &parameters.after {
-            None => history.at(first.saturating_sub(1)).await?,
-            Some(text) => parse_cursor(text, &owner)?,
-        };
-        if !history.continues(&cursor).await? {
-            return Err(UNKNOWN_CURSOR.because(
-                "the ledger was restored to a time before this cursor; begin the statement again",
-            ));
-        }
-        let opening = cursor.posted;
-        let (transfers, sums): (Vec<_>, Vec<_>) = history
-            .page(&mut cursor, last, limit)
-            .await?
-            .into_iter()
-            .unzip();
-        self.reserve(transfers.len() * DETAILED_ROW_BYTES)?;
-        let lines = self.statement_lines(&account, &transfers, sums).await?;
-        let mut page = json!({
-            "ledger": account.ledger.get(),
-            "opening_balance": opening.to_string(),
-            "closing_balance": cursor.posted.to_string(),
-        });
-        page["lines"] = lines;
-        if transfers.len() == limit {
-            page["cursor"] = format!("{owner}{cursor}").into();
-        }
-        Ok(page)
-    }
-
-    /// Returns a line for each of an account's transfers, given the sums after each.
-    async fn statement_lines(
-        &self,
-        account: &Account,
-        transfers: &[Transfer],
-        sums: Vec<Posted>,
-    ) -> Result<Value, Problem> {
-        let sides = |one: &Transfer| match one.debit_account_id == account.id {
-            true => ("debit", one.credit_account_id.get()),
-            false => ("credit", one.debit_account_id.get()),
-        };
-        let names = details::names(
-            &self.reader,
-            transfers.iter().map(|one| sides(one).1).collect(),
-        )
-        .await?;
-        let described = books::describe(&self.reader, transfers).await?;
-        let lines = transfers.iter().zip(sums).zip(described).map(
-            |((transfer, sums), (stored, attachment))| {
-                let (side, counterparty) = sides(transfer);
-                let mut line = json!({
-                    "id": transfer.id.to_string(),
-                    "timestamp": transfer.timestamp.to_string(),
-                    "type": books::kind_of(transfer).0,
-                    "side": side,
-                    "counterparty_id": counterparty.to_string(),
-                    "code": transfer.code.get(),
-                    "amount": transfer.amount.to_string(),
-                    "balance": sums.to_string(),
-                });
-                details::add_stored(&mut line, &stored);
-                details::add_attachment(&mut line, &attachment);
-                if let Some(name) = names.get(&counterparty) {
-                    line["counterparty_name"] = json!(name);
-                }
-                line
-            },
-        );
-        Ok(lines.collect())
-    }
-
-    async fn credit_limit_of(&self, account: &Account) -> Result<u128, Problem> {
-        let client = self.reader.clone().reading_group_of(account.ledger.get());
-        let filter = CreditLimitFilter {
-            account_id: account.id,
-            timestamp_max: 0.into(),
-            limit: 1.into(),
-            reserved: CreditLimitFilter::ONLY_AMOUNT.into(),
-        };
-        let in_force = client.credit_limits(&filter)?.await?;
-        Ok(in_force.first().map_or(0, |limit| limit.amount.get()))
-    }
-
     pub(super) async fn available(&self) -> Result<Value, Problem> {
         let account = self.account().await?;
-        let limit = self.credit_limit_of(&account).await?;
+        let limit = books::credit_limit(&self.reader, &account).await?;
         let (received, spent) = match account
             .flags()
             .has(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS)
@@ -190,14 +79,10 @@ impl Exchange {
 
     /// Returns a client for the group of a ledger, unless the sender may not read that ledger.
     async fn reader_of(&self, ledger: u32) -> Result<LedgerClient, Problem> {
-        match self
-            .reader
-            .details([DetailKey::new(Subject::Readable, 0, ledger)], Some)
-            .await?[0]
-        {
-            None => Err(crate::problem::FORBIDDEN
+        match books::may_read(&self.reader, ledger).await? {
+            false => Err(crate::problem::FORBIDDEN
                 .because(format!("this needs the right to read ledger {ledger}"))),
-            Some(_) => Ok(self.reader.clone().reading_group_of(ledger)),
+            true => Ok(self.reader.clone().reading_group_of(ledger)),
         }
     }
 

@@ -70,6 +70,8 @@ pub(super) fn objects(route: &Route, rows: usize) -> usize {
         Form::Totals { .. } => 0,
         // A period lasts at least a second, so this ledger has only a few.
         _ if route.path.ends_with("/sums") => 1,
+        // All transfers of this ledger have the same value date.
+        Form::Resource(Resource::Extremes) => 1,
         _ => limit.map_or(1, |limit| limit.bounds().1 as usize),
     };
     most.min(rows - 1)
@@ -92,6 +94,7 @@ pub(super) fn valid_body(route: &Route, rows: usize) -> String {
         }
         Form::Resource(
             Resource::Statement
+            | Resource::Extremes
             | Resource::Available
             | Resource::TrialBalance
             | Resource::EraseAttachment

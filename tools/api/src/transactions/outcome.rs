@@ -21,7 +21,9 @@ use crate::resources::{Exchange, stored};
 const LOOKS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
-const CHANGED: &str = "this id belongs to a transaction with other legs or another description; read it before you book yours under a new id";
+const CHANGED: &str = "this id belongs to a transaction with other legs or other details (description, metadata or value date); read it before you book yours under a new id";
+
+const TAKEN: &str = "a transfer with this id is booked, but not as this transaction; read it with  GET /v1/transfers/ID,  and use a new id only if it is another payment";
 
 const UNRECONCILED: &str = "this region was restored, so it does not know whether another region has booked the transaction until an operator runs `quorate payments reconcile`";
 
@@ -124,8 +126,11 @@ impl Exchange {
         is_repeated: bool,
     ) -> Result<Option<Refusal>, Problem> {
         if is_repeated {
-            if let Some(refusal) = self.refusal(chain.id).await? {
-                return Ok(Some(refusal));
+            match self.refusal(chain.id).await? {
+                // Stored data of level 6 can have such a reason.
+                Some(refusal) if refusal.is_of_stored_leg() => return Err(CONFLICT.because(TAKEN)),
+                Some(refusal) => return Ok(Some(refusal)),
+                None => {}
             }
             // The ledger has forgotten the id of a lost leg, and would book that leg again.
             if self.may_have_lost_legs(chain.id, &chain.note).await? {
@@ -161,13 +166,15 @@ impl Exchange {
                 let Some(again) = send(client, chain).await? else {
                     return Ok(None);
                 };
-                if !self.legs(chain.id, &chain.note).await?.is_empty() {
-                    // The stored legs can differ only if the note of their request was lost.
-                    return match again.is_of_stored_leg() {
-                        true => Err(CONFLICT.because(CHANGED)),
-                        false => Ok(None),
-                    };
+                // Money has moved under this id, so a refusal would invite a second payment.
+                if self.legs(chain.id, &chain.note).await?.is_empty() {
+                    return Err(CONFLICT.because(TAKEN));
                 }
+                // The stored legs can differ only if the note of their request was lost.
+                return match again.is_of_stored_leg() {
+                    true => Err(CONFLICT.because(CHANGED)),
+                    false => Ok(None),
+                };
             }
             status => {
                 return Err(unavailable(format!(

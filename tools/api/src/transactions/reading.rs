@@ -1,11 +1,12 @@
 //! Reads a transaction back from its notes and its legs.
 
-use engine::Transfer;
 use engine::region::reconcile::notes;
+use engine::{Caller, LedgerClient, Transfer};
 use ledger::detail_lookup::DetailKey;
 use ledger::pieces::Subject;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tables::attachment::Attachment;
 use zerocopy::IntoBytes;
 
 use super::{REFUSAL_NOTE, REQUEST_NOTE, Refusal, RequestNote, derived, leg_id, reversal_id};
@@ -38,8 +39,8 @@ pub(super) fn lost() -> Problem {
     )
 }
 
-/// Returns a transaction that is booked or refused as JSON.
-pub(super) fn to_value(
+/// Returns a transaction that is booked or refused as JSON, with its legs in this region.
+fn to_value(
     id: u128,
     note: &RequestNote,
     refusal: Option<Refusal>,
@@ -67,48 +68,61 @@ pub(super) fn to_value(
         }
         shown["timestamp"] = leg["timestamp"].clone();
     }
-    for &(index, debit, credit, amount, code) in &note.remote {
-        if let Some(ledger) = note.ledgers.get(index).filter(|_| !legs.is_empty()) {
-            let leg = Transfer::new(leg_id(id, note.ledgers[0], index), *ledger, code)
-                .between(debit, credit)
-                .with_amount(amount);
-            legs.insert(
-                index.min(legs.len()),
-                details::to_value(&TRANSFER, leg.as_bytes()),
-            );
-        }
-    }
     shown["legs"] = legs.into();
     shown
 }
 
+async fn read_notes<T: DeserializeOwned>(
+    client: &LedgerClient,
+    purpose: &str,
+    ids: &[u128],
+) -> Result<Vec<Option<T>>, Problem> {
+    let key = |id: &u128| DetailKey::new(Subject::Note, derived(purpose, *id, 0), 0);
+    let keys = Vec::from_iter(ids.iter().map(key));
+    let found = client.details(keys, |found| serde_json::from_slice(&found.attachment).ok());
+    Ok(found.await?)
+}
+
+async fn request_note(client: &LedgerClient, id: u128) -> Result<Option<RequestNote>, Problem> {
+    let mut notes = read_notes::<RequestNote>(client, REQUEST_NOTE, &[id]).await?;
+    Ok(notes.remove(0).filter(|note| !note.ledgers.is_empty()))
+}
+
 impl Exchange {
-    async fn notes<T: DeserializeOwned>(
+    /// Returns a transaction that is booked or refused as JSON. A booked one also gets its legs in other regions.
+    pub(super) fn shown(
         &self,
-        purpose: &str,
-        ids: &[u128],
-    ) -> Result<Vec<Option<T>>, Problem> {
-        let keys = Vec::from_iter(
-            ids.iter()
-                .map(|id| DetailKey::new(Subject::Note, derived(purpose, *id, 0), 0)),
-        );
-        Ok(self
-            .reader
-            .details(keys, |found| serde_json::from_slice(&found.attachment).ok())
-            .await?)
+        id: u128,
+        note: &RequestNote,
+        refusal: Option<Refusal>,
+        legs: Vec<(Transfer, Value)>,
+    ) -> Value {
+        let mut shown = to_value(id, note, refusal, legs);
+        let legs = shown["legs"].as_array_mut().expect("it is a list");
+        for &(index, debit, credit, amount, code) in &note.remote {
+            if let Some(ledger) = note.ledgers.get(index).filter(|_| !legs.is_empty()) {
+                let leg = Transfer::new(leg_id(id, note.ledgers[0], index), *ledger, code)
+                    .between(debit, credit)
+                    .with_amount(amount);
+                let mut leg = details::to_value(&TRANSFER, leg.as_bytes());
+                if let Some(region) = self.handler.clients.region_of(*ledger) {
+                    leg["region"] = region.into();
+                }
+                legs.insert(index.min(legs.len()), leg);
+            }
+        }
+        shown
     }
 
     pub(super) async fn request_note(&self, id: u128) -> Result<RequestNote, Problem> {
-        let note = self
-            .notes::<RequestNote>(REQUEST_NOTE, &[id])
-            .await?
-            .remove(0);
-        note.filter(|note| !note.ledgers.is_empty())
-            .ok_or_else(|| self.unknown("transaction"))
+        let note = request_note(&self.reader, id).await?;
+        note.ok_or_else(|| self.unknown("transaction"))
     }
 
     pub(super) async fn refusal(&self, id: u128) -> Result<Option<Refusal>, Problem> {
-        Ok(self.notes(REFUSAL_NOTE, &[id]).await?.remove(0))
+        Ok(read_notes(&self.reader, REFUSAL_NOTE, &[id])
+            .await?
+            .remove(0))
     }
 
     /// Returns whether a refusal proves that no leg is booked in another region. In a restored region, that is unknown
@@ -157,8 +171,7 @@ impl Exchange {
                     .clone()
                     .map(|attempt| reversal_id(first_leg, attempt)),
             );
-            if let Some(at) = self
-                .notes::<Refusal>(REFUSAL_NOTE, &ids)
+            if let Some(at) = read_notes::<Refusal>(&self.reader, REFUSAL_NOTE, &ids)
                 .await?
                 .iter()
                 .position(Option::is_none)
@@ -228,8 +241,55 @@ impl Exchange {
         Ok(began.is_none_or(|began| began <= last_loss + CLOCK_SKEW_NS))
     }
 
+    /// Returns the booked legs of a transaction whose other legs the client may not read, or `None` if there are none.
+    ///
+    /// The note belongs to the ledger of the first leg, so the API reads it with its own rights. It takes from it only
+    /// what it needs to derive the ids of the legs, and reads those with the client's rights.
+    async fn readable_part(&self, id: u128) -> Result<Option<Value>, Problem> {
+        let own = self.reader.clone().acting_for(Caller::new("auditor/api"));
+        let Some(RequestNote { ledgers, .. }) = request_note(&own, id).await? else {
+            return Ok(None);
+        };
+        let note = RequestNote {
+            hash: 0,
+            ledgers,
+            name: None,
+            reverses: None,
+            remote: Vec::new(),
+        };
+        let legs = self.legs(id, &note).await?;
+        Ok((!legs.is_empty()).then(|| {
+            let mut shown = to_value(id, &note, None, legs);
+            shown["partial"] = true.into();
+            shown
+        }))
+    }
+
+    /// Returns a transaction that lacks some of its legs.
+    async fn unbooked(&self, id: u128, note: &RequestNote) -> Result<Value, Problem> {
+        let key = DetailKey::new(Subject::Transfer, id, note.ledgers[0]);
+        let is_taken = |attachment: &[u8]| {
+            Attachment::decode(attachment).transaction_id != Some(id.to_string())
+        };
+        let same_id = self.reader.details([key], Some).await?.remove(0);
+        // A request for an id that a plain transfer has leaves a note, but no transaction.
+        if same_id.is_some_and(|stored| is_taken(&stored.attachment)) {
+            return Err(self.unknown("transaction"));
+        }
+        Ok(match self.refusal(id).await? {
+            None if self.may_have_lost_legs(id, note).await? => return Err(lost()),
+            refusal @ Some(_) if self.is_refusal_certain(id, note).await? => {
+                to_value(id, note, refusal, Vec::new())
+            }
+            _ => json!({ "id": id.to_string(), "status": "unfinished", "legs": [] }),
+        })
+    }
+
     pub(crate) async fn transaction(&self, id: u128) -> Result<Value, Problem> {
-        let note = self.request_note(id).await?;
+        let Some(note) = request_note(&self.reader, id).await? else {
+            let part = self.readable_part(id).await?;
+            return part.ok_or_else(|| self.unknown("transaction"));
+        };
         // The legs in other regions come from the note, which the first leg's ledger protects.
         let keys = note
             .local_ledgers()
@@ -237,25 +297,20 @@ impl Exchange {
             .map(|ledger| DetailKey::new(Subject::Readable, 0, ledger));
         let readable = self.reader.details(keys, Some).await?;
         if readable.contains(&None) {
-            return Err(FORBIDDEN
-                .because("this needs the right to read the ledgers of all legs in this region"));
+            let cause = "this needs the right to read the ledgers of all legs in this region, or that of a booked leg";
+            let part = self.readable_part(id).await?;
+            return part.ok_or_else(|| FORBIDDEN.because(cause));
         }
         let legs = self.legs(id, &note).await?;
         // Groups store the legs one after the other, so a transaction counts as booked only when all are there.
         if !note.is_complete(&legs) {
-            return Ok(match self.refusal(id).await? {
-                None if self.may_have_lost_legs(id, &note).await? => return Err(lost()),
-                refusal @ Some(_) if self.is_refusal_certain(id, &note).await? => {
-                    to_value(id, &note, refusal, Vec::new())
-                }
-                _ => json!({ "id": id.to_string(), "status": "unfinished", "legs": [] }),
-            });
+            return self.unbooked(id, &note).await;
         }
         let first_leg = legs
             .first()
             .map(|(leg, _)| *leg)
             .ok_or_else(|| self.unknown("transaction"))?;
-        let mut shown = to_value(id, &note, None, legs);
+        let mut shown = self.shown(id, &note, None, legs);
         let (refused, reversal) = self.reversal(id, &note, &first_leg).await?;
         if refused > 0 {
             shown["refused_reversals"] = refused.into();

@@ -189,6 +189,10 @@ fn check_stored(results: &[CreateResult], ledger: u32) -> Result<(), Failure> {
             "it has another scale, on which its amounts depend",
             "keep that scale, or use another ledger",
         ),
+        Some(PutStatus::CurrencyMustNotChange) => (
+            "it has another currency, and it has accounts or this client may not read them",
+            "keep that currency, or use another ledger",
+        ),
         Some(PutStatus::Forbidden) => (
             "this client lacks the right `open` in it",
             "use a client that has it",
@@ -273,7 +277,7 @@ pub(super) struct Define {
     #[arg(long, value_name = "TEXT", requires_all = ["ledger", "currency", "scale"])]
     name: Option<String>,
 
-    /// Code of its currency or unit, such as EUR
+    /// Code of its currency or unit, such as EUR, which cannot change once the ledger has accounts
     #[arg(long, value_name = "CODE", requires = "name")]
     currency: Option<String>,
 
@@ -304,7 +308,9 @@ pub(super) fn define(arguments: &Define, format: Format) -> Result<Answer, Failu
                 );
                 Failure::new(&usage::COMMAND_LINE, cause, "--name or --currency")
             })?;
-        let sent = ledger.request(|client| client.define_ledger(&definition));
+        let is_correction =
+            ledger.read(async |client| api::books::corrects_currency(client, &definition).await)?;
+        let sent = ledger.request(|client| client.put_definition(&definition, is_correction));
         check_stored(
             &sent.map_err(|failure| failure.leaving_open("run the same command again"))?,
             *number,

@@ -1,27 +1,27 @@
 //! `quorate account statement` lists the transfers of an account with a running balance.
 
-use api::books::{History, describe, kind_of};
+use api::books::{History, Line, Posted, Selection, describe, kind_of};
 use clap::Args;
+use engine::clock::SystemClock;
+use jiff::tz::TimeZone;
 use ledger::account::Account;
-use ledger::filter::AccountFilter;
-use ledger::transfer::Transfer;
-use zerocopy::FromZeros;
 
 use super::details::{self, Showing};
 use super::{Connection, ROWS_MAX, Zone, too_many_rows};
 use crate::answer::Answer;
-use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::instants::{TypedTime, display_local, parse_instant};
+use crate::instants::{TypedTime, display_local, parse_bound};
 use crate::table::{Cell, Table};
+use crate::verbs::balance::times::period_of;
 use crate::verbs::balance::{find_all, parse_id};
 
 const EXAMPLES: &str = "\
 Examples:
   quorate account statement 2 --addresses 127.0.0.1:4000
   quorate account statement 2 --since 2026-06 --to 2026-06 --time-zone Europe/Berlin --output csv
+  quorate account statement 2 --reversed --limit 20
 
 The balance is the posted credits minus the posted debits. A pending transfer or its void shows its \
 amount as reserved, and does not change the balance.";
@@ -37,8 +37,8 @@ const COLUMNS: [&str; 9] = [
     "reserved",
     "balance",
 ];
-/// The number of transfers that one request fetches.
-const PAGE: u32 = 8_000;
+/// The number of lines that are read at once.
+const PAGE: usize = 8_000;
 
 /// Flags of `quorate account statement`.
 #[derive(Clone, Debug, Args)]
@@ -53,21 +53,29 @@ pub(crate) struct Arguments {
     ledger: Option<u32>,
 
     /// Begin at this time, or with this day or month [default: the first transfer]
-    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
+    #[arg(long, value_name = "TIME", value_parser = parse_bound)]
     since: Option<TypedTime>,
 
     /// End with this time, day or month [default: the last transfer]
-    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
+    #[arg(long, value_name = "TIME", value_parser = parse_bound)]
     to: Option<TypedTime>,
 
     /// End just before this time
-    #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "to")]
+    #[arg(long, value_name = "TIME", value_parser = parse_bound, conflicts_with = "to")]
     before: Option<TypedTime>,
 
-    /// Sort and select the transfers by their value dates, where they have one. Value dates are days in UTC, so this
-    /// overrides --time-zone
+    /// Sort and select the transfers by their value dates, where they have one. A value date is a day, whatever
+    /// zone the period names
     #[arg(long)]
     by_value_date: bool,
+
+    /// List the newest transfers first, and the opening balance last
+    #[arg(long)]
+    reversed: bool,
+
+    /// List at most this many transfers [default: all]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
 
     #[command(flatten)]
     showing: Showing,
@@ -79,123 +87,68 @@ pub(crate) struct Arguments {
     connection: Connection,
 }
 
-/// A statement with the posted sums after its last row.
+/// The rows of a statement so far.
 struct Statement<'a> {
     account: &'a Account,
-    zone: &'a Zone,
+    zone: &'a TimeZone,
     table: Table,
-    debits: u128,
-    credits: u128,
+    /// The details of each row, if they are shown.
+    described: Option<Vec<[Cell; details::OF_TRANSFER.len()]>>,
 }
 
 pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
-    let arguments = &mut arguments.clone();
-    if arguments.by_value_date {
-        arguments.zone.time_zone = jiff::tz::TimeZone::UTC;
-    }
-    let (first, last) = period(arguments)?;
+    let (selection, by_value_date) = (selection(arguments)?, arguments.by_value_date);
     let ledger = arguments.connection.open()?;
     let account = &choose(&ledger, arguments)?;
-    let (opening, mut pages) = match arguments.by_value_date {
-        true => by_value_date(&ledger, account, first, last)?,
-        false => by_booking(&ledger, account, first, last)?,
+    let history =
+        ledger.read(async |client| History::open(client, account, by_value_date).await)?;
+    let mut cursor = ledger.read(async |_| history.begin(selection).await)?;
+    let (zone, mut opened_at) = match by_value_date {
+        true => (TimeZone::UTC, selection.first),
+        false => (
+            arguments.zone.time_zone.clone(),
+            (selection.first).max(account.timestamp.get().min(selection.last)),
+        ),
     };
     let mut statement = Statement {
         account,
-        zone: &arguments.zone,
+        zone: &zone,
         table: Table::new(&COLUMNS),
-        debits: opening.0,
-        credits: opening.1,
+        described: (arguments.showing.details || by_value_date).then(Vec::new),
     };
-    statement.open(if arguments.by_value_date {
-        first
-    } else {
-        first.max(account.timestamp.get().min(last))
-    });
-    let mut described = vec![[const { Cell::Empty }; details::OF_TRANSFER.len()]];
-    let has_details = arguments.showing.details || arguments.by_value_date;
-    while let page @ [_, ..] = &pages()?[..] {
-        page.iter().for_each(|one| statement.add(one));
-        if has_details {
-            described.extend(
-                ledger
-                    .read(async |client| describe(client, page).await)?
-                    .into_iter()
-                    .map(|(stored, attachment)| details::of_transfer(&stored, attachment)),
-            );
-        }
+    if !selection.is_reversed {
+        statement.open(opened_at, cursor.posted);
+    }
+    // By value date, each further page might have to scan the whole period again.
+    let page_lines = if by_value_date { ROWS_MAX } else { PAGE };
+    let mut left = arguments.limit.map_or(usize::MAX, |limit| limit as usize);
+    loop {
+        let limit = left.min(page_lines);
+        let (lines, has_more) =
+            ledger.read(async |_| history.page(&mut cursor, selection, limit).await)?;
+        statement.extend(&ledger, &lines)?;
+        left -= lines.len();
         if statement.table.len() > ROWS_MAX {
             return Err(too_many_rows(
-                "choose a shorter period with --since and --to",
+                "choose a shorter period with --since and --to, or give --limit",
             ));
         }
+        match lines.last().filter(|_| has_more) {
+            Some(_) if left > 0 => continue,
+            Some(oldest) => opened_at = oldest.time,
+            None => {}
+        }
+        break;
     }
-    if has_details {
-        statement.table.add_columns(details::OF_TRANSFER, described);
+    if selection.is_reversed {
+        statement.open(opened_at, cursor.posted);
     }
-    arguments
-        .showing
-        .scaling
-        .apply(&ledger, &mut statement.table, account.ledger.get())?;
-    Ok(Answer::done(statement.table.format(format, "lines")))
-}
-
-/// The posted debits and credits before a period, and a function that returns the period's next transfers.
-type Pages<'a> = (
-    (u128, u128),
-    Box<dyn FnMut() -> Result<Vec<Transfer>, Failure> + 'a>,
-);
-
-fn by_value_date<'a>(
-    ledger: &'a Ledger,
-    account: &Account,
-    first: u64,
-    last: u64,
-) -> Result<Pages<'a>, Failure> {
-    let history = ledger.read(async |client| History::open(client, account, true).await)?;
-    let mut cursor = ledger.read(async |_| history.at(first.saturating_sub(1)).await)?;
-    let opening = (cursor.posted.debits, cursor.posted.credits);
-    // Read all lines as a single page, because each further page might have to scan the whole period again.
-    let mut lines = ledger.read(async |_| history.page(&mut cursor, last, ROWS_MAX).await)?;
-    Ok((
-        opening,
-        Box::new(move || Ok(lines.drain(..).map(|(transfer, _)| transfer).collect())),
-    ))
-}
-
-fn by_booking<'a>(
-    ledger: &'a Ledger,
-    account: &'a Account,
-    first: u64,
-    last: u64,
-) -> Result<Pages<'a>, Failure> {
-    // Stop at the newest transfer so far, or the statement of a busy account would never end.
-    let newest = ledger.newest()?;
-    let mut filter = AccountFilter::new_zeroed();
-    (filter.account_id, filter.limit) = (account.id, PAGE.into());
-    filter
-        .flags
-        .set(AccountFilter::DEBITS | AccountFilter::CREDITS);
-    (filter.timestamp_min, filter.timestamp_max) = (first.max(1).into(), last.min(newest).into());
-    let page = next_page(ledger, account, &mut filter)?;
-    let sums = match first > account.timestamp.get() {
-        true => opening(
-            ledger,
-            account,
-            (first - 1).min(newest).max(account.timestamp.get()),
-            page.first(),
-        )?,
-        false => (0, 0),
-    };
-    let mut first_page = Some(page);
-    Ok((
-        sums,
-        Box::new(move || {
-            first_page
-                .take()
-                .map_or_else(|| next_page(ledger, account, &mut filter), Ok)
-        }),
-    ))
+    let mut table = statement.table;
+    if let Some(described) = statement.described {
+        table.add_columns(details::OF_TRANSFER, described);
+    }
+    (arguments.showing.scaling).apply(&ledger, &mut table, account.ledger.get())?;
+    Ok(Answer::done(table.format(format, "lines")))
 }
 
 /// Returns the account that the arguments name.
@@ -218,87 +171,53 @@ fn choose(ledger: &Ledger, arguments: &Arguments) -> Result<Account, Failure> {
         })
 }
 
-/// Returns the first and the last timestamp of the statement.
-fn period(arguments: &Arguments) -> Result<(u64, u64), Failure> {
-    let zone = &arguments.zone;
-    let first = zone
-        .resolve("--since", arguments.since.as_ref())?
-        .map_or(0, |from| from.first);
-    let to = zone
-        .resolve("--to", arguments.to.as_ref())?
-        .map(|to| to.last);
-    let before = zone.resolve("--before", arguments.before.as_ref())?;
-    let last = to.or(before.map(|before| before.first.saturating_sub(1)));
-    match last.filter(|last| *last < first) {
-        None => Ok((first, last.unwrap_or(u64::MAX))),
-        Some(_) => Err(Failure::new(
-            &usage::VALUES_CONTRADICT,
-            "the period ends before it begins",
-            "--since",
-        )),
-    }
-}
-
-/// Reads the account's next transfers, and moves the filter past them.
-fn next_page(
-    ledger: &Ledger,
-    account: &Account,
-    filter: &mut AccountFilter,
-) -> Result<Vec<Transfer>, Failure> {
-    while filter.timestamp_min <= filter.timestamp_max {
-        let mut page = ledger.request(|client| client.account_transfers(filter))?;
-        let Some(end) = page.last() else { break };
-        filter.timestamp_min = end.timestamp + 1;
-        // Another group may have an account with the same id.
-        page.retain(|one| one.ledger == account.ledger);
-        if !page.is_empty() {
-            return Ok(page);
-        }
-    }
-    Ok(Vec::new())
-}
-
-/// Returns the posted debits and credits at a time. They are derived from the account's `next`
-/// transfer if there is one, because the transfer before that time may be lost.
-fn opening(
-    ledger: &Ledger,
-    account: &Account,
-    time: u64,
-    next: Option<&Transfer>,
-) -> Result<(u128, u128), Failure> {
-    let time = next.map_or(time, |next| next.timestamp.get());
-    let balances = ledger.balances(&[account], time, true)?;
-    let (mut debits, mut credits) = balances[0].map_or((0, 0), |one| {
-        (one.debits_posted.get(), one.credits_posted.get())
+fn selection(arguments: &Arguments) -> Result<Selection, Failure> {
+    let (zone, now) = (&arguments.zone.time_zone, SystemClock.wall());
+    let typed = [&arguments.since, &arguments.to, &arguments.before].map(|typed| {
+        typed.as_ref().map(|typed| match arguments.by_value_date {
+            true => typed.as_value_date(zone, now),
+            false => typed.clone(),
+        })
     });
-    if let Some(next) = next.filter(|next| kind_of(next).1) {
-        let sum = if next.debit_account_id == account.id {
-            &mut debits
-        } else {
-            &mut credits
-        };
-        *sum = sum.saturating_sub(next.amount.get());
-    }
-    Ok((debits, credits))
+    let (first, last) = period_of(&typed, zone, now)?;
+    Ok(Selection {
+        first: first.unwrap_or(0),
+        last: last.unwrap_or(u64::MAX),
+        is_reversed: arguments.reversed,
+    })
 }
 
 impl Statement<'_> {
-    fn open(&mut self, time: u64) {
+    fn open(&mut self, time: u64, posted: Posted) {
         let mut row = [const { Cell::Empty }; COLUMNS.len()];
-        row[0] = Cell::Time(display_local(time, &self.zone.time_zone));
+        row[0] = Cell::Time(display_local(time, self.zone));
         row[1] = Cell::Word("opening");
-        row[COLUMNS.len() - 1] = Cell::Difference(self.credits, self.debits);
+        row[COLUMNS.len() - 1] = Cell::Difference(posted.credits, posted.debits);
         self.table.push(row);
+        if let Some(described) = &mut self.described {
+            described.push([const { Cell::Empty }; details::OF_TRANSFER.len()]);
+        }
     }
 
-    fn add(&mut self, transfer: &Transfer) {
+    fn extend(&mut self, ledger: &Ledger, lines: &[Line]) -> Result<(), Failure> {
+        lines.iter().for_each(|line| self.add(line));
+        if let Some(described) = &mut self.described {
+            let transfers = Vec::from_iter(lines.iter().map(|line| line.transfer));
+            let found = ledger.read(async |client| describe(client, &transfers).await)?;
+            let cells = |(stored, attachment)| details::of_transfer(&stored, attachment);
+            described.extend(found.into_iter().map(cells));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, line: &Line) {
+        let transfer = &line.transfer;
         let ((kind, moves), amount) = (kind_of(transfer), transfer.amount.get());
         let is_debit = transfer.debit_account_id == self.account.id;
-        let (sum, other) = match is_debit {
-            true => (&mut self.debits, transfer.credit_account_id),
-            false => (&mut self.credits, transfer.debit_account_id),
+        let other = match is_debit {
+            true => transfer.credit_account_id,
+            false => transfer.debit_account_id,
         };
-        *sum += if moves { amount } else { 0 };
         let amount_if = |applies: bool| {
             if applies {
                 Cell::Number(amount)
@@ -307,10 +226,7 @@ impl Statement<'_> {
             }
         };
         self.table.push([
-            Cell::Time(display_local(
-                transfer.timestamp.get(),
-                &self.zone.time_zone,
-            )),
+            Cell::Time(display_local(transfer.timestamp.get(), self.zone)),
             Cell::Word(kind),
             Cell::of(transfer.id.get()),
             Cell::of(other.get()),
@@ -318,7 +234,7 @@ impl Statement<'_> {
             amount_if(moves && is_debit),
             amount_if(moves && !is_debit),
             amount_if(!moves),
-            Cell::Difference(self.credits, self.debits),
+            Cell::Difference(line.posted.credits, line.posted.debits),
         ]);
     }
 }
