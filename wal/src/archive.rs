@@ -322,6 +322,10 @@ pub trait Archive {
         false
     }
 
+    /// Offers work that nobody waits for to a thread that runs only on idle processors. It may run much
+    /// later, and the caller must limit how much of it is outstanding. The default drops it.
+    fn offer_at_leisure(&mut self, _work: Work) {}
+
     /// Sets whether background work is urgent. Urgent work runs even if it takes processor time
     /// from requests.
     fn hurry(&mut self, _hurries: bool) {}

@@ -318,6 +318,9 @@ impl Ledger {
 
     fn write(&mut self, request: &Write<'_>, command: Command<'_>, reply: &mut Vec<u8>) {
         let (start, time) = (reply.len(), after(request, command.time));
+        if self.books.features.hashed_rows {
+            self.digest.begin_rows(self.books.transfers.len());
+        }
         match request {
             Write::Pulse(()) => _ = self.begin(time),
             Write::CreateAccounts(events) => self.create_accounts(events, time, reply),
@@ -376,6 +379,7 @@ impl Ledger {
             }
         }
         (self.books).record_releases(&mut self.digest, self.timestamp);
+        self.digest.end_rows(self.books.transfers.rows());
         self.books.index();
         self.digest.answered(hashed(request, &reply[start..]));
     }
@@ -516,12 +520,12 @@ impl Ledger {
     /// Begins the next chapter, if one is due, and returns a writer that is independent of the ledger.
     fn gather_chapter(&mut self) -> Option<Box<ChapterWriter>> {
         let name = self.next_chapter()?;
-        let rows = self.books.transfers.rows_mut();
+        let rows = self.books.transfers.rows();
         let previous = match self.making.back() {
             Some(last) => Previous::Coming(Arc::clone(last)),
             None => Previous::Known(rows.chapter_set().chain()),
         };
-        let gathered = Gathered::of(rows, name, previous);
+        let gathered = Gathered::of(&mut self.books, name, previous);
         let finished_footer = Arc::<OnceLock<Footer>>::default();
         self.making.push_back(Arc::clone(&finished_footer));
         let pool = self.pool.clone();

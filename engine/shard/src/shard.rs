@@ -167,6 +167,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         (self.replication).send(shared, io, background, &mut self.sites, now);
         // Flush now, so that the peers work while this core applies entries.
         io.transport.flush();
+        (shared.turn.preparation).offer(now, |work| io.archive.offer_at_leisure(work));
         shared.metrics.slow.has_done(Activity::Persist, clock);
         let transport = &mut io.transport;
         let left = apply_all(shared, transport, background, &mut self.clients, clock);
@@ -377,7 +378,7 @@ fn apply_all(
             &mut shared.turn.replies,
             &mut budget,
             &mut shared.turn.scratch,
-            &mut shared.turn.unpacked,
+            &mut shared.turn.preparation,
             clock,
         );
         let now = clock.now();

@@ -93,6 +93,8 @@ pub struct ArchiveThread(Arc<ThreadHandle>);
 struct ThreadHandle {
     producer_commands: Option<Sender<ProducerCommand>>,
     jobs: Option<Sender<Job>>,
+    /// The queue of the producer thread's worker with idle priority.
+    at_leisure: Sender<Work>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -119,12 +121,13 @@ impl ArchiveThread {
     pub fn of_core(core: u16, first: fn()) -> io::Result<Self> {
         let (jobs, commands) = channel();
         let (producer_commands, ordered) = channel();
+        let mut idle = Idle::start(&format!("chapters-{core}-bg"), MAKING_PAUSE_MAX)?;
         let mut handle = ThreadHandle {
             producer_commands: Some(producer_commands),
             jobs: Some(jobs.clone()),
+            at_leisure: idle.queue(),
             threads: Vec::new(),
         };
-        let mut idle = Idle::start(&format!("chapters-{core}-bg"), MAKING_PAUSE_MAX)?;
         let makes = thread::Builder::new().name(format!("chapters-{core}"));
         handle.threads.push(makes.spawn(move || {
             first();
@@ -491,6 +494,11 @@ impl Archive for FolderArchive {
     fn offer(&mut self, work: Work) -> bool {
         self.send_to_producer(ProducerCommand::Run(Arc::clone(&self.state), work));
         true
+    }
+
+    fn offer_at_leisure(&mut self, work: Work) {
+        // The send fails only if the worker has panicked, and nobody waits for this work.
+        let _ = self.archive_thread.0.at_leisure.send(work);
     }
 
     fn hurry(&mut self, hurries: bool) {

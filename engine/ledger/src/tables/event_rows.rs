@@ -211,6 +211,16 @@ impl EventRows {
         }
     }
 
+    /// Returns rows that lie in one chunk of memory.
+    #[inline]
+    pub(crate) fn slice(&self, rows: Range<usize>) -> &[EventRow] {
+        <[EventRow]>::ref_from_bytes(self.rows.slice(rows).as_bytes()).expect("whole rows")
+    }
+
+    pub(crate) const fn balances_in_memory(&self) -> &BalanceLines {
+        &self.balances
+    }
+
     /// Lends the rows of a chapter that is complete and not yet attached.
     pub(crate) fn lend(&mut self, rows: Range<usize>) -> LentRows {
         LentRows {

@@ -110,6 +110,8 @@ pub struct Features {
     pub settled_losses: bool,
     /// An upload receipt names the object store that it is about.
     pub receipts_name_store: bool,
+    /// The digest hashes a command's new rows together, and not each transfer by itself.
+    pub hashed_rows: bool,
     /// The object store has records of its damaged objects.
     pub loss_records: bool,
     /// A split that waits for open transactions stops only new transactions, and only until an open
@@ -152,6 +154,7 @@ impl Features {
             fixed_currencies: level >= DIGESTS_LEVEL,
             settled_losses: level >= DIGESTS_LEVEL,
             receipts_name_store: level >= DIGESTS_LEVEL,
+            hashed_rows: level >= DIGESTS_LEVEL,
             loss_records: level >= DIGESTS_LEVEL,
             draining_splits: level >= DIGESTS_LEVEL,
             erasures: level >= DIGESTS_LEVEL,

@@ -147,11 +147,17 @@ impl Entry {
     /// Returns the entry as a command for the state machine. `room` is a buffer for the unpacked payload.
     #[inline]
     pub(crate) fn command<'a>(&'a self, room: &'a mut Vec<u8>) -> Command<'a> {
+        self.command_with(self.plain(room))
+    }
+
+    /// Returns the entry as a command, given its payload as the client sent it.
+    #[inline]
+    pub(crate) fn command_with<'a>(&self, plain: &'a [u8]) -> Command<'a> {
         Command {
             index: self.index,
             time: self.head.time.get(),
             operation: self.head.operation,
-            payload: self.plain(room),
+            payload: plain,
         }
     }
 

@@ -21,8 +21,9 @@ use crate::group::packing;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
-use crate::turn::prefetch;
+use crate::turn::prepare::Preparation;
 use crate::turn::reply::{Replies, Status};
+use crate::turn::{Turn, prefetch};
 
 /// The totals of the write requests that wait to be proposed on this core.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,13 +77,13 @@ pub(crate) fn take_local<M>(replica: &mut Replica<M>) -> Option<Request> {
 /// `take_local` next.
 pub(crate) fn accept<M: StateMachine>(
     replica: &mut Replica<M>,
-    replies: &mut Replies,
-    waiting: &mut Waiting,
+    turn: &mut Turn,
     connection: ConnectionId,
     head: RequestHead,
     frame: Frame,
     now: Time,
 ) -> Received {
+    let (replies, waiting) = (&mut turn.replies, &mut turn.waiting);
     if replica.is_outside() {
         redirect(replica, replies, connection, &head);
         return Received::Done;
@@ -130,7 +131,7 @@ pub(crate) fn accept<M: StateMachine>(
         replica.waiting_reads.push(request);
         return Received::Confirm;
     }
-    if let Err(status) = queue(replica, waiting, request, is_full) {
+    if let Err(status) = queue(replica, waiting, &mut turn.preparation, request, is_full) {
         replies.refuse(connection, &head, status, leader);
         return Received::Done;
     }
@@ -157,6 +158,7 @@ pub(crate) fn redirect<M>(
 fn queue<M: StateMachine>(
     replica: &mut Replica<M>,
     waiting: &mut Waiting,
+    preparation: &mut Preparation,
     request: Request,
     is_full: bool,
 ) -> Result<(), Status> {
@@ -172,7 +174,7 @@ fn queue<M: StateMachine>(
         return Err(Status::Busy);
     }
     if let Some(request) = prefetch::begin(replica, request, is_full)? {
-        let request = for_log(replica, request).ok_or(Status::Busy)?;
+        let request = for_log(replica, request, preparation).ok_or(Status::Busy)?;
         waiting.requests += 1;
         waiting.bytes += request.payload.len();
         replica.waiting.push_back(request);
@@ -209,6 +211,7 @@ fn admit<M: StateMachine>(
 pub(crate) fn for_log<M: StateMachine>(
     replica: &Replica<M>,
     mut request: Request,
+    preparation: &mut Preparation,
 ) -> Option<Request> {
     if Features::of(replica.writes).encrypted_attachments
         && let Some(encrypted) = replica
@@ -221,7 +224,8 @@ pub(crate) fn for_log<M: StateMachine>(
     }
     if let Some(packed) = packing::pack(&request.payload, request.payload_crc) {
         request.payload_crc = crc32fast::hash(&packed);
-        request.payload = packed;
+        let plain = std::mem::replace(&mut request.payload, packed);
+        preparation.keep(&request.payload, plain, request.stamps.received);
         request.is_packed = true;
     }
     Some(request)

@@ -75,8 +75,7 @@ impl Reads {
                 }
             }
         }
-        let (replies, waiting) = (&mut turn.replies, &mut turn.waiting);
-        let received = receive::accept(replica, replies, waiting, connection, head, frame, now);
+        let received = receive::accept(replica, turn, connection, head, frame, now);
         match (received, demand) {
             (Received::Confirm, Demand::Fresh(freshness)) => {
                 self.read_fresh(shared, transport, slot, freshness, now)
