@@ -5,8 +5,8 @@
 //!
 //! - Unless memory was reserved, a table of up to [`HEAD_BYTES`] is an ordinary `Vec`, so a
 //!   small group needs little memory and no system call.
-//! - The rows of a larger table are in chunks of [`CHUNK_BYTES`] of anonymous memory. Every chunk but the first
-//!   requests huge pages. Without them the table still works, only more slowly.
+//! - The rows of a larger table are in chunks of [`CHUNK_BYTES`] of anonymous memory. All but the table's first
+//!   [`HUGE_PAGE_BYTES`] request huge pages. Without them the table still works, only more slowly.
 //! - A chunk is mapped when its first row is written, and its pages are committed as they are
 //!   written.
 //! - Single rows are removed only at the end. Complete chunks are freed at the front and reused at
@@ -30,6 +30,8 @@ use self::chunk::Chunk;
 
 /// The size of a chunk in bytes, which is four huge pages.
 pub const CHUNK_BYTES: usize = 8 << 20;
+
+const HUGE_PAGE_BYTES: usize = CHUNK_BYTES / 4;
 
 /// The size in bytes of the `Vec` that holds a small table.
 const HEAD_BYTES: usize = 128 << 10;
@@ -167,6 +169,20 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             return &self.head[row];
         }
         &self.chunks[row / Self::CHUNK - self.given_up].rows()[row % Self::CHUNK]
+    }
+
+    /// Returns stored rows that lie in one chunk.
+    #[inline]
+    pub(crate) fn slice(&self, rows: Range<usize>) -> &[T] {
+        assert!(rows.end <= self.len, "only stored rows are read");
+        if rows.is_empty() {
+            return &[];
+        }
+        if rows.start < self.head_rows {
+            return &self.head[rows];
+        }
+        let chunk = self.chunks[rows.start / Self::CHUNK - self.given_up].rows();
+        &chunk[rows.start % Self::CHUNK..][..rows.len()]
     }
 
     /// Lends rows that lie in one chunk. Neither they nor earlier rows may be changed afterwards.
@@ -312,9 +328,10 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         let chunk =
             MmapMut::map_anon(CHUNK_BYTES).expect("the system has memory for one more chunk");
         #[cfg(target_os = "linux")]
-        if self.given_up + self.chunks.len() > 0 {
+        {
+            let start = HUGE_PAGE_BYTES * usize::from(self.given_up + self.chunks.len() == 0);
             // A failure is harmless: the chunk then uses ordinary pages.
-            let _ = chunk.advise(Advice::HugePage);
+            let _ = chunk.advise_range(Advice::HugePage, start, CHUNK_BYTES - start);
         }
         chunk
     }

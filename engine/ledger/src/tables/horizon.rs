@@ -6,6 +6,7 @@
 //! - Read requests are not limited to the prefetched rows. They see all old history through [`Reader`].
 
 use core::cell::Cell;
+use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -166,6 +167,10 @@ impl OldRows {
     #[inline]
     pub(crate) fn prefetched_id(&self, id: u128) -> Option<usize> {
         self.ids.get(&id).copied()
+    }
+
+    pub(crate) fn has_prefetched_ids(&self, ids: RangeInclusive<u128>) -> bool {
+        self.ids.range(ids).next().is_some()
     }
 
     pub(crate) fn has_prefetched_timestamp(&self, timestamp: u64) -> bool {

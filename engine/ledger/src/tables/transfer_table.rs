@@ -109,6 +109,7 @@ impl TransferTable {
     }
 
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.strays.draw_on(ChunkSource::clone(&prefaulted));
         self.rows.draw_on(prefaulted);
     }
 
@@ -317,6 +318,12 @@ impl TransferTable {
     #[inline(always)]
     pub(crate) fn may_have_in_runs(&self, least: u128, most: u128) -> bool {
         self.runs.may_have(least, most)
+    }
+
+    /// Returns false if an id from `least` to `most` that is in no run and in no chapter is surely unused.
+    #[inline(always)]
+    pub(crate) fn may_have_strays(&self, least: u128, most: u128) -> bool {
+        !self.strays.is_empty() || self.rows.old().has_prefetched_ids(least..=most)
     }
 
     /// Runs the first prefetch step for an id that will be looked up in the runs and the chapters after
@@ -543,7 +550,7 @@ impl TransferTable {
     pub(crate) fn begin_restore(&mut self, attached: usize, counts: Counts, id_max: u128) {
         self.rows.start_at(attached);
         self.forgotten = attached;
-        self.strays = Strays::new(attached as u64);
+        self.strays.start_at(attached as u64);
         self.counts = counts;
         self.runs.raise(id_max);
     }

@@ -16,7 +16,7 @@ use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 
 use crate::memory::buckets::{Bucket, WIDTH};
-use crate::memory::pages::Pages;
+use crate::memory::pages::{ChunkSource, Pages};
 use crate::memory::prefetch::prefetch;
 
 /// The index grows while it has fewer buckets than this for each entry in the overflow. A bucket then
@@ -75,6 +75,18 @@ impl Strays {
             end: first,
             taken: Vec::new(),
         }
+    }
+
+    /// Takes the memory for further buckets from `prefaulted` whenever that has some.
+    pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
+        self.buckets.draw_on(prefaulted);
+    }
+
+    /// Empties the index, frees its memory, and makes it one for the rows from `first` on.
+    pub(crate) fn start_at(&mut self, first: u64) {
+        self.buckets.start_at(0);
+        self.overflow.clear();
+        (self.mask, self.first, self.end) = (0, first, first);
     }
 
     #[inline(always)]
@@ -165,8 +177,7 @@ impl Strays {
     /// Lets the entries of the rows before `first` expire. If no others are left, it frees all memory.
     pub(crate) fn expire_before(&mut self, first: u64) {
         if self.end <= first {
-            *self = Self::new(first);
-            return;
+            return self.start_at(first);
         }
         self.first = first;
         let is_live = self.liveness();
@@ -207,11 +218,33 @@ impl Strays {
         for _ in 0..SPLITS_MAX {
             let added = self.buckets.len();
             let mask = (added + 1).next_power_of_two() - 1;
-            self.take(added & mask >> 1);
-            self.buckets.push(Bucket::EMPTY);
+            let divided = added & mask >> 1;
+            if self.is_crowded(self.buckets.get(divided)) {
+                self.take(divided);
+            }
+            let moves = |tag: u32| tag as usize & mask == added;
+            let [staying, moving] = self.halves(self.buckets.get(divided), moves);
+            *self.buckets.get_mut(divided) = staying;
+            self.buckets.push(moving);
             self.mask = mask;
-            self.put_back();
+            if !self.taken.is_empty() {
+                self.put_back();
+            }
         }
+    }
+
+    /// Divides the live entries of a bucket into those that stay and those that move, in their order. It
+    /// has no branch, because each would be mispredicted every other time.
+    #[inline(always)]
+    fn halves(&self, bucket: &Bucket, moves: impl Fn(u32) -> bool) -> [Bucket; 2] {
+        let (mut halves, mut counts, is_live) = ([Bucket::EMPTY; 2], [0; 2], self.liveness());
+        for (tag, row) in bucket.tags.into_iter().zip(bucket.rows) {
+            let (half, tag) = (usize::from(moves(tag)), tag * u32::from(is_live(row)));
+            let slot = counts[half] % WIDTH;
+            (halves[half].tags[slot], halves[half].rows[slot]) = (tag, row);
+            counts[half] += usize::from(tag != 0);
+        }
+        halves
     }
 
     /// Empties a bucket, and moves all its live entries to `taken`.
