@@ -77,7 +77,7 @@ pub(super) struct Window {
     pub(super) linked: Positions,
     /// True if each id is above the one before it.
     pub(super) is_rising: bool,
-    /// True if all ids are above every id that was used before the window.
+    /// True if the range of the ids shows that none was used before the window.
     pub(super) is_new: bool,
     /// False if no id was in a sorted run before the window.
     pub(super) may_be_in_runs: bool,
@@ -147,8 +147,12 @@ impl Window {
         };
         self.moving = first_positions(events.len()) & !(resolving | pieces);
         (self.resolving, self.pending, self.linked) = (resolving, pending, linked);
-        (self.is_rising, self.is_new) = (is_rising, least > books.transfers.id_max());
-        self.may_be_in_runs = books.transfers.may_have_in_runs(least, most);
+        let transfers = &books.transfers;
+        self.is_rising = is_rising;
+        self.may_be_in_runs = transfers.may_have_in_runs(least, most);
+        // One random id raises the highest id for ever, but leaves the other indexes at the horizon.
+        self.is_new = least > transfers.id_max()
+            || !(self.may_be_in_runs || has_suspects || transfers.may_have_strays(least, most));
         self.eligible = None;
         has_suspects
     }
