@@ -2,26 +2,28 @@
 //!
 //! Rows are numbered in time order, and every 4,096 rows form a block with its own index. That
 //! index has a 32-bit entry for each account and each user-data value of each transfer or expiry.
-//! An entry consists of 20 bits of a hash of the field and its value, and the row's 12-bit position
-//! in the block. The first 10 bits of the hash divide the entries into 1,024 groups, each of which
-//! is in row order.
+//! The first 10 bits of a hash of the field and its value divide the entries into 1,024 groups, each
+//! of which is in row order. An entry consists of the hash's other 20 bits and the row's 12-bit
+//! position in the block.
 //!
 //! A search checks every block in its time range, and reads two or three cache lines for a block
 //! without a match. The entries of the newest rows, which do not fill a block yet, are kept unsorted
 //! and scanned.
 //!
-//! - A block's index never changes. Blocks are added only after a command, so a rollback never
+//! - A block's index never changes. Rows are indexed only while no chain is open, so a rollback never
 //!   affects one.
-//! - The index is built lazily at the first search, because under load most rows move to a chapter file
-//!   on disk before anybody searches them.
+//! - While clients search, new rows are indexed as long as they are in the processor's cache. Otherwise
+//!   a block is built at its first search, because most rows then move to a chapter file unsearched.
+//! - The writer of a chapter takes the keys from the blocks, if all of them are built.
 //! - Hashes can collide, so the caller compares the row.
 //! - The index takes about 20 bytes for a transfer that has all three user-data fields.
 
-use core::cell::{OnceCell, RefCell};
+use core::cell::{Cell, OnceCell, RefCell};
 use core::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use crate::chapter::event_row::{EventRow, RowKind, RowRef};
-use crate::chapter::hash_index::HASH_BITS;
+use crate::chapter::hash_index::{HASH_BITS, joined};
 use crate::memory::id_index;
 use crate::memory::prefetch::prefetch;
 
@@ -33,7 +35,15 @@ const POSITION_BITS: u32 = 12;
 
 /// The number of leading hash bits that select an entry's group within a block.
 const GROUP_BITS: u32 = 10;
-const GROUPS: usize = 1 << GROUP_BITS;
+pub(crate) const GROUPS: usize = 1 << GROUP_BITS;
+
+/// The number of hash bits in an entry.
+const REST_BITS: u32 = HASH_BITS - GROUP_BITS;
+
+const _: () = assert!(REST_BITS + POSITION_BITS == u32::BITS);
+
+/// The number of blocks after a search whose rows are indexed at once.
+const BLOCKS_FOLLOWED: usize = 16;
 
 /// The prefetch distance, in rows.
 const ROWS_AHEAD: usize = 16;
@@ -64,9 +74,6 @@ pub(crate) enum Field {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key(u32);
 
-/// The number of low bits of a key that do not fit into a block's entry.
-const REST_BITS: u32 = HASH_BITS - (u32::BITS - POSITION_BITS);
-
 impl Key {
     #[inline(always)]
     pub(crate) fn new(field: Field, value: u128) -> Self {
@@ -93,115 +100,126 @@ impl Key {
         self.0
     }
 
-    /// Returns the upper 20 bits of the hash, which a block's entry stores.
+    /// Returns the key's group in a block.
     #[inline]
-    const fn short(self) -> u32 {
-        self.0 >> REST_BITS
-    }
-
-    #[inline]
-    fn entry(self, position: u32) -> u32 {
-        self.short() << POSITION_BITS | position
+    const fn group(self) -> usize {
+        (self.0 >> REST_BITS) as usize % GROUPS
     }
 }
 
-/// Returns the group of an entry, which its leading hash bits select.
+/// Divides what [`joined`] has combined into the key and the position.
 #[inline]
-fn group(entry: u32) -> usize {
-    (entry >> (32 - GROUP_BITS)) as usize
+const fn parts(joined: u64) -> (Key, u32) {
+    (Key((joined >> u32::BITS) as u32), joined as u32)
 }
 
-/// The index of one block: its entries sorted by group, and the offset at which each group starts.
-struct Block {
+/// The index of one block: its entries sorted by group, and the offsets at which the groups start and
+/// the last one ends.
+pub(crate) struct Block {
     entries: Box<[u32]>,
-    starts: Box<[u16]>,
+    starts: [u16; GROUPS + 1],
 }
 
 impl Block {
-    /// Sorts entries into their groups with a stable counting sort.
-    fn deal(entries: &[u32]) -> Self {
-        let mut counts = [0_u16; GROUPS];
-        entries.iter().for_each(|entry| counts[group(*entry)] += 1);
-        let mut next = [0_u16; GROUPS];
+    /// Sorts keys with their positions into groups, by a stable counting sort.
+    pub(crate) fn deal(keys: &[u64]) -> Self {
+        let mut starts = [0_u16; GROUPS + 1];
+        keys.iter()
+            .for_each(|key| starts[parts(*key).0.group() + 1] += 1);
         let mut sum = 0;
-        for (start, count) in next.iter_mut().zip(counts) {
+        for start in &mut starts {
+            sum += *start;
             *start = sum;
-            sum += count;
         }
-        let starts = next.into();
-        let mut dealt = vec![0; entries.len()].into_boxed_slice();
-        for entry in entries {
-            let position = &mut next[group(*entry)];
-            dealt[usize::from(*position)] = *entry;
-            *position += 1;
+        let (mut entries, mut next) = (vec![0; keys.len()].into_boxed_slice(), starts);
+        for (key, position) in keys.iter().copied().map(parts) {
+            let slot = &mut next[key.group()];
+            entries[usize::from(*slot)] = key.0 << POSITION_BITS | position;
+            *slot += 1;
         }
-        Self {
-            entries: dealt,
-            starts,
-        }
+        Self { entries, starts }
     }
 
-    /// Returns, in order, the positions of the block's rows that may match this key.
-    fn positions(&self, key: Key) -> impl DoubleEndedIterator<Item = usize> {
-        let group = group(key.entry(0));
-        let end = self
-            .starts
-            .get(group + 1)
-            .map_or(self.entries.len(), |end| usize::from(*end));
-        positions(&self.entries[usize::from(self.starts[group])..end], key)
+    /// Returns the hashes of a group in row order, each [`joined`] with its position. The block's first
+    /// row has the position `first`.
+    #[inline(always)]
+    pub(crate) fn group(&self, group: usize, first: u32) -> impl DoubleEndedIterator<Item = u64> {
+        let entries = usize::from(self.starts[group])..usize::from(self.starts[group + 1]);
+        self.entries[entries].iter().map(move |entry| {
+            let hash = (group as u32) << REST_BITS | entry >> POSITION_BITS;
+            joined(hash, first + entry % BLOCK as u32)
+        })
     }
 }
 
-/// Returns the row positions of the entries that have this key's hash.
-fn positions(entries: &[u32], key: Key) -> impl DoubleEndedIterator<Item = usize> {
-    entries
-        .iter()
-        .filter(move |entry| **entry >> POSITION_BITS == key.short())
-        .map(|entry| (entry & ((1 << POSITION_BITS) - 1)) as usize)
+/// Returns the positions that are joined with this key's hash.
+fn positions(
+    keys: impl DoubleEndedIterator<Item = u64>,
+    key: Key,
+) -> impl DoubleEndedIterator<Item = usize> {
+    let own = keys.map(parts).filter(move |(other, _)| *other == key);
+    own.map(|(_, position)| position as usize)
 }
 
-/// The entries of consecutive rows of one block, in row order.
+/// The keys of consecutive rows of one block in row order, each [`joined`] with its position.
 #[derive(Default)]
 struct Unsorted {
     rows: Range<usize>,
-    entries: Vec<u32>,
+    keys: Vec<u64>,
 }
 
 impl Unsorted {
-    /// Returns the entries of at least these rows of one block. It reads only the rows whose entries
-    /// are not cached yet.
-    fn of<'a>(&mut self, rows: Range<usize>, row: &impl Fn(usize) -> RowRef<'a>) -> &[u32] {
-        let is_same_block = self.rows.start / BLOCK == rows.start / BLOCK;
-        if !(is_same_block && (self.rows.start..=self.rows.end).contains(&rows.start)) {
-            self.rows = rows.start..rows.start;
-            self.entries.clear();
-        }
-        for number in self.rows.end..rows.end {
+    /// Returns the keys of at least these rows of one block. It reads only the rows whose keys are not
+    /// cached yet.
+    fn of<'a>(&mut self, rows: Range<usize>, row: &impl Fn(usize) -> RowRef<'a>) -> &[u64] {
+        for number in self.missing(rows.clone()) {
             // These rows have usually left the processor's cache since they were written.
             if number + ROWS_AHEAD < rows.end
                 && let RowRef::InMemory(later) = row(number + ROWS_AHEAD)
             {
                 prefetch(later);
             }
-            let position = (number % BLOCK) as u32;
-            keys(&row(number), |key| self.entries.push(key.entry(position)));
+            self.push(&row(number));
         }
-        self.rows.end = self.rows.end.max(rows.end);
-        &self.entries
+        &self.keys
+    }
+
+    /// Returns the rows that must be pushed, so that these rows of one block have their keys.
+    fn missing(&mut self, rows: Range<usize>) -> Range<usize> {
+        let is_same_block = self.rows.start / BLOCK == rows.start / BLOCK;
+        if !(is_same_block && (self.rows.start..=self.rows.end).contains(&rows.start)) {
+            self.rows = rows.start..rows.start;
+            self.keys.clear();
+        }
+        self.rows.end.min(rows.end)..rows.end
+    }
+
+    #[inline(always)]
+    fn push(&mut self, row: &EventRow) {
+        let position = (self.rows.end % BLOCK) as u32;
+        keys(row, |key| self.keys.push(joined(key.0, position)));
+        self.rows.end += 1;
     }
 }
 
 /// The block indexes for the in-memory rows of a transfer table.
 #[derive(Default)]
 pub(crate) struct FindBlocks {
-    blocks: Vec<OnceCell<Block>>,
+    blocks: Vec<OnceCell<Arc<Block>>>,
     /// The number of blocks that have been freed at the front.
     given_up: usize,
-    /// The entries of the newest rows that a search has seen.
+    /// The keys of the newest rows that have been indexed.
     newest: RefCell<Unsorted>,
+    /// The first block whose rows are not indexed at once, unless another search comes.
+    followed_until: Cell<usize>,
 }
 
 impl FindBlocks {
+    /// Returns the number of the first block that is not full.
+    const fn end(&self) -> usize {
+        self.given_up + self.blocks.len()
+    }
+
     /// Adds the blocks that have become full. If `stay` is true, the rows never move to chapters,
     /// and the blocks' indexes are built immediately.
     pub(crate) fn extend<'a>(
@@ -210,21 +228,51 @@ impl FindBlocks {
         stay: bool,
         row: impl Fn(usize) -> RowRef<'a>,
     ) {
-        while (self.given_up + self.blocks.len() + 1) * BLOCK <= transfers {
+        while (self.end() + 1) * BLOCK <= transfers {
             self.blocks.push(OnceCell::new());
             if stay {
-                self.built(self.given_up + self.blocks.len() - 1, &row);
+                self.built(self.end() - 1, &row);
             }
         }
+    }
+
+    /// Indexes the newest rows, if there was a search lately. All rows `in_memory` must be final, and
+    /// `slice` returns those of a range within one block.
+    #[inline(always)]
+    pub(crate) fn follow<'a>(
+        &mut self,
+        in_memory: Range<usize>,
+        slice: impl Fn(Range<usize>) -> &'a [EventRow],
+    ) {
+        while self.end() < self.followed_until.get() && self.end() * BLOCK >= in_memory.start {
+            let (first, newest) = (self.end() * BLOCK, self.newest.get_mut());
+            let end = in_memory.end.min(first + BLOCK);
+            for row in slice(newest.missing(first..end)) {
+                newest.push(row);
+            }
+            if end < first + BLOCK {
+                return;
+            }
+            self.blocks.push(Arc::new(Block::deal(&newest.keys)).into());
+        }
+    }
+
+    /// Returns the blocks that consist of these rows, or none unless all of them are built.
+    pub(crate) fn lend(&self, rows: Range<usize>) -> Vec<Arc<Block>> {
+        let built = |block: usize| self.blocks.get(block.checked_sub(self.given_up)?)?.get();
+        let is_whole = rows.start.is_multiple_of(BLOCK) && rows.end.is_multiple_of(BLOCK);
+        let blocks = (rows.start / BLOCK..rows.end / BLOCK).map(|block| built(block).cloned());
+        let blocks = is_whole.then(|| blocks.collect::<Option<Vec<_>>>());
+        blocks.flatten().unwrap_or_default()
     }
 
     fn built<'a>(&self, block: usize, row: &impl Fn(usize) -> RowRef<'a>) -> &Block {
         self.blocks[block - self.given_up].get_or_init(|| {
             let (mut newest, rows) = (self.newest.borrow_mut(), block * BLOCK..(block + 1) * BLOCK);
-            match newest.rows.start == rows.start {
+            Arc::new(match newest.rows.start == rows.start {
                 true => Block::deal(newest.of(rows, row)),
                 false => Block::deal(Unsorted::default().of(rows, row)),
-            }
+            })
         })
     }
 
@@ -240,7 +288,7 @@ impl FindBlocks {
             let position = (block - self.given_up).checked_add_signed(distance)?;
             self.blocks.get(position)?.get()
         };
-        let group = group(key.entry(0));
+        let group = key.group();
         if let Some(far) = ahead(2 * step) {
             prefetch(&far.starts[group]);
         }
@@ -280,7 +328,8 @@ impl FindBlocks {
         if range.is_empty() {
             return ControlFlow::Continue(());
         }
-        let end = self.given_up + self.blocks.len();
+        let end = self.end();
+        self.followed_until.set(end + BLOCKS_FOLLOWED);
         let blocks_end = (end * BLOCK).clamp(range.start, range.end);
         let blocks = range.start / BLOCK..blocks_end.div_ceil(BLOCK).min(end);
         let (mut newest, first) = (Vec::new(), end * BLOCK);
@@ -289,17 +338,15 @@ impl FindBlocks {
         let newest_end = (first + BLOCK).clamp(blocks_end, range.end);
         if blocks_end < newest_end {
             let mut unsorted = self.newest.borrow_mut();
-            let entries = unsorted.of(blocks_end..newest_end, &row);
-            let rows = positions(entries, key).map(|position| first + position);
+            let keys = unsorted.of(blocks_end..newest_end, &row);
+            let rows = positions(keys.iter().copied(), key).map(|position| first + position);
             newest.extend(rows.filter(|row| range.contains(row)));
         }
         newest.extend(newest_end..range.end);
         let in_blocks = blocks.flat_map(|block| {
             self.prefetch_beyond(block, key, reversed);
-            let rows = self
-                .built(block, &row)
-                .positions(key)
-                .map(move |position| block * BLOCK + position);
+            let keys = self.built(block, &row).group(key.group(), 0);
+            let rows = positions(keys, key).map(move |position| block * BLOCK + position);
             rows.filter(|row| range.contains(row))
         });
         each(in_blocks.chain(newest), reversed, visit)
@@ -309,9 +356,9 @@ impl FindBlocks {
         self.blocks
             .iter()
             .filter_map(OnceCell::get)
-            .map(|block| block.entries.len() * 4 + block.starts.len() * 2)
+            .map(|block| size_of_val(&*block.entries) + size_of::<Block>())
             .sum::<usize>()
-            + self.newest.borrow().entries.capacity() * 4
+            + self.newest.borrow().keys.capacity() * size_of::<u64>()
     }
 }
 
@@ -353,7 +400,7 @@ pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
 mod tests {
     use core::ops::ControlFlow;
 
-    use super::{Field, FindBlocks, Key};
+    use super::{BLOCK, BLOCKS_FOLLOWED, Field, FindBlocks, Key};
     use crate::chapter::event_row::{EventRow, RowRef};
     use crate::records::transfer::Transfer;
 
@@ -427,6 +474,42 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn new_rows_are_indexed_at_once_for_a_while_after_a_search() {
+        let (followed, end) = ((BLOCKS_FOLLOWED + 1) * BLOCK, (BLOCKS_FOLLOWED + 3) * BLOCK);
+        let rows = Vec::from_iter(transfers(end as u64).iter().map(EventRow::of));
+        let (mut blocks, key) = (FindBlocks::default(), Key::new(Field::Account, 499));
+        let event = |row: usize| RowRef::InMemory(&rows[row]);
+        for count in (0..=end).step_by(64) {
+            blocks.follow(0..count, |range| &rows[range]);
+            blocks.extend(count, false, event);
+            if count == BLOCK + 640 {
+                _ = blocks.visit(count - 9..count, key, true, event, |_| {
+                    ControlFlow::Break(())
+                });
+            }
+        }
+        let lent = [
+            0..2 * BLOCK,
+            BLOCK..followed,
+            BLOCK..followed + BLOCK,
+            BLOCK..BLOCK + 16,
+        ];
+        assert_eq!(
+            lent.map(|rows| blocks.lend(rows).len()),
+            [0, BLOCKS_FOLLOWED, 0, 0]
+        );
+        let (mut found, unread) = (Vec::new(), |_| panic!("a row is indexed twice"));
+        _ = blocks.visit(BLOCK..followed, key, false, unread, |row| {
+            found.push(row);
+            ControlFlow::Continue(())
+        });
+        assert_eq!(
+            found,
+            Vec::from_iter((BLOCK..followed).filter(|row| row % 500 == 499))
+        );
     }
 
     #[test]

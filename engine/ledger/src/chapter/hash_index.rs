@@ -237,7 +237,7 @@ pub(crate) fn write_all(shape: Shape, entries: &[u64]) -> Vec<u8> {
     for slice in 0..shape.slices() {
         let here = |entry: &u64| shape.slice_of((entry >> 32) as u32) == slice;
         let of_slice: Vec<u64> = entries.iter().copied().filter(here).collect();
-        writing.gather(shape, slice, &of_slice);
+        writing.gather(shape, slice, &of_slice, &[]);
         writing.sort(shape);
         writing.write(&mut out);
         starts.push(out.len() as u64);

@@ -3,13 +3,14 @@
 //!
 //! - A counting sort distributes the entries into small bins (`heaps` in the code) by the leading
 //!   bits of their hashes. That leaves only one or two entries per bin to sort.
-//! - The sort is stable, so entries with equal hashes stay in the order of their rows or of their
-//!   ids.
-//! - Indexes of the tier below are merged without reading any row, because their entries contain
-//!   the hash and the row position.
+//! - Entries with equal hashes come in the order of their rows, or stay in that of the tier below.
+//! - The indexes of blocks and of the tier below are merged without reading any row, because their
+//!   entries contain the hash and the row position.
 
 use core::hint::select_unpredictable;
+use std::sync::Arc;
 
+use crate::chapter::find_blocks::{BLOCK, Block, GROUPS};
 use crate::chapter::hash_index::{HashIndex, Shape};
 use crate::chapter::sparse_index::thin_out;
 use crate::records::limits::FANOUT_BITS;
@@ -31,15 +32,32 @@ pub(crate) struct IndexSlice {
 }
 
 impl IndexSlice {
-    /// Loads the entries of a tier-0 slice. Each input combines a hash and a row position, and the
-    /// inputs are in row order.
+    /// Loads the entries of a tier-0 slice. Each of `entries` combines a hash and a row position. The
+    /// others are in `blocks`, which cover either all rows or none.
     #[inline(always)]
-    pub(crate) fn gather(&mut self, shape: Shape, slice: usize, entries: &[u64]) {
+    pub(crate) fn gather(
+        &mut self,
+        shape: Shape,
+        slice: usize,
+        entries: &[u64],
+        blocks: &[Arc<Block>],
+    ) {
         self.begin(shape);
+        self.add(shape, slice, entries.iter().copied());
+        let groups = GROUPS / shape.slices();
+        for (block, first) in blocks.iter().zip((0..).step_by(BLOCK)) {
+            for group in slice * groups..(slice + 1) * groups {
+                self.add(shape, slice, block.group(group, first));
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn add(&mut self, shape: Shape, slice: usize, entries: impl Iterator<Item = u64>) {
         let shift = shape.rest_bits() - DEAL_BITS;
         let first = (slice * shape.slice_groups()) << DEAL_BITS;
-        self.gathered.extend(entries.iter().map(|joined| {
-            let (hash, position) = ((joined >> 32) as u32, *joined as u32);
+        self.gathered.extend(entries.map(|joined| {
+            let (hash, position) = ((joined >> 32) as u32, joined as u32);
             let heap = (hash >> shift) as usize - first;
             (heap as u64) << 32 | u64::from(hash << shape.position_bits | position)
         }));
@@ -84,9 +102,21 @@ impl IndexSlice {
         self.heaps.resize(shape.slice_groups() << DEAL_BITS, 0);
     }
 
-    /// Sorts the entries by their hashes.
+    /// Sorts the entries by their hashes, and keeps the order of those with equal hashes.
     #[inline(always)]
     pub(crate) fn sort(&mut self, shape: Shape) {
+        self.sort_ignoring(shape.position_bits);
+    }
+
+    /// Sorts the entries by their hashes and then by their rows.
+    #[inline(always)]
+    pub(crate) fn sort_with_rows(&mut self) {
+        self.sort_ignoring(0);
+    }
+
+    /// Runs a stable sort that ignores the lowest `bits` bits of each entry.
+    #[inline(always)]
+    fn sort_ignoring(&mut self, bits: u32) {
         self.sorted.resize(self.gathered.len(), 0);
         let (heaps, sorted) = (&mut self.heaps[..], &mut self.sorted[..]);
         for entry in &self.gathered {
@@ -101,10 +131,9 @@ impl IndexSlice {
             sorted[*position as usize] = *entry;
             *position += 1;
         }
-        bubble(&mut self.sorted, shape.position_bits);
-        if !insert(&mut self.sorted, shape.position_bits) {
-            self.sorted
-                .sort_by_key(|entry| entry >> shape.position_bits);
+        bubble(&mut self.sorted, bits);
+        if !insert(&mut self.sorted, bits) {
+            self.sorted.sort_by_key(|entry| entry >> bits);
         }
     }
 
@@ -199,7 +228,9 @@ fn insert(entries: &mut [u64], bits: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{IndexSlice, insert};
+    use std::sync::Arc;
+
+    use super::{BLOCK, Block, IndexSlice, insert};
     use crate::chapter::hash_index::{HashIndex, Shape, joined, write_all};
 
     /// Returns entries with pseudo-random hashes, of which every ninth is the same.
@@ -247,6 +278,29 @@ mod tests {
     }
 
     #[test]
+    fn blocks_and_other_entries_give_the_index_of_all_although_they_share_hashes() {
+        for position_bits in [12, 14] {
+            let (shape, all) = (Shape { position_bits }, entries(1 << position_bits));
+            let is_loose = |entry: &u64| (*entry as u32).is_multiple_of(100);
+            let blocks = Vec::from_iter(all.chunks(BLOCK).map(|own| {
+                let own = own.iter().copied().filter(|entry| !is_loose(entry));
+                let own = own.map(|entry| entry >> 32 << 32 | (entry % BLOCK as u64));
+                Arc::new(Block::deal(&Vec::from_iter(own)))
+            }));
+            let (mut written, mut slice) = (Vec::new(), IndexSlice::default());
+            for number in 0..shape.slices() {
+                let is_own = |entry: &u64| shape.slice_of((entry >> 32) as u32) == number;
+                let loose = Vec::from_iter(all.iter().copied().filter(is_loose).filter(is_own));
+                slice.gather(shape, number, &loose, &blocks);
+                slice.sort_with_rows();
+                slice.write(&mut written);
+            }
+            let (whole, directory) = (write_all(shape, &all), shape.slices() + 1);
+            assert!(written == whole[..whole.len() - directory * size_of::<u64>()]);
+        }
+    }
+
+    #[test]
     fn entries_that_fall_and_all_meet_in_one_heap_are_sorted_too() {
         let shape = Shape { position_bits: 16 };
         for count in [2, 20, 8_000] {
@@ -254,7 +308,7 @@ mod tests {
             let entries: Vec<u64> = entries.collect();
             assert_eq!(insert(&mut entries.clone(), 0), count < 20, "{count}");
             let mut slice = IndexSlice::default();
-            slice.gather(shape, 0, &entries);
+            slice.gather(shape, 0, &entries, &[]);
             slice.sort(shape);
             let mut sorted = slice.gathered.clone();
             sorted.sort_unstable();

@@ -192,6 +192,7 @@ impl ChapterWriter {
 
     fn write_rows(&mut self, first: usize) -> ChapterStage {
         let (all, is_packed) = (self.from.lent().rows(), self.from.is_packed);
+        let has_blocks = !self.from.blocks.is_empty();
         let (shape, room, end) = (self.shape, &mut self.room, all.len().min(first + STEP_ROWS));
         for (number, block) in all[first..end].chunks(BLOCK_ROWS).enumerate() {
             if is_packed {
@@ -202,7 +203,8 @@ impl ChapterWriter {
                 room.out.extend_from_slice(block.as_bytes());
             }
             let position = first + number * BLOCK_ROWS;
-            let (least, largest) = widest!(room.enter(shape, position, block, is_packed));
+            let (least, largest) =
+                widest!(room.enter(shape, position, block, is_packed, has_blocks));
             self.footer.id_min = self.footer.id_min.get().min(least).into();
             self.footer.id_max = self.footer.id_max.get().max(largest).into();
         }
@@ -267,15 +269,16 @@ impl ChapterWriter {
         let mut entries = core::mem::take(&mut room.slice);
         let shape = self.shape;
         if self.from.name.tier == 0 {
-            let gathered = match index {
-                Index::Ids => &room.ids[slice],
-                Index::Fields => &room.fields[slice],
+            let (gathered, blocks) = match index {
+                Index::Ids => (&room.ids[slice], &[][..]),
+                Index::Fields => (&room.fields[slice], &self.from.blocks[..]),
             };
-            entries.gather(shape, slice, gathered);
+            entries.gather(shape, slice, gathered, blocks);
+            entries.sort_with_rows();
         } else {
             (self.from.merge).join(shape, slice, index == Index::Ids, &mut entries);
+            entries.sort(shape);
         }
-        entries.sort(shape);
         if index == Index::Ids && self.from.name.part().is_none() {
             entries.each_collision(shape, |same| match self.from.name.tier {
                 0 => {

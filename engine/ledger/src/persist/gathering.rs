@@ -5,10 +5,12 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use crate::chapter::find_blocks::Block;
 use crate::chapter::{Chapter, Footer, Name};
 use crate::persist::chapter_writer::room::Room;
 use crate::replay::index_merge::IndexMerge;
-use crate::tables::event_rows::{EventRows, LentRows};
+use crate::tables::books::Books;
+use crate::tables::event_rows::LentRows;
 
 /// Free buffers for the next chapters, returned from any thread. They hold megabytes, which would take
 /// longer to allocate than to fill.
@@ -63,6 +65,8 @@ pub(crate) struct Gathered {
     pub(crate) previous: Previous,
     /// The rows of a tier-0 chapter. Chapters of higher tiers have none.
     pub(crate) rows: Option<LentRows>,
+    /// The indexes of all those rows by account and user data, or none if some were not built.
+    pub(crate) blocks: Vec<Arc<Block>>,
     pub(crate) merge: IndexMerge,
 }
 
@@ -78,16 +82,19 @@ impl Gathered {
     }
 
     /// Gathers the input of the named chapter.
-    pub(crate) fn of(rows: &mut EventRows, name: Name, previous: Previous) -> Self {
+    pub(crate) fn of(books: &mut Books, name: Name, previous: Previous) -> Self {
+        let rows = books.transfers.rows_mut();
         let row_bits = rows.chapter_set().row_bits().unwrap_or(0);
         let first = (name.ordinal as usize) << row_bits;
         let has_rows = name.tier == 0;
+        let own = first..first + (usize::from(has_rows) << row_bits);
         Self {
             name,
             row_bits,
             is_packed: has_rows && rows.is_packed(first),
             previous,
-            rows: has_rows.then(|| rows.lend(first..first + (1 << row_bits))),
+            blocks: books.blocks.lend(own.clone()),
+            rows: has_rows.then(|| rows.lend(own)),
             merge: match has_rows {
                 true => IndexMerge::default(),
                 false => IndexMerge::of(rows, name),

@@ -35,7 +35,8 @@ impl Room {
     }
 
     /// Distributes the index entries of one block of rows to their slices, and returns the block's
-    /// smallest and largest id. `first` is the index of the block's first row in the chapter.
+    /// smallest and largest id. `first` is the index of the block's first row in the chapter. With
+    /// `has_blocks`, it leaves out the keys that the ledger has indexed already.
     #[inline(always)]
     pub(super) fn enter(
         &mut self,
@@ -43,16 +44,19 @@ impl Room {
         first: usize,
         events: &[EventRow],
         is_packed: bool,
+        has_blocks: bool,
     ) -> (u128, u128) {
         let (ids, fields) = (&mut self.ids[..], &mut self.fields[..]);
         common_values::keys(is_packed, events, |key| deal(fields, shape, key, first));
         let (mut least, mut largest) = (u128::MAX, 0);
         for (position, event) in (first..).zip(events) {
-            keys(
-                event,
-                #[inline(always)]
-                |key| deal(fields, shape, key, position),
-            );
+            if !has_blocks {
+                keys(
+                    event,
+                    #[inline(always)]
+                    |key| deal(fields, shape, key, position),
+                );
+            }
             if event.has_id() {
                 let id = event.fields().id.get();
                 deal(ids, shape, Key::new(Field::Id, id), position);
