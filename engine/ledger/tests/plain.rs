@@ -1,18 +1,22 @@
 //! Tests that transfers have the same effects on the short path as when they are executed one by one.
 
 use ledger::account::{Account, AccountFlags};
-use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
+use ledger::filter::AccountFilter;
+use ledger::instruction::operation::{
+    CREATE_ACCOUNTS, CREATE_TRANSFERS, GET_ACCOUNT_TRANSFERS, LOOKUP_TRANSFERS,
+};
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
+use raft::levels::LEVEL_MAX;
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use std::collections::BTreeSet;
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::commands::{command, execute, reply_to, scrub, take_snapshot};
+use crate::commands::{attach_due, command, execute, reply_to, scrub, take_snapshot};
 
 fn apply(ledger: &mut Ledger, index: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
     execute(ledger, command(index, index << 24, operation, payload))
@@ -109,6 +113,15 @@ fn request(
 
 #[test]
 fn transfers_have_the_same_effects_together_as_one_by_one() {
+    compare(0);
+}
+
+#[test]
+fn both_paths_agree_at_the_level_whose_digest_hashes_rows() {
+    compare(LEVEL_MAX);
+}
+
+fn compare(level: u8) {
     let mut statuses = BTreeSet::new();
     // These counts cover an account table in a small `Vec`, in one memory chunk, and in two chunks.
     for (seed, count) in [(1, 40), (2, 60), (3, 2_000), (4, 70_000)] {
@@ -119,6 +132,8 @@ fn transfers_have_the_same_effects_together_as_one_by_one() {
         };
         let [mut together, mut alone] =
             [(); 2].map(|()| Ledger::new(limits).expect("valid limits"));
+        together.raise(level);
+        alone.raise(level);
         let flags = [
             AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
             AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
@@ -164,4 +179,38 @@ fn transfers_have_the_same_effects_together_as_one_by_one() {
         statuses.len() >= 30 && statuses.contains(&CreateTransferStatus::TransfersFull.number()),
         "{statuses:?}"
     );
+}
+
+#[test]
+fn chapters_are_the_same_whether_their_rows_were_searched_or_not() {
+    let limits = Limits {
+        chapter_rows: 8_192,
+        ..Limits::default()
+    };
+    let mut ledgers = [(); 2].map(|()| Ledger::new(limits).expect("valid limits"));
+    let accounts = Vec::from_iter((1..=500).map(|id| Account::new(id, 1, 1)));
+    for ledger in &mut ledgers {
+        ledger.raise(LEVEL_MAX);
+        apply(ledger, 1, CREATE_ACCOUNTS, accounts.as_bytes());
+    }
+    let mut filter = AccountFilter::new_zeroed();
+    (filter.account_id, filter.limit) = (77.into(), 8_000.into());
+    filter.flags = (AccountFilter::DEBITS | AccountFilter::CREDITS).into();
+    let statement = |ledger: &Ledger| reply_to(ledger, GET_ACCOUNT_TRANSFERS, filter.as_bytes());
+    let (mut random, mut next, mut holds) = (ChaCha8Rng::seed_from_u64(5), 10_000, Vec::new());
+    let mut chapters = 0;
+    for index in 100..400 {
+        let events = request(index, &mut next, 500, &mut holds, &mut random);
+        let [searched, other] = ledgers.each_mut().map(|ledger| {
+            apply(ledger, index, CREATE_TRANSFERS, events.as_bytes());
+            attach_due(ledger, 1 << 20)
+        });
+        assert!(searched == other, "entry {index}");
+        chapters += searched.len();
+        if index % 5 == 0 {
+            statement(&ledgers[0]);
+        }
+    }
+    let [searched, other] = ledgers.each_ref().map(statement);
+    assert!(chapters >= 3 && searched.len() > 50 * size_of::<Transfer>() && searched == other);
 }

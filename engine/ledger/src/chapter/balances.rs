@@ -3,7 +3,7 @@
 //! - Each row of the transfer table has one *line*: eight 64-bit balances, which fill one cache
 //!   line.
 //! - A row with a balance of 2^64 or more is *wide*. Its balances are kept at full width in a
-//!   separate map, and its line is ignored.
+//!   separate map, and its line has only their lower halves.
 //! - Lines never change, but when a chain of linked transfers fails, the lines of its rows are removed.
 
 use core::ops::Range;
@@ -133,6 +133,18 @@ impl BalanceLines {
             return self.wide.get(row).expect("`push` has stored it");
         }
         Both(self.lines.get(row as usize).map(u128::from))
+    }
+
+    /// Returns the lines of rows that lie in one chunk of memory.
+    pub(crate) fn lines(&self, rows: Range<usize>) -> &[[u64; 8]] {
+        self.lines.slice(rows)
+    }
+
+    /// Returns the balances of the wide rows among these, in the order of the rows.
+    pub(crate) fn wide(&self, rows: Range<usize>) -> impl Iterator<Item = &Both> {
+        let rows = rows.start as u64..rows.end as u64;
+        let all = (self.wide.blocks(rows.clone())).flat_map(|(_, block)| block.iter());
+        all.filter_map(move |(row, both)| rows.contains(row).then_some(both))
     }
 
     /// Lends the balances of a chapter's rows; see [`Pages::lend`].

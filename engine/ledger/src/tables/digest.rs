@@ -4,13 +4,17 @@
 //! It covers the following, in the order of the log:
 //! - all 128 stored bytes of each new account and transfer, including the timestamp and the amount
 //!   moved;
-//! - the balances and flags of every affected account, read back from its row after the transfer,
-//!   so that a corrupt row shows at its next use;
+//! - the balances of every affected account, read back from its row after the transfer, so that a
+//!   corrupt balance shows at its next use;
 //! - each change of a credit limit, and each stored piece of details;
 //! - each record of the audit trail, and the sums in which each transfer counts;
 //! - each expiry, and each account that a failed chain rolled back;
 //! - the reply to every command, so that refusals count too;
 //! - the clock and the row counts, which are added when the digest is read.
+//!
+//! From format level 7 on, the transfers and their balances enter as the command's new rows, which XXH3
+//! hashes a block at a time where they lie. Below that level, each transfer enters by itself, together
+//! with the flags and the timestamps of its accounts.
 //!
 //! Each update is a bijection of the previous value, so two replicas that differ once keep
 //! differing under the same inputs. The value depends on how the log divides events into commands,
@@ -23,6 +27,10 @@ use zerocopy::IntoBytes;
 use crate::memory::account_state::AccountState;
 use crate::records::credit_limit::CreditLimit;
 use crate::records::transfer::Transfer;
+use crate::tables::event_rows::EventRows;
+
+/// The number of rows that are hashed together. A block ends at a multiple of it, or with its command.
+const BLOCK_ROWS: usize = 64;
 
 /// The multiplier of the hash. It is odd, and therefore invertible modulo 2^128.
 const STRIDE: u128 = 0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835;
@@ -59,9 +67,43 @@ fn pair(value: u128, lane: usize) -> u64 {
     folded
 }
 
+#[inline(always)]
+const fn folded(state: u128, value: u64) -> u128 {
+    (state ^ value as u128).wrapping_mul(STRIDE).rotate_left(64)
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Digest {
     state: u128,
+    /// The hash of the current command's rows, from format level 7 on.
+    new_rows: Option<NewRows>,
+}
+
+/// The hash of the rows that a command has added before the row `next`. It has a running value of its own,
+/// so that the digest does not depend on when the blocks are hashed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct NewRows {
+    next: usize,
+    state: u128,
+}
+
+impl NewRows {
+    fn hash_until(&mut self, end: usize, table: &EventRows) {
+        while self.next < end {
+            let block = self.next..end.min((self.next + 1).next_multiple_of(BLOCK_ROWS));
+            let (rows, balances) = (table.slice(block.clone()), table.balances_in_memory());
+            let lines = balances.lines(block.clone()).as_flattened();
+            #[cfg(target_endian = "big")]
+            let lines = Vec::from_iter(lines.iter().map(|balance| balance.to_le()));
+            self.state = folded(self.state, xxh3_64(rows.as_bytes()));
+            self.state = folded(self.state, xxh3_64(lines.as_bytes()));
+            self.next = block.end;
+            for both in balances.wide(block) {
+                let bytes = both.0.map(u128::to_le_bytes);
+                self.state = folded(self.state, xxh3_64(bytes.as_flattened()));
+            }
+        }
+    }
 }
 
 impl Digest {
@@ -72,17 +114,50 @@ impl Digest {
 
     /// Resumes the digest from a running value that a snapshot stored.
     pub(crate) const fn of(state: u128) -> Self {
-        Self { state }
+        Self {
+            state,
+            new_rows: None,
+        }
     }
 
     #[inline(always)]
     fn fold(&mut self, value: u64) {
-        self.state = (self.state ^ u128::from(value))
-            .wrapping_mul(STRIDE)
-            .rotate_left(64);
+        self.state = folded(self.state, value);
     }
 
-    /// Adds a new transfer and the resulting balances of both accounts to the digest.
+    /// Begins a command of format level 7 or later, whose rows are those from `first` on.
+    pub(crate) const fn begin_rows(&mut self, first: usize) {
+        self.new_rows = Some(NewRows {
+            next: first,
+            state: 0,
+        });
+    }
+
+    /// Returns whether the current command's transfers enter as rows, so that [`Self::moved`] does nothing.
+    #[inline(always)]
+    pub(crate) const fn hashes_rows(&self) -> bool {
+        self.new_rows.is_some()
+    }
+
+    /// Hashes the complete blocks while they are in the processor's cache. All rows must be final.
+    #[inline]
+    pub(crate) fn hash_blocks(&mut self, table: &EventRows) {
+        if let Some(new_rows) = &mut self.new_rows {
+            new_rows.hash_until(table.len() / BLOCK_ROWS * BLOCK_ROWS, table);
+        }
+    }
+
+    /// Adds the rows of the command that [`Self::begin_rows`] has begun to the digest.
+    pub(crate) fn end_rows(&mut self, table: &EventRows) {
+        let Some(mut new_rows) = self.new_rows.take() else {
+            return;
+        };
+        new_rows.hash_until(table.len(), table);
+        self.fold(new_rows.state as u64);
+        self.fold((new_rows.state >> 64) as u64);
+    }
+
+    /// Adds a new transfer and the resulting balances of both accounts to the digest, below format level 7.
     #[inline(always)]
     pub(crate) fn moved(
         &mut self,
@@ -90,6 +165,9 @@ impl Digest {
         debit: &AccountState,
         credit: &AccountState,
     ) {
+        if self.hashes_rows() {
+            return;
+        }
         let row = stored(transfer);
         self.fold(
             row.wrapping_add(balances(debit))
@@ -181,4 +259,61 @@ fn stored(t: &Transfer) -> u64 {
         .wrapping_add(pair(t.user_data_128.get(), 10))
         .wrapping_add(pair(words, 12))
         .wrapping_add(pair(u128::from(t.timestamp.get()) << 64 | kinds, 14))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BLOCK_ROWS, Digest};
+    use crate::chapter::balances::Both;
+    use crate::chapter::event_row::EventRow;
+    use crate::tables::event_rows::EventRows;
+
+    const FIRST: usize = 10;
+    const END: usize = 3 * BLOCK_ROWS + 5;
+
+    /// Returns the digest of a command that adds the rows from `FIRST` to `END`, after `change` has altered
+    /// them. It hashes the complete blocks after every `pause` rows.
+    fn digest(pause: usize, change: impl Fn(usize, &mut [u8; 128], &mut Both)) -> u128 {
+        let (mut table, mut digest) = (EventRows::new(None), Digest::default());
+        for number in 0..END {
+            if number == FIRST {
+                digest.begin_rows(FIRST);
+            }
+            let (mut row, mut both) = ([number as u8; 128], Both([number as u128; 8]));
+            // Some rows are wide from the start.
+            both.0[3] |= u128::from(number % 50 == 20) << 70;
+            change(number, &mut row, &mut both);
+            table.restore(&EventRow::of_bytes(row), &both);
+            if number % pause == 0 {
+                digest.hash_blocks(&table);
+            }
+        }
+        digest.end_rows(&table);
+        digest.state()
+    }
+
+    #[test]
+    fn the_digest_does_not_depend_on_when_the_blocks_are_hashed() {
+        let digests = [1, 7, BLOCK_ROWS, 150, END].map(|pause| digest(pause, |_, _, _| ()));
+        assert_eq!(digests, [digests[0]; 5]);
+    }
+
+    #[test]
+    fn every_byte_of_a_new_row_and_of_its_balances_counts() {
+        let intact = digest(END, |_, _, _| ());
+        for changed in [FIRST, 20, BLOCK_ROWS - 1, BLOCK_ROWS, 120, END - 1] {
+            for byte in 0..128 {
+                let of_row = digest(END, |number, row, _| {
+                    row[byte] ^= u8::from(number == changed)
+                });
+                let of_balances = digest(END, |number, _, both| {
+                    both.0[byte / 16] ^= u128::from(number == changed) << (byte % 16 * 8);
+                });
+                assert!(
+                    of_row != intact && of_balances != intact,
+                    "{changed}, {byte}"
+                );
+            }
+        }
+    }
 }

@@ -5,8 +5,8 @@
 //! bits. The first other event is left untouched, together with its chain, for the general code, which
 //! alone knows the statuses. So this file may be too strict, but must never accept what that code refuses.
 //!
-//! One loop changes the accounts and the digest, and writes the rows. The indexes of ids and of pending
-//! transfers are updated after it, so a chain that breaks has only its amounts to take back.
+//! One loop changes the accounts and writes the rows. The digest and the indexes are updated after it, so a
+//! chain that breaks has only its amounts to take back.
 
 use core::hint::select_unpredictable;
 use core::ops::Range;
@@ -26,7 +26,6 @@ use crate::records::row::TransferRow;
 use crate::records::status::{CreateResult, CreateTransferStatus};
 use crate::records::transfer::{Transfer, TransferFlags as F};
 use crate::tables::account_table::Unwatched;
-use crate::tables::digest::Digest;
 use crate::tables::lane::Timestamps;
 use crate::tables::outcomes::Ended;
 use crate::tables::pending::{Pendings, Reservation};
@@ -101,14 +100,14 @@ impl TransferCreation<'_> {
             accounts,
             pendings: &books.pendings,
         };
-        let (first_row, digest) = (books.transfers.len(), &mut *self.digest);
+        let first_row = books.transfers.len();
         let has_flags = window.resolving | window.pending | window.linked != 0;
         let count = books.transfers.rows_mut().append(
             count,
             #[inline(always)]
             |rows, lines| match has_flags {
-                true => stretch.move_amounts::<true>(rows, lines, digest),
-                false => stretch.move_amounts::<false>(rows, lines, digest),
+                true => stretch.move_amounts::<true>(rows, lines),
+                false => stretch.move_amounts::<false>(rows, lines),
             },
         );
         let hash_of = |at: usize| window.ahead[nth + at].id_hash;
@@ -117,7 +116,35 @@ impl TransferCreation<'_> {
         for at in each((window.pending | window.resolving) >> nth & first_positions(count)) {
             self.note_pending(TransferRow::new(first_row + at), nth + at);
         }
+        if !self.digest.hashes_rows() {
+            self.digest_each(first_row..first_row + count, nth);
+        }
+        // No chain is open, so all rows are final, and the newest are still in the processor's cache.
+        let table = self.books.transfers.rows();
+        self.digest.hash_blocks(table);
+        (self.books.blocks).follow(table.attached()..table.len(), |rows| table.slice(rows));
         count
+    }
+
+    /// Adds the transfers in these new rows to a digest below format level 7. `nth` is the position of the
+    /// first row's event in the window.
+    #[inline(always)]
+    fn digest_each(&mut self, rows: Range<usize>, nth: usize) {
+        let (table, accounts) = (self.books.transfers.rows(), &self.books.accounts);
+        let lines = table.balances_in_memory().lines(rows.clone());
+        let all = table.slice(rows).iter().zip(lines);
+        for ((row, line), ahead) in all.zip(&self.window.ahead[nth..]) {
+            let after = |account, balances: &[u64]| AccountState {
+                debits_pending: balances[0].into(),
+                debits_posted: balances[1].into(),
+                credits_pending: balances[2].into(),
+                credits_posted: balances[3].into(),
+                ..*accounts.row(account)
+            };
+            let (debit, credit) = ahead.rows().expect("its amount has moved");
+            let (debit, credit) = (after(debit, &line[..4]), after(credit, &line[4..]));
+            self.digest.moved(row.fields(), &debit, &credit);
+        }
     }
 
     /// Opens the hold in this row, or ends the one that the row posts or voids. `nth` is the position of
@@ -168,17 +195,16 @@ struct Stretch<'a> {
 }
 
 impl Stretch<'_> {
-    /// Changes the accounts and the digest for each event, and writes its row and the balances after it. Stops
+    /// Changes the accounts for each event, and writes its row and the balances after it. Stops
     /// before the first chain that it cannot complete, and returns the number of events before that.
     #[inline(always)]
     fn move_amounts<const HAS_FLAGS: bool>(
         &mut self,
         rows: &mut [EventRow],
         lines: &mut [[u64; 8]],
-        digest: &mut Digest,
     ) -> usize {
         let count = self.events.len().min(rows.len()).min(lines.len());
-        let (mut running, mut moved, mut kept) = (*digest, 0, (0, *digest));
+        let (mut moved, mut kept) = (0, 0);
         while moved < count {
             self.prefetch_after(moved);
             rows.get(moved + ROWS_AHEAD).into_iter().for_each(prefetch);
@@ -187,30 +213,21 @@ impl Stretch<'_> {
             let amounts = self.write_row::<HAS_FLAGS>(moved, row);
             let stored = match HAS_FLAGS {
                 true => row.fields(),
-                // Constants let the compiler hash these fields at compile time.
-                false => &Transfer {
-                    amount: u128::from(amounts.posted).into(),
-                    timestamp: self.times.at(moved).into(),
-                    pending_id: 0.into(),
-                    timeout: 0.into(),
-                    flags: 0.into(),
-                    ..self.events[moved]
-                },
+                false => &self.events[moved],
             };
-            let Some((debit, credit)) =
-                self.change_accounts::<HAS_FLAGS>(moved, stored, amounts, line)
-            else {
+            if self
+                .change_accounts::<HAS_FLAGS>(moved, stored, amounts, line)
+                .is_none()
+            {
                 break;
-            };
-            running.moved(stored, debit, credit);
+            }
             moved += 1;
-            kept = select_unpredictable(stored.flags().has(F::LINKED), kept, (moved, running));
+            kept = select_unpredictable(HAS_FLAGS && stored.flags().has(F::LINKED), kept, moved);
         }
-        if HAS_FLAGS && kept.0 < moved {
-            self.take_back(kept.0..moved);
+        if HAS_FLAGS && kept < moved {
+            self.take_back(kept..moved);
         }
-        *digest = kept.1;
-        kept.0
+        kept
     }
 
     /// Prefetches a later event and the accounts of a nearer one.
@@ -251,8 +268,8 @@ impl Stretch<'_> {
         }
     }
 
-    /// Changes the accounts of the event at this position, writes their new balances to `line`, and returns
-    /// them. If the transfer could fail or need wider balances, it changes neither and returns `None`.
+    /// Changes the accounts of the event at this position, and writes their new balances to `line`.
+    /// If the transfer could fail or need wider balances, it changes neither and returns `None`.
     #[inline(always)]
     fn change_accounts<const HAS_FLAGS: bool>(
         &mut self,
@@ -260,7 +277,7 @@ impl Stretch<'_> {
         stored: &Transfer,
         amounts: Amounts,
         line: &mut [u64; 8],
-    ) -> Option<(&AccountState, &AccountState)> {
+    ) -> Option<()> {
         let (ahead, ledger) = (&self.ahead[at], stored.ledger.get());
         let (debit_row, credit_row) = (ahead.debit?.0 as usize, ahead.credit?.0 as usize);
         let (debit, credit) = self.accounts.accounts.two_mut(debit_row, credit_row)?;
@@ -290,7 +307,7 @@ impl Stretch<'_> {
         *line = [
             from[0], from[1], from[2], from[3], to[0], to[1], to[2], to[3],
         ];
-        Some((debit, credit))
+        Some(())
     }
 
     /// Restores the accounts that the events at these positions have changed.
