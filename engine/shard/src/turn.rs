@@ -6,6 +6,7 @@ pub(crate) mod fresh_reads;
 pub(crate) mod held_replies;
 pub(crate) mod persist;
 pub(crate) mod prefetch;
+pub(crate) mod prepare;
 pub(crate) mod pulse;
 pub(crate) mod receive;
 pub(crate) mod replicate;
@@ -27,6 +28,7 @@ use crate::metrics::notice::Notices;
 use crate::peers::commit_updates;
 use crate::turn::fresh_reads::FreshReads;
 use crate::turn::persist::{Persisted, WriteQueue};
+use crate::turn::prepare::Preparation;
 use crate::turn::pulse::Pulses;
 use crate::turn::receive::Waiting;
 use crate::turn::reply::Replies;
@@ -72,8 +74,7 @@ pub struct Turn {
     pub(crate) notices: Notices,
     pub(crate) events: Vec<Event>,
     pub(crate) scratch: Vec<u8>,
-    /// A scratch buffer into which a packed payload is unpacked.
-    pub(crate) unpacked: Vec<u8>,
+    pub(crate) preparation: Preparation,
     /// The transport's count of socket reads that found no free receive buffer, as of the last
     /// heartbeat.
     pub(crate) starved: u64,
@@ -118,7 +119,7 @@ impl Turn {
             touched: Vec::new(),
             installs: Vec::new(),
             scratch: Vec::new(),
-            unpacked: Vec::new(),
+            preparation: Preparation::default(),
             starved: 0,
             next_heartbeat: now,
             storage: Persisted::All,

@@ -617,6 +617,10 @@ impl Archive for MemoryArchive {
         Ok(())
     }
 
+    fn offer_at_leisure(&mut self, work: super::Work) {
+        work();
+    }
+
     fn make(&mut self, now_ns: u64, name: Name, mut maker: Maker) {
         let (mut is_first, mut is_last) = (true, false);
         while !is_last {

@@ -94,8 +94,7 @@ impl Clients {
             (shared.turn.replies).defer(connection, &head, Some(shared.setup.node));
         } else {
             let replica = &mut shared.groups[slot];
-            let (replies, waiting) = (&mut shared.turn.replies, &mut shared.turn.waiting);
-            let received = receive::accept(replica, replies, waiting, connection, head, frame, now);
+            let received = receive::accept(replica, &mut shared.turn, connection, head, frame, now);
             if received != Received::Done {
                 self.accepted(shared, &io.transport, old, slot, now);
             }

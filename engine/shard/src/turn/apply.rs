@@ -14,11 +14,12 @@ use raft::ownership::Ownership;
 use raft::state_machine::StateMachine;
 
 use crate::clock::Clock;
-use crate::group::entry::EntryKind;
+use crate::group::entry::{Entry, EntryKind};
 use crate::group::receipt::Receipt;
 use crate::group::replica::{Asked, Replica, Request};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
+use crate::turn::prepare::Preparation;
 use crate::turn::reply::{HeldReply, Position, Replies, Status};
 
 /// The minimum bytes that an entry counts for when the backlog is estimated, which accounts for the
@@ -75,7 +76,7 @@ pub(crate) fn apply_entries<M: StateMachine>(
     replies: &mut Replies,
     budget: &mut Budget,
     scratch: &mut Vec<u8>,
-    room: &mut Vec<u8>,
+    preparation: &mut Preparation,
     clock: &impl Clock,
 ) -> bool {
     if replica.is_void {
@@ -100,18 +101,14 @@ pub(crate) fn apply_entries<M: StateMachine>(
         raise(&mut replica.machine, &mut replica.level, entry.head.level);
         let is_command = entry.head.kind() == EntryKind::Command;
         let is_unnamed = is_command && caller::is_missing(&replica.machine, entry.head.operation);
-        if is_command {
-            (replica.machine).apply_for(entry.head.asker(), entry.command(room), scratch);
-        }
+        let apply = |plain: &[u8]| execute(&mut replica.machine, entry, plain, scratch);
+        let has_moved = is_command && preparation.with_plain(entry, apply);
         if entry.head.kind() == EntryKind::Receipt
             && let Some(receipt) = Receipt::parse(&entry.payload)
         {
             replica.files.received(&receipt);
         }
         replica.applied = index;
-        let has_moved = |own: &dyn Ownership| own.refuses(entry.head.operation, entry.plain(room));
-        let has_moved =
-            is_command && scratch.is_empty() && replica.machine.ownership().is_some_and(has_moved);
         let sites = replica.machine.take_sites();
         match replica.take_asked(index) {
             Some(request) if is_unnamed || has_moved => {
@@ -139,6 +136,21 @@ pub(crate) fn apply_entries<M: StateMachine>(
     replica.applied < replica.commit
         && replica.heir().is_none()
         && replica.window.get(replica.applied.next()).is_some()
+}
+
+/// Applies a command whose client has sent `plain`. Returns true if it was refused because a split has
+/// moved its data to another group.
+#[inline]
+fn execute(
+    machine: &mut impl StateMachine,
+    entry: &Entry,
+    plain: &[u8],
+    reply: &mut Vec<u8>,
+) -> bool {
+    let command = entry.command_with(plain);
+    machine.apply_for(entry.head.asker(), command, reply);
+    let has_moved = |own: &dyn Ownership| own.refuses(command.operation, plain);
+    reply.is_empty() && machine.ownership().is_some_and(has_moved)
 }
 
 /// Returns whether a replica has a large backlog of committed entries to apply. Such a follower

@@ -205,7 +205,9 @@ pub(crate) fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now
     record_damage(replica, slot, &mut turn.write_queue, &mut turn.notices, now);
     if let Some(persist) = turn.effects.persist.take() {
         if let Some(append) = &persist.append {
-            take_entries(replica, &mut turn.stash, append);
+            take_entries(replica, &mut turn.stash, append, |entry| {
+                turn.preparation.appended(entry, now)
+            });
         }
         turn.write_queue.push(slot, persist);
     }
@@ -280,8 +282,13 @@ fn record_damage<M>(
 }
 
 /// Moves the entries that Raft has appended from `stash` into the in-memory window of the log, after
-/// removing any entries that they supersede.
-fn take_entries<M>(replica: &mut Replica<M>, stash: &mut VecDeque<Entry>, append: &Append) {
+/// removing any entries that they supersede. It shows each to `taken`.
+fn take_entries<M>(
+    replica: &mut Replica<M>,
+    stash: &mut VecDeque<Entry>,
+    append: &Append,
+    mut taken: impl FnMut(&Entry),
+) {
     if append.first <= replica.window.last() {
         replica.window.cut(append.first);
         replica.cut(append.first);
@@ -299,6 +306,7 @@ fn take_entries<M>(replica: &mut Replica<M>, stash: &mut VecDeque<Entry>, append
                 }
             },
         };
+        taken(&entry);
         replica.window.push(entry);
     }
 }

@@ -136,7 +136,8 @@ pub(crate) fn advance<M: StateMachine>(
             Recall::Ready(entries) => {
                 if entries.into_iter().all(|(operation, body)| {
                     propose_own(replica, slot, operation, body, turn, now, time)
-                }) && let Some(request) = receive::for_log(replica, parked.request)
+                }) && let Some(request) =
+                    receive::for_log(replica, parked.request, &mut turn.preparation)
                 {
                     replica.waiting.push_back(request);
                     decide::propose(replica, slot, turn, now, time);

@@ -57,6 +57,11 @@ impl Idle {
         })
     }
 
+    /// Returns the worker's queue, for steps that nobody waits for. It keeps the worker running.
+    pub(super) fn queue(&self) -> Sender<Box<dyn FnOnce() + Send>> {
+        self.steps.clone()
+    }
+
     /// Runs the step exactly once, on the worker or on the calling thread, and returns its result.
     pub(super) fn run<T: Send + 'static>(
         &mut self,
