@@ -17,7 +17,7 @@ mod secure;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -544,9 +544,15 @@ impl TcpTransport {
 
 /// Exposes the epoll descriptor, which is readable when a socket is ready or the waker was
 /// triggered.
+impl AsFd for TcpTransport {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.poll.registry().as_fd()
+    }
+}
+
 impl AsRawFd for TcpTransport {
     fn as_raw_fd(&self) -> RawFd {
-        self.poll.as_raw_fd()
+        self.as_fd().as_raw_fd()
     }
 }
 

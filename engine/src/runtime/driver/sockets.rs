@@ -18,6 +18,8 @@ use net::tls::stream::Reception;
 use net::transport::tcp::{TcpError, TcpTransport};
 use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
 use raft::ids::Time;
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::Errno;
 
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
@@ -25,6 +27,9 @@ use crate::network::access::allows;
 use crate::runtime::driver::CoreConfig;
 use crate::runtime::driver::gateway_channel::{CoreEnd, GatewayChannel};
 use crate::runtime::driver::wake::Wake;
+
+/// The resolution of epoll's timeout.
+pub(super) const EPOLL_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// The network of a core.
 #[derive(Clone)]
@@ -93,20 +98,32 @@ impl Sockets {
 
     /// Sleeps until an event arrives or the timeout passes.
     pub(super) fn wait(&self, timeout: Option<Duration>) -> io::Result<()> {
-        let timeout = if self.may_sleep() {
-            timeout
-        } else {
-            Some(Duration::ZERO)
+        let timeout = match timeout {
+            Some(short) if short < EPOLL_RESOLUTION => {
+                self.wait_briefly(short)?;
+                Some(Duration::ZERO)
+            }
+            _ if self.may_sleep() => timeout,
+            _ => Some(Duration::ZERO),
         };
         self.tcp.borrow_mut().wait(timeout)
     }
 
+    /// Sleeps until the epoll has an event, for a time that its own timeout would round up.
+    fn wait_briefly(&self, timeout: Duration) -> io::Result<()> {
+        if timeout.is_zero() || self.rest().is_none() {
+            return Ok(());
+        }
+        let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
+        let tcp = self.tcp.borrow();
+        match rustix::event::poll(&mut [PollFd::new(&*tcp, PollFlags::IN)], Some(&timeout)) {
+            Ok(_) | Err(Errno::INTR) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Returns the time by which the sockets must be polled again even without an event, or `None`
     /// if they must be polled at once.
-    #[cfg_attr(
-        not(feature = "glommio"),
-        allow(dead_code, reason = "only that driver needs it")
-    )]
     pub(super) fn rest(&self) -> Option<Time> {
         let due = self.tcp.borrow_mut().rest().map(Time)?;
         self.may_sleep().then_some(due)

@@ -2,9 +2,8 @@
 //!
 //! - Every event makes the epoll of the core's sockets ready.
 //! - A core under load waits in that epoll itself. Parking the executor takes several system calls
-//!   more, which cost as much as a whole turn with small requests.
-//! - The executor handles the long sleeps, and those shorter than a millisecond, which is the
-//!   resolution of epoll's timeout.
+//!   more, and one of them, `membarrier`, interrupts every other running thread of the process.
+//! - The executor handles only the long sleeps of a core without load.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -19,7 +18,7 @@ use crate::config::clock::SystemClock;
 use crate::runtime::driver::NEVER;
 use crate::runtime::driver::glommio::fd_poll::FdPoll;
 use crate::runtime::driver::glommio::wake_fd;
-use crate::runtime::driver::sockets::Sockets;
+use crate::runtime::driver::sockets::{EPOLL_RESOLUTION, Sockets};
 
 const MILLISECOND_NS: u64 = 1_000_000;
 /// A core is under load for this long after its last request or write.
@@ -52,15 +51,18 @@ impl Sleep {
         };
         let (now, mut bytes) = (SystemClock.now(), [0; 16]);
         let milliseconds = until.min(last_event.plus(LOADED_NS)).since(now) / MILLISECOND_NS;
+        let left = Duration::from_nanos(until.since(now));
         if milliseconds > 0 {
             self.sockets
                 .wait(Some(Duration::from_millis(milliseconds)))?;
-        } else if now < until {
+        } else if left < EPOLL_RESOLUTION {
+            self.sockets.wait(Some(left))?;
+        } else {
             self.fd_poll.arm()?;
             let deadline = async {
                 match until {
                     NEVER => future::pending().await,
-                    _ => Timer::new(Duration::from_nanos(until.since(now))).await,
+                    _ => Timer::new(left).await,
                 };
                 Ok(0)
             };
