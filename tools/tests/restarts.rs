@@ -89,10 +89,8 @@ fn a_start_that_lacks_a_resource_names_it_and_keeps_every_file() {
     cluster.kill(0);
 
     // A sparse file of a tebibyte does not fit into the address space.
-    let file = fs::File::options()
-        .write(true)
-        .open(chapter)
-        .expect("it is there");
+    let open = |path| fs::File::options().write(true).open(path);
+    let file = open(&image).expect("it is there");
     let length = file.metadata().expect("it is there").len();
     file.set_len(1 << 40).expect("it can grow");
     let mut log = cluster.start_as(limited("ulimit -v 500000000"), 0, "");
@@ -103,4 +101,17 @@ fn a_start_that_lacks_a_resource_names_it_and_keeps_every_file() {
 
     cluster.start(0, FLAGS);
     assert_eq!(credits(&mut cluster.client(2)), paid);
+}
+
+#[test]
+fn a_chapter_that_is_longer_than_its_manifest_says_is_not_read() {
+    let mut cluster = Cluster::of(1).formatted();
+    cluster.start(0, FLAGS);
+    fill(&cluster, 1);
+    cluster.stop(&[0]);
+    let chapters = archive_files(&cluster.folder_of(0), "chapter");
+    let file = fs::File::options().write(true).open(&chapters[0]);
+    // Reading this sparse file would take hours.
+    (file.expect("it is there").set_len(1 << 43)).expect("it can grow");
+    cluster.start(0, FLAGS).says("it holds 8796093022208 bytes");
 }

@@ -242,6 +242,12 @@ pub trait Archive {
     /// Fails if the folder cannot be read.
     fn list_now(&mut self) -> Result<Vec<(Name, u64)>, ArchiveError>;
 
+    /// Returns the length of a finished file in bytes, if that is known without reading the file.
+    fn length_now(&self, name: Name) -> Option<u64> {
+        let _ = name;
+        None
+    }
+
     /// Returns the contents of a finished file.
     ///
     /// # Errors

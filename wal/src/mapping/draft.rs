@@ -8,14 +8,11 @@
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use memmap2::{Advice, MmapMut, MmapOptions, RemapOptions};
+use memmap2::{Advice, MmapMut, RemapOptions};
 
 use super::cache::{self, CachedFile, Origin, SPARE_BYTES, Stored};
 use super::{Content, Mapping, Watch};
 use crate::cipher::file::CHUNK_BYTES;
-
-/// The size above which reading a file takes seconds.
-const LONG_BYTES: u64 = 1 << 30;
 
 const HUGE_PAGE_BYTES: usize = *SPARE_BYTES.start();
 /// The number of bytes that are read from the disk in one call.
@@ -57,15 +54,6 @@ impl Draft {
             Stored::Plain(file) => file.metadata()?.len(),
             Stored::Encrypted(file) => file.bytes(),
         };
-        if length > LONG_BYTES {
-            // A file that does not fit into the address space fails at once, and not after it was read.
-            drop(
-                MmapOptions::new()
-                    .len(length as usize)
-                    .no_reserve_swap()
-                    .map_anon()?,
-            );
-        }
         let (mut draft, mut part, mut offset) = (Self::new()?, Vec::new(), 0);
         loop {
             let bytes = (length - offset).min(READ_BYTES as u64) as usize;

@@ -80,7 +80,12 @@ pub(crate) fn restore<M: StateMachine>(
     }
     let is_readable = |name: &&Name| found.unread.is_none_or(|(index, _)| name.number < index);
     for name in files.iter().filter(is_readable) {
-        if let Err(fault) = sort_out(archive, *name, &mut found.group_files) {
+        let chapters = found.incomplete.as_ref().map(|manifest| &manifest.chapters);
+        let listed = chapters.and_then(|chapters| chapters.chapter(name.number));
+        let sorted = (listed.filter(|_| name.kind == FileKind::Chapter))
+            .map_or(Ok(()), |file| refuse_longer(archive, *name, file))
+            .and_then(|()| sort_out(archive, *name, &mut found.group_files));
+        if let Err(fault) = sorted {
             report(fault, faults)?;
         }
     }
@@ -232,6 +237,18 @@ fn verify(name: Name, contents: &Contents, file: FileId) -> Result<(), Fault> {
     Err(Fault { name, why })
 }
 
+/// Fails if a chapter is longer than its manifest says. Opening it would read all of it, however long it is.
+fn refuse_longer(archive: &dyn Archive, name: Name, file: FileId) -> Result<(), Fault> {
+    let expected = file.length;
+    match archive.length_now(name) {
+        Some(found) if found > expected => {
+            let why = FaultKind::Length { found, expected };
+            Err(Fault { name, why })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Reads and verifies a chapter, and attaches it to a state machine that is being restored.
 fn lend<M: StateMachine>(
     archive: &mut dyn Archive,
@@ -241,6 +258,7 @@ fn lend<M: StateMachine>(
     has_read: &mut dyn FnMut(u64),
 ) -> Result<(), Fault> {
     let fault = |why| Fault { name, why };
+    refuse_longer(archive, name, file)?;
     let contents = archive.open_reading(name, has_read);
     let contents = contents.map_err(|error| fault(error.into()))?;
     verify(name, &contents, file)?;
