@@ -10,7 +10,7 @@ use cold::jobs::download::Depth;
 use cold::key::DataKey;
 use cold::manifest::Manifest;
 use cold::name::{ContentHash, Segment};
-use cold::object::{Encoder, HEAD_BYTES_MAX, object_bytes, read_head};
+use cold::object::{HEAD_BYTES_MAX, object_bytes, read_head};
 use cold::store::{Listed, StoreError, Task};
 
 use crate::error::ObjectError;
@@ -73,19 +73,26 @@ impl Store {
         content: &[u8],
         hash: ContentHash,
     ) -> Result<(), ObjectError> {
-        let object = Bytes::from(self.encode(name, content, hash).await?.concat());
-        // The store has no other copy, so prove that the replacement can be read.
-        let decoded = self.port.decode(name, None, object.clone(), Depth::Verify);
-        decoded.await.map_err(|error| failure(name, error))?;
-        let replace = Task::Replace {
-            name: self.stored_name(name),
-            start,
-            pieces: vec![object],
-        };
-        match self.perform(replace).await {
-            Ok(_) | Err(StoreError::NotFound) => Ok(()),
-            Err(error) => Err(ObjectError::of_task(name, error)),
-        }
+        let (pieces, stored) = (
+            self.encode(name, content, hash).await?,
+            self.stored_name(name),
+        );
+        (self.port.replace(&stored, start, pieces).await).map_err(|error| failure(name, error))
+    }
+
+    /// Returns whether the store has locked an object or a remnant.
+    pub(crate) async fn is_locked(&self, name: &str) -> Result<bool, ObjectError> {
+        let until = self.port.locked_until(name).await;
+        Ok(until.map_err(|error| failure(name, error))? > self.second())
+    }
+
+    /// Returns the store's first remnants whose names sort after `after`, and whether more follow.
+    pub(crate) async fn list_remnants(
+        &self,
+        after: &str,
+    ) -> Result<(Vec<Listed>, bool), ObjectError> {
+        let page = self.port.list_remnants(after).await;
+        page.map_err(|error| failure("the listing of old versions", error))
     }
 
     /// Returns the pieces of the object with this content.
@@ -95,10 +102,6 @@ impl Store {
         content: &[u8],
         hash: ContentHash,
     ) -> Result<Vec<Bytes>, ObjectError> {
-        let key = match self.is_encrypted() {
-            false => None,
-            true => Some((self.port.key(Task::NewKey).await).map_err(|it| failure(name, it))?),
-        };
         let envelope = Segment {
             group: 0,
             first: 0,
@@ -107,9 +110,8 @@ impl Store {
             hash,
             copy: 0,
         };
-        let mut encoder = Encoder::new(&envelope, key.as_ref().map(|key| (&key.0, &key.1)));
-        while !encoder.step(content, content.len()) {}
-        Ok(encoder.finish())
+        let pieces = self.port.encode(&envelope, content, self.is_encrypted());
+        pieces.await.map_err(|error| failure(name, error))
     }
 
     /// Checks that an object has this content. It counts as damaged only if two reads in a row show the

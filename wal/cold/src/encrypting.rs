@@ -14,10 +14,10 @@ use crate::jobs::JobError;
 use crate::jobs::download::Depth;
 use crate::kinds::{Deleter, Kind, holds_ledger, remnant_of};
 use crate::name::Segment;
-use crate::object::{Encoder, HEAD_BYTES, HEAD_BYTES_MAX, read_head};
+use crate::object::{HEAD_BYTES, HEAD_BYTES_MAX, read_head};
 use crate::offload::Policy;
 use crate::rewrap::continuation;
-use crate::store::{Listed, Outcome, RETAINED, StoreError, Task};
+use crate::store::{Listed, RETAINED, StoreError, Task};
 use crate::store_port::StorePort;
 
 /// The number of objects that are handled at once, and the size above which one is handled alone.
@@ -142,28 +142,14 @@ impl Pass<'_> {
     async fn encrypt(&self, name: &str, segment: Segment, start: Bytes) -> Result<(), JobError> {
         let store = self.store;
         let file = store.download(name, Some(segment), Depth::Keep).await?;
-        let (file, (key, wrapped)) = (file.unwrap_or_default(), store.key(Task::NewKey).await?);
-        let mut encoder = Encoder::new(&segment, Some((&key, &wrapped)));
-        while !encoder.step(&file, file.len()) {}
-        drop(file);
-        let object = Bytes::from(encoder.finish().concat());
-        // The store may have the only copy of the file, so prove that its replacement can be read.
-        (store.decode(name, None, object.clone(), Depth::Verify)).await?;
-        let until = self.lock_of(name).await?;
-        let replace = Task::Replace {
-            name: name.to_owned(),
-            start,
-            pieces: vec![object],
-        };
-        match store.change(replace).await {
-            // The object may have changed through an earlier attempt whose answer was lost.
-            Ok(()) | Err(JobError::Store(StoreError::NotFound)) => self.lock(name, until).await,
-            Err(error) => Err(error),
-        }
+        let pieces = (store.encode(&segment, &file.unwrap_or_default(), true)).await?;
+        let until = store.locked_until(name).await?;
+        store.replace(name, start, pieces).await?;
+        self.lock(name, until).await
     }
 
     async fn delete_remnant(&self, name: &str, object: &str) -> Result<Option<Obstacle>, JobError> {
-        let until = self.lock_of(name).await?;
+        let until = self.store.locked_until(name).await?;
         if until > (self.second)() {
             // A pass may have been interrupted between a replacement and its lock.
             self.lock(object, until).await?;
@@ -183,21 +169,10 @@ impl Pass<'_> {
         (self.store.change(Task::Delete { name }).await).map(|()| None)
     }
 
-    /// Returns the end of a lock in Unix seconds, or 0.
-    async fn lock_of(&self, name: &str) -> Result<u64, JobError> {
-        let name = name.to_owned();
-        match self.store.perform(Task::LockOf { name }).await {
-            Ok(Outcome::LockedUntil(until)) => Ok(until),
-            Err(error) if error.is_passing() => Err(error.into()),
-            // Users of a bucket without locks need no permission to read locks.
-            _ => Ok(0),
-        }
-    }
-
     /// Locks a replacement until the lock of the version before it ends, at the Unix time `until`.
     async fn lock(&self, name: &str, until: u64) -> Result<(), JobError> {
         let now = (self.second)();
-        if until <= now || self.lock_of(name).await? >= until {
+        if until <= now || self.store.locked_until(name).await? >= until {
             return Ok(());
         }
         // Retention assumes that an object is locked for a whole period from its last write.
@@ -244,14 +219,11 @@ enum Part {
 
 impl Pages {
     async fn next(&mut self, store: &StorePort) -> Result<Option<Vec<Listed>>, JobError> {
-        let (prefix, after) = (String::new(), std::mem::take(&mut self.after));
-        let (task, next_part) = match self.part {
-            Part::Objects => (Task::List { prefix, after }, Part::Remnants),
-            Part::Remnants => (Task::ListRemnants { after }, Part::End),
+        let after = std::mem::take(&mut self.after);
+        let ((mut listed, has_more), next_part) = match self.part {
+            Part::Objects => (store.list("", &after).await?, Part::Remnants),
+            Part::Remnants => (store.list_remnants(&after).await?, Part::End),
             Part::End => return Ok(None),
-        };
-        let Outcome::Listed(mut listed, has_more) = store.perform(task).await? else {
-            return Err(JobError::Confused);
         };
         match (listed.last().filter(|_| has_more), self.part) {
             (Some(last), Part::Objects) => self.after = continuation(&last.name),

@@ -13,7 +13,10 @@ use foundation::executor::{Clock, Port, Shared, until};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::jobs::JobError;
+use crate::jobs::download::Depth;
 use crate::key::{DataKey, WrappedKey};
+use crate::name::Segment;
+use crate::object::Encoder;
 use crate::retry;
 use crate::store::{Busy, Listed, Outcome, StoreError, Task};
 
@@ -158,7 +161,20 @@ impl StorePort {
     /// Fails if the store fails.
     pub async fn list(&self, prefix: &str, after: &str) -> Result<(Vec<Listed>, bool), JobError> {
         let (prefix, after) = (prefix.to_owned(), after.to_owned());
-        match self.perform(Task::List { prefix, after }).await? {
+        self.page(Task::List { prefix, after }).await
+    }
+
+    /// Acts as [`Self::list`] for the store's [remnants](Task::ListRemnants).
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn list_remnants(&self, after: &str) -> Result<(Vec<Listed>, bool), JobError> {
+        let after = after.to_owned();
+        self.page(Task::ListRemnants { after }).await
+    }
+
+    async fn page(&self, task: Task) -> Result<(Vec<Listed>, bool), JobError> {
+        match self.perform(task).await? {
             Outcome::Listed(listed, has_more) => Ok((listed, has_more)),
             _ => Err(JobError::Confused),
         }
@@ -189,6 +205,65 @@ impl StorePort {
         match self.perform(task).await? {
             Outcome::Key(key, wrapped) => Ok((key, wrapped)),
             _ => Err(JobError::Confused),
+        }
+    }
+
+    /// Returns the pieces of the object that holds a file, encrypted with a new key if `is_secret` is true.
+    ///
+    /// # Errors
+    /// Fails if the key provider fails.
+    pub async fn encode(
+        &self,
+        segment: &Segment,
+        file: &[u8],
+        is_secret: bool,
+    ) -> Result<Vec<Bytes>, JobError> {
+        let key = match is_secret {
+            true => Some(self.key(Task::NewKey).await?),
+            false => None,
+        };
+        let mut encoder = Encoder::new(segment, key.as_ref().map(|key| (&key.0, &key.1)));
+        while !encoder.step(file, file.len()) {}
+        Ok(encoder.finish())
+    }
+
+    /// Overwrites an object, unless it is gone or no longer begins with `start`. An earlier attempt whose answer
+    /// was lost may have changed it.
+    ///
+    /// # Errors
+    /// Fails if the replacement cannot be decoded, or if the store or the key provider fails.
+    pub async fn replace(
+        &self,
+        name: &str,
+        start: Bytes,
+        pieces: Vec<Bytes>,
+    ) -> Result<(), JobError> {
+        let object = Bytes::from(pieces.concat());
+        drop(pieces);
+        // The store may have the only copy of the file, so prove that its replacement can be read.
+        (self.decode(name, None, object.clone(), Depth::Verify)).await?;
+        let replace = Task::Replace {
+            name: name.to_owned(),
+            start,
+            pieces: vec![object],
+        };
+        match self.change(replace).await {
+            Err(JobError::Store(StoreError::NotFound)) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Returns the end of the lock of an object or a remnant in Unix seconds, or 0 if the store tells of none.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be reached.
+    pub async fn locked_until(&self, name: &str) -> Result<u64, JobError> {
+        let name = name.to_owned();
+        match self.perform(Task::LockOf { name }).await {
+            Ok(Outcome::LockedUntil(until)) => Ok(until),
+            Err(error) if error.is_passing() => Err(error.into()),
+            // Users of a bucket without locks need no permission to read locks.
+            _ => Ok(0),
         }
     }
 

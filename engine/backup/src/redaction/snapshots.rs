@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use cold::name::ContentHash;
 use cold::offload::GRACE;
-use cold::store::{Outcome, StoreError, Task};
+use cold::store::StoreError;
 use raft::redaction::Redactor;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -102,10 +102,8 @@ async fn put_unless_locked(
     bytes: &[u8],
 ) -> Result<Block, ObjectError> {
     let name = state.object();
-    match store.perform(Task::LockOf { name: name.clone() }).await {
-        Ok(Outcome::LockedUntil(until)) if until > store.second() => Err(locked(&name)),
-        Err(error) if error.is_passing() => Err(ObjectError::of_task(&name, error)),
-        // Users of a bucket without locks need no permission to read locks.
-        _ => Block::put_redacted(store, state, part, bytes).await,
+    match store.is_locked(&name).await? {
+        true => Err(locked(&name)),
+        false => Block::put_redacted(store, state, part, bytes).await,
     }
 }
