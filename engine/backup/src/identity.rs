@@ -268,6 +268,24 @@ impl Expectation {
         Ok(())
     }
 
+    /// Returns whether this very cluster has used another store before its present one, so that no other cluster
+    /// can depend on it. Returns `None` while the present store has no identity to compare with.
+    ///
+    /// # Errors
+    /// Fails if that store fails or its identity is damaged.
+    pub async fn has_used(&self, other: &Store) -> Result<Option<bool>, ObjectError> {
+        let Some(identity) = read(other).await? else {
+            return Ok(Some(false));
+        };
+        let known = self.known();
+        let Found::Identified(own) = known.remembered else {
+            return Ok(None);
+        };
+        let is_copy = known.node_founding.may_be_of_original(identity.store);
+        let is_same = (own.cluster, own.origin) == (identity.cluster, identity.origin);
+        Ok(Some(is_same && !is_copy))
+    }
+
     pub(crate) fn node_founding(&self) -> NodeFounding {
         self.known().node_founding.clone()
     }

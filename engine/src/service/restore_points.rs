@@ -23,7 +23,7 @@ use backup::guard::Guard;
 use backup::identity::Expectation;
 use backup::maker::{Groups, Obstacle, Report, Settings, make_moments};
 use backup::moment::Source;
-use backup::runner::Runner;
+use backup::runner::{Runner, Store};
 use bytes::Bytes;
 use cold::jobs::JobError;
 use cold::key::{FileKeeper, KeyKeeper};
@@ -32,7 +32,6 @@ use cold::location::Location;
 use cold::offload::Policy;
 use cold::store::StoreError;
 use cold::store::remote::Remote;
-use cold::store_port::StorePort;
 use ledger::instruction::operation::GET_MARKS;
 use net::founding::ExpectedFounding;
 use raft::ids::{NodeId, Time};
@@ -41,13 +40,13 @@ use transaction::Ask;
 use self::comparison::Comparison;
 pub(crate) use self::last::FinalRestorePoint;
 use crate::client::Client;
-use crate::client::discovery::Discovery;
 use crate::config::Layout;
 use crate::config::archive::ColdOptions;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::once::LEDGER_ONCE;
+use crate::service::node_services::client_of;
 use crate::storage::keys::FolderKeys;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
@@ -151,11 +150,9 @@ impl RestorePoints {
     }
 
     pub(crate) fn client(&self) -> Client {
-        let identity = u128::from(SystemClock.wall()) << 64 | u128::from(self.node.0);
-        let discovery = Discovery::known(self.layout.clone(), None);
-        let mut client = Client::discovered(discovery.expecting(self.founding.clone()), identity);
+        let mut client = client_of(&self.layout, self.node, &self.founding, self.tls.as_ref());
         client.set_patience(TIMEOUT);
-        self.tls.iter().cloned().fold(client, Client::with_tls)
+        client
     }
 
     /// Returns the leader of group 0 as this node knows it.
@@ -300,12 +297,12 @@ impl RestorePoints {
 fn on_store<T>(
     opened: io::Result<Runner<NodeStore>>,
     stop: &AtomicBool,
-    procedure: impl AsyncFnOnce(&StorePort) -> Result<T, JobError>,
+    procedure: impl AsyncFnOnce(&Store) -> Result<T, JobError>,
 ) -> Result<T, JobError> {
     let unavailable = |cause: String| JobError::Store(StoreError::Unavailable(cause));
     let mut runner = opened.map_err(|error| unavailable(error.to_string()))?;
     let store = runner.store();
-    block_on(&mut runner, procedure(store.port()), || {
+    block_on(&mut runner, procedure(&store), || {
         match stop.load(Ordering::Acquire) {
             true => Err(unavailable("the node stops".to_owned())),
             false => Ok(LOOK_EVERY),

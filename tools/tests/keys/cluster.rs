@@ -97,27 +97,42 @@ fn the_store_is_encrypted_only_once_all_nodes_have_keys() {
     assert_eq!(leaks(&shell.base), [""; 0]);
 }
 
-#[test]
-fn a_previous_store_in_clear_is_a_failure_and_stays_unchanged() {
+/// Returns a stopped cluster whose store `old` has a backup in clear.
+fn with_clear_backup() -> Cluster {
     let mut cluster = Cluster::of(1).formatted();
-    let (shell, old) = (cluster.local(), cluster.path("old"));
+    let shell = cluster.local();
     shell.text("keys new k");
     cluster.start(0, "--cold @old --cold-compression none");
     create_accounts(&mut cluster.client(1));
     until("a backup", || shell.succeeds("backup verify --cold @old"));
     cluster.stop(&[0]);
-    let before = bank::files(&old);
+    cluster
+}
 
-    // At the second start, the node's own record does not suggest objects in clear.
-    for _ in 0..2 {
-        cluster.start(0, "--keys file:k --cold @new --cold-previous @old");
-        await_replication(&cluster);
-        let is_named =
-            |status: &_| trouble(status, "clear_data", "previous has objects in clear").is_some();
-        let status = cluster.remote().status_when(is_named);
-        assert_eq!(status["healthy"], false, "{status}");
-    }
+#[test]
+fn the_cluster_is_not_healthy_before_it_has_encrypted_its_previous_store() {
+    let mut cluster = with_clear_backup();
+    let (shell, check) = (cluster.local(), "keys check --keys file:k --cold @old");
+    assert!(!shell.succeeds(check));
+    cluster.start(0, "--keys file:k --cold @new --cold-previous @old");
+    cluster.remote().await_health();
+    shell.text(check);
+    shell.text("backup verify --keys file:k --cold @old --replay");
+}
+
+#[test]
+fn a_previous_store_of_another_cluster_is_a_failure_and_stays_unchanged() {
+    let original = with_clear_backup();
+    let (old, keys) = (original.path("old"), original.path("k"));
+    let before = bank::files(&old);
+    let mut cluster = Cluster::of(1).id(99).formatted();
+    let (keys, previous) = (keys.display(), old.display());
+    let flags = format!("--keys file:{keys} --cold @new");
+    cluster.start(0, &format!("{flags} --cold-previous file://{previous}"));
+    let is_named = |status: &_| trouble(status, "clear_data", "of another cluster").is_some();
+    let status = cluster.remote().status_when(is_named);
+    assert_eq!(status["healthy"], false, "{status}");
     assert!(bank::files(&old) == before);
-    cluster.start(0, "--keys file:k --cold @new");
+    cluster.start(0, &flags);
     cluster.remote().await_health();
 }

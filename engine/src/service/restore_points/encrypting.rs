@@ -1,6 +1,9 @@
-//! The thread that encrypts the objects which the store has from before the cluster had keys.
+//! The threads that encrypt the objects which a node's stores have from before the cluster had keys.
 //!
-//! - Every node with keys checks its store once, and records the result in its folder.
+//! - Every node with keys checks its store once, and records the result in its folder. It checks the store in
+//!   `--cold-previous` at every start, because a missing share looks empty there.
+//! - The previous store is changed only if this very cluster has written it. After a restore it belongs to another
+//!   cluster, which may still run and would lose its backup.
 //! - Objects are replaced only while all members have the same keys, because the store may have the only
 //!   copy of old transfers that a member reads.
 //! - The node reports a failure until it has finished. A lock is only a warning, because nothing can be
@@ -11,15 +14,18 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use backup::identity::Expectation;
+use backup::runner::{Runner, Store};
 use cold::encrypting::{LeftInClear, Pass, find_clear};
 use cold::jobs::JobError;
+use cold::offload::Policy;
 use cold::store::StoreError;
 use net::tls::fault::Date;
 use serde_json::Value;
 use shard::metrics::kinds::{CLEAR_DATA, KEYS_DIFFER, KEYS_MISSING};
 use shard::metrics::trouble::Trouble;
 
-use super::{LOOK_EVERY, PAUSE_FIRST, PAUSE_MAX, RestorePoints, on_store, pause};
+use super::{LOOK_EVERY, NodeStore, PAUSE_FIRST, PAUSE_MAX, RestorePoints, on_store, pause};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 use crate::service::background::thread::ServiceThread;
@@ -36,29 +42,67 @@ const AGREEMENTS_MIN: u32 = 8;
 const PAUSE_LOCKED: Duration = Duration::from_secs(6 * 3_600);
 
 const CHECK_STORE: &str = "check the store and the node's rights there; the node tries again by itself, and at once after a restart";
+const DELETE_PREVIOUS: &str = "keep that store until all nodes run and this is the only failure, because it may have the only copy of old transfers; then restart the nodes without --cold-previous, and delete the store (see \"Keep the old store\" in docs/disasters.md)";
 
-/// Starts the thread, unless the node has no keys or knows that its store is encrypted.
-pub(crate) fn start(node: &RestorePoints, dir: &Path) -> io::Result<Option<ServiceThread>> {
-    let (node, record) = (node.clone(), StoreRecord::of(dir));
-    if !node.has_keys() || record.is_encrypted(&node.cold.address) {
-        return Ok(None);
+/// Starts a thread for each store that may have objects in clear, if the node has keys. `previous` is the address
+/// in `--cold-previous`.
+pub(crate) fn start(
+    node: &RestorePoints,
+    dir: &Path,
+    previous: Option<&str>,
+) -> io::Result<Vec<ServiceThread>> {
+    let (own, mut stores) = (StoreRecord::of(dir), Vec::new());
+    if !node.has_keys() {
+        return Ok(Vec::new());
+    } else if let Some(address) = previous {
+        let record = StoreRecord::of_previous(dir);
+        // A node that has stored objects in clear must not seem healthy until both stores have answered.
+        if own.is_clear() {
+            record.set_clear();
+        }
+        (node.age).set_clear_previous(record.trouble().map(about_previous));
+        stores.push((record, Some(address.to_owned())));
     }
-    let body = move |stop: &AtomicBool| {
-        let mut encrypter = Encrypter {
-            client: node.client(),
-            progress: record.trouble(),
-            node,
-            record,
-            stop,
+    if !own.is_encrypted(&node.cold.address) {
+        stores.push((own, None));
+    }
+    let mut threads = Vec::new();
+    for (record, previous) in stores {
+        let node = node.clone();
+        let body = move |stop: &AtomicBool| {
+            let mut encrypter = Encrypter {
+                client: node.client(),
+                progress: record.trouble(),
+                node,
+                previous,
+                record,
+                stop,
+            };
+            encrypter.run();
         };
-        encrypter.run();
-    };
-    ServiceThread::start("encrypting", LOOK_EVERY, body).map(Some)
+        threads.push(ServiceThread::start("encrypting", LOOK_EVERY, body)?);
+    }
+    Ok(threads)
+}
+
+fn about_previous(trouble: Trouble) -> Trouble {
+    let text = format!("--cold-previous: {}", trouble.text);
+    Trouble { text, ..trouble }
+}
+
+/// The outcome of one attempt to encrypt a store.
+enum Attempt {
+    NothingInClear,
+    /// The store may belong to another cluster, and has the object with this name in clear.
+    Foreign(String),
+    Encrypted(LeftInClear),
 }
 
 struct Encrypter<'a> {
     node: RestorePoints,
     client: Client,
+    /// The address of the store, if it is the one in `--cold-previous`.
+    previous: Option<String>,
     record: StoreRecord,
     /// The trouble that describes the objects in clear, or `None` while none is known.
     progress: Option<Trouble>,
@@ -70,11 +114,18 @@ impl Encrypter<'_> {
         let mut backoff = PAUSE_FIRST;
         while !self.is_stopped() {
             let (trouble, time) = match self.attempt() {
-                Ok(None) => {
-                    self.record.set_encrypted(&self.node.cold.address);
-                    return self.node.age.set_clear_objects(None);
+                Ok(Attempt::NothingInClear) => {
+                    let address = self.previous.as_ref();
+                    (self.record).set_encrypted(address.unwrap_or(&self.node.cold.address));
+                    return self.report(None);
                 }
-                Ok(Some(left)) => match trouble_of(&left) {
+                Ok(Attempt::Foreign(name)) => {
+                    let text = format!(
+                        "the store has objects in clear, such as {name}, and may be the backup of another cluster"
+                    );
+                    return self.report(Some(Trouble::failure(CLEAR_DATA, text, DELETE_PREVIOUS)));
+                }
+                Ok(Attempt::Encrypted(left)) => match trouble_of(&left) {
                     Some(locked) if !locked.is_failure => (Some(locked), PAUSE_LOCKED),
                     // Unless the store has refused something, the next attempt confirms the result.
                     trouble => (trouble.or(self.record.trouble()), backoff),
@@ -88,33 +139,60 @@ impl Encrypter<'_> {
                     (self.progress.is_some().then_some(failure), backoff)
                 }
             };
-            self.node.age.set_clear_objects(trouble.clone());
+            self.report(trouble.clone());
             (self.progress, backoff) = (trouble, PAUSE_MAX.min(2 * backoff));
             pause(self.stop, time);
         }
     }
 
-    /// Returns `None` if nothing is in clear. Otherwise it encrypts what it can, and returns the rest.
-    fn attempt(&mut self) -> Result<Option<LeftInClear>, JobError> {
-        let Some(name) = on_store(self.node.open_store(), self.stop, find_clear)? else {
-            return Ok(None);
+    fn report(&self, trouble: Option<Trouble>) {
+        match self.previous {
+            Some(_) => (self.node.age).set_clear_previous(trouble.map(about_previous)),
+            None => self.node.age.set_clear_objects(trouble),
+        }
+    }
+
+    fn open_store(&self) -> io::Result<Runner<NodeStore>> {
+        match &self.previous {
+            // The default expectation turns off the check of the store's identity.
+            Some(address) => self.node.open_store_at(address, Expectation::default()),
+            None => self.node.open_store(),
+        }
+    }
+
+    fn attempt(&mut self) -> Result<Attempt, JobError> {
+        let find = async |store: &Store| find_clear(store.port()).await;
+        let Some(name) = on_store(self.open_store(), self.stop, find)? else {
+            return Ok(Attempt::NothingInClear);
         };
         self.record.set_clear();
         self.progress = self.progress.take().or(self.record.trouble());
         self.await_members();
+        if self.previous.is_some() && !self.has_used_previous()? {
+            return Ok(Attempt::Foreign(name));
+        }
         log::info!(target: TARGET, "encrypts the objects that were stored in clear, from {name} on");
-        let (policy, second) = (self.node.cold.stay.policy(), &|| {
-            SystemClock.wall() / SECOND
-        });
-        let left = on_store(self.node.open_store(), self.stop, async |store| {
+        // No retention counts on the locks in the previous store, so they need no more time than they have.
+        let own = self.node.cold.stay.policy();
+        let policy = self.previous.as_ref().map_or(own, |_| Policy::Keep);
+        let encrypt = async |store: &Store| {
             let pass = Pass {
-                store,
+                store: store.port(),
                 policy,
-                second,
+                second: &|| SystemClock.wall() / SECOND,
             };
             pass.run().await
-        });
-        left.map(Some)
+        };
+        on_store(self.open_store(), self.stop, encrypt).map(Attempt::Encrypted)
+    }
+
+    fn has_used_previous(&self) -> Result<bool, JobError> {
+        let unavailable = |cause: String| JobError::Store(StoreError::Unavailable(cause));
+        on_store(self.open_store(), self.stop, async |store: &Store| {
+            let has_used = self.node.expectation.has_used(store).await;
+            (has_used.map_err(|error| unavailable(error.to_string()))?)
+                .ok_or_else(|| unavailable("the store in --cold is not set up yet".to_owned()))
+        })
     }
 
     /// Waits until every member can read what this node encrypts, and this node may write to the store.
@@ -123,7 +201,7 @@ impl Encrypter<'_> {
         while agreements < AGREEMENTS_MIN && !self.is_stopped() {
             let members = self.count_agreeing_members();
             let trouble = members.clone().err().or(self.progress.clone());
-            self.node.age.set_clear_objects(trouble);
+            self.report(trouble);
             agreements = match members {
                 Ok(1) => return,
                 Ok(_) => agreements + 1,

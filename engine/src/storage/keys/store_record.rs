@@ -1,4 +1,4 @@
-//! The record in the data folder of whether the node's object store has objects in clear.
+//! The record in the data folder of whether one of the node's object stores has objects in clear.
 //!
 //! Finding that out takes a request for each object, so the answer is kept over restarts.
 
@@ -12,17 +12,27 @@ use crate::config::files::replace_file;
 use crate::config::text;
 use crate::telemetry::notices::TARGET;
 
-const NAME: &str = "cold-encryption";
 const BYTES_MAX: u64 = 64;
 const CLEAR: &str = "clear\n";
 
-/// The record of one data folder.
+/// The record about one store.
 #[derive(Clone, Debug)]
-pub(crate) struct StoreRecord(PathBuf);
+pub(crate) struct StoreRecord {
+    dir: PathBuf,
+    name: &'static str,
+}
 
 impl StoreRecord {
+    /// Returns the record about the store in `--cold`.
     pub(crate) fn of(dir: &Path) -> Self {
-        Self(dir.to_owned())
+        let (dir, name) = (dir.to_owned(), "cold-encryption");
+        Self { dir, name }
+    }
+
+    /// Returns the record about the store in `--cold-previous`.
+    pub(crate) fn of_previous(dir: &Path) -> Self {
+        let (dir, name) = (dir.to_owned(), "cold-previous-encryption");
+        Self { dir, name }
     }
 
     /// Returns whether the node has stored objects in clear or has found some, and has not yet seen them
@@ -53,13 +63,13 @@ impl StoreRecord {
     }
 
     fn read(&self) -> String {
-        text::read(&self.0.join(NAME), BYTES_MAX).unwrap_or_default()
+        text::read(&self.dir.join(self.name), BYTES_MAX).unwrap_or_default()
     }
 
     /// Replaces the record. A failure must not stop the node, which may have to start on a full disk.
     fn write(&self, record: &str) {
         if self.read() != record
-            && let Err(error) = replace_file(&self.0, NAME, record)
+            && let Err(error) = replace_file(&self.dir, self.name, record)
         {
             log::warn!(target: TARGET, "{error}");
         }
