@@ -24,7 +24,7 @@ use shard::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
 use shard::group::sealed_segments::History;
 use shard::history::merge::merge_segments;
 use shard::history::offload::Upload;
-use shard::history::orders::{Event, Fingerprint, Mismatch, Order, StoredLog};
+use shard::history::orders::{Event, Mismatch, Order, StoredLog};
 use wal::archive::Name;
 
 use crate::simulated_time::{EPOCH, finish};
@@ -253,7 +253,8 @@ fn another_clusters_store_is_refused_before_any_write_even_if_an_earlier_version
     }
     let mut other = Leader::new(other.take_store(), Policy::Keep, 0);
     let log = other.survey(CLUSTER).unwrap();
-    assert_eq!(log.entry, Some((9, Fingerprint::of(1, &[7; 48], 0))));
+    let entry = log.entry.map(|it| (it.index, it.term, it.head));
+    assert_eq!(entry, Some((9, 1, vec![7; 48])));
     assert_eq!(log.receipt.unwrap().range(), (1, 9));
     other.uploader.order(0, Order::Refuse(Mismatch::Differs(9)));
     assert!(

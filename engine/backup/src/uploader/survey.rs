@@ -2,7 +2,7 @@
 
 use cold::manifest::Manifest;
 use shard::group::receipt::Receipt;
-use shard::history::orders::{Fingerprint, Mismatch, StoredLog};
+use shard::history::orders::{Mismatch, StoredLog};
 
 use crate::error::ObjectError;
 use crate::ownership::{NEW_PREFIX, stored_entry};
@@ -36,8 +36,7 @@ pub(super) async fn survey(
             Err(error) if error.is_permanent() => continue,
             entry => entry?,
         };
-        let fingerprint = Fingerprint::of(entry.term, &entry.head, entry.payload_crc);
-        log.entry = Some((entry.index, fingerprint));
+        log.entry = Some(entry);
         log.receipt = (segment.last == log.last).then(|| {
             receipt(&cold::offload::Receipt {
                 since: manifest.unbroken_before(segment.first),

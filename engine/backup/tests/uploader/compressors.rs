@@ -7,7 +7,7 @@ use cold::store::memory::Memory;
 use cold::store::{ObjectStore, Task};
 use sealed::{Codec, OwnedEntry, SegmentReader};
 use shard::history::offload::Upload;
-use shard::history::orders::{Fingerprint, Order};
+use shard::history::orders::Order;
 
 use super::{CLUSTER, DAY, Leader, SECOND, sealed_with};
 
@@ -62,7 +62,8 @@ fn a_leader_goes_on_from_any_step_of_an_upload_with_other_bytes() {
             // A failed upload calls for a survey, which compares the entries.
             assert_eq!(new.uploader.refusal(), None);
             let log = new.survey(CLUSTER).unwrap();
-            assert_eq!(log.entry, Some((9, Fingerprint::of(1, &[7; 48], 0))));
+            let entry = log.entry.map(|it| (it.index, it.term, it.head));
+            assert_eq!(entry, Some((9, 1, vec![7; 48])));
             new.uploader.order(0, Order::Accept(9));
             assert!(new.upload(sealed_with(NEW, 7, 1, 9)));
             assert_eq!(new.names(&segments_of(0)).len(), 1);

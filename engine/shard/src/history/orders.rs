@@ -14,31 +14,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sealed::OwnedEntry;
 use wal::archive::Name;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::group::entry::{EntryHead, EntryKind};
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
-
-/// The term and a checksum of an entry. The checksum covers the leader's clock in the entry's head, so
-/// it differs between two diverged copies of a cluster even if their terms and commands are equal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fingerprint {
-    pub(crate) term: u64,
-    checksum: u64,
-}
-
-impl Fingerprint {
-    /// Computes the fingerprint of an entry. A command's payload does not count, because a redaction
-    /// may have changed it in one of the copies.
-    #[must_use]
-    pub fn of(term: u64, head: &[u8], payload_crc: u32) -> Self {
-        let is_command = EntryHead::parse(head).is_ok_and(|it| it.kind() == EntryKind::Command);
-        let checksum = xxh3_64_with_seed(head, if is_command { 0 } else { payload_crc.into() });
-        Self { term, checksum }
-    }
-}
 
 /// The end of a group's log in the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,8 +28,9 @@ pub struct StoredLog {
     pub last: u64,
     /// True if the store has never had an entry of the group.
     pub is_new: bool,
-    /// The index and the fingerprint of the last entry that could be read.
-    pub entry: Option<(u64, Fingerprint)>,
+    /// The last entry that could be read. Its head has the leader's clock, so it differs between two diverged
+    /// copies of a cluster even if their terms and commands are equal.
+    pub entry: Option<OwnedEntry>,
     /// If the newest segment is missing or damaged, the last index of the log without that segment, or 0.
     pub lost_after: Option<u64>,
     /// The receipt for the newest segment, if that segment could be read.
@@ -210,18 +191,4 @@ pub enum Event {
     Old(u64, raft::old_history::FileAnswer),
     /// The answer to [`Order::Identify`]. It is sent only when it has changed.
     Identified(Standing),
-}
-
-#[test]
-fn a_redacted_command_has_the_fingerprint_of_its_original() {
-    use zerocopy::IntoBytes;
-
-    let of = |kind, time, payload_crc| {
-        let head = EntryHead::made(raft::ids::Index(1), time, kind);
-        Fingerprint::of(1, head.as_bytes(), payload_crc)
-    };
-    let (command, other) = (EntryKind::Command, EntryKind::Configuration);
-    assert_eq!(of(command, 5, 1), of(command, 5, 2));
-    assert_ne!(of(command, 5, 1), of(command, 6, 1));
-    assert_ne!(of(other, 0, 1), of(other, 0, 2));
 }

@@ -17,14 +17,17 @@
 
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
+use raft::state_machine::StateMachine;
+use sealed::OwnedEntry;
 use wal::ReadError;
 use zerocopy::IntoBytes;
 
 use crate::context::{Context, Interfaces};
+use crate::group::redaction::are_copies;
 use crate::group::replica::Replica;
 use crate::history::ArchivedLogs;
 use crate::history::offload::Offloading;
-use crate::history::orders::{Fingerprint, Mismatch, Order, StoredLog};
+use crate::history::orders::{Mismatch, Order, StoredLog};
 use crate::io::{DynWal, LogRead};
 use crate::limits;
 
@@ -44,7 +47,7 @@ pub(crate) enum Survey {
     /// The leader's own entry is being read from the log, with this token.
     Reading(StoredLog, u64),
     /// The read has ended. It has no result if the entry is damaged or was truncated meanwhile.
-    Read(StoredLog, Option<Fingerprint>),
+    Read(StoredLog, Option<OwnedEntry>),
     Passed,
 }
 
@@ -118,12 +121,13 @@ impl Offloading {
             return Some((token, read));
         }
         let record = read.ok().and_then(|records| records.into_iter().next());
-        let own = record.map(|it| Fingerprint::of(it.term, &it.head, it.payload_crc));
+        let own =
+            record.map(|it| compared(it.index, it.term, &it.head, &it.payload, it.payload_crc));
         for led in self.led.values_mut() {
             if let Survey::Reading(log, pending) = &led.survey
                 && *pending == token
             {
-                led.survey = Survey::Read(log.clone(), own);
+                led.survey = Survey::Read(log.clone(), own.clone());
                 self.look_again = true;
             }
         }
@@ -179,15 +183,16 @@ impl ArchivedLogs {
         now: Time,
     ) -> Survey {
         let replica = &context.groups[slot];
-        let Some((index, _)) = log.entry.filter(|_| log.last <= replica.applied.0) else {
+        let index = log.entry.as_ref().map(|entry| entry.index);
+        let Some(index) = index.filter(|_| log.last <= replica.applied.0) else {
             return Survey::Read(log, None);
         };
         if let Some(entry) = replica.window.get(Index(index)) {
-            let own = Fingerprint::of(entry.term.0, entry.head.as_bytes(), entry.payload_crc);
+            let head = entry.head.as_bytes();
+            let own = compared(index, entry.term.0, head, &entry.payload, entry.payload_crc);
             return Survey::Read(log, Some(own));
         }
-        if let Ok(Some(entry)) = replica.files.sealed.entry(index) {
-            let own = Fingerprint::of(entry.term, &entry.head, entry.payload_crc);
+        if let Ok(Some(own)) = replica.files.sealed.entry(index) {
             return Survey::Read(log, Some(own));
         }
         let (group, wal) = (replica.group.0, &mut context.io.wal);
@@ -215,11 +220,11 @@ impl ArchivedLogs {
         context: &mut Context<'_, I>,
         slot: u32,
         log: &StoredLog,
-        own: Option<Fingerprint>,
+        own: Option<OwnedEntry>,
         now: Time,
     ) -> Survey {
         let replica = &context.groups[slot];
-        let (group, mut mismatch) = (replica.group.0, mismatch(replica, log, own));
+        let (group, mut mismatch) = (replica.group.0, mismatch(replica, log, own.as_ref()));
         if mismatch.is_none() && may_lack_uploads(replica, &context.io.wal, log) {
             match self.offloading.is_store_shared(context, slot, now) {
                 Some(true) => {}
@@ -256,6 +261,18 @@ impl ArchivedLogs {
     }
 }
 
+/// Returns an entry of the log in the form in which it is compared with a stored one.
+fn compared(index: u64, term: u64, head: &[u8], payload: &[u8], payload_crc: u32) -> OwnedEntry {
+    OwnedEntry {
+        index,
+        term,
+        time: 0,
+        head: head.to_vec(),
+        payload: payload.to_vec(),
+        payload_crc,
+    }
+}
+
 /// Returns whether entries after the end of the stored log seem to have been uploaded to another store.
 fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) -> bool {
     let (sealed, next) = (&replica.files.sealed, log.last + 1);
@@ -268,10 +285,10 @@ fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) 
 }
 
 /// Compares the end of the stored log with the leader's own entry at that index.
-fn mismatch<M>(
-    replica: &Replica<M>,
+fn mismatch(
+    replica: &Replica<impl StateMachine>,
     log: &StoredLog,
-    own: Option<Fingerprint>,
+    own: Option<&OwnedEntry>,
 ) -> Option<Mismatch> {
     if log.last > replica.applied.0 {
         let (stored, own) = (log.last, replica.applied.0);
@@ -290,9 +307,10 @@ fn mismatch<M>(
     if !is_end_own {
         return Some(Mismatch::Unreadable(log.last));
     }
-    let (index, stored) = log.entry?;
+    let stored = log.entry.as_ref()?;
+    let index = stored.index;
     let is_own = match (own, replica.raft.term_at(Index(index))) {
-        (Some(own), _) => own == stored,
+        (Some(own), _) => are_copies(replica.machine.redactor(u64::MAX).as_deref(), [own, stored]),
         (None, Some(term)) => term.0 == stored.term,
         (None, None) => stored.term <= replica.raft.term().0,
     };

@@ -11,7 +11,7 @@ use shard::group::receipt::Receipt;
 use shard::history::offload::{
     LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult,
 };
-use shard::history::orders::{Event, Fingerprint, Mismatch, Order, Standing, StoredLog};
+use shard::history::orders::{Event, Mismatch, Order, Standing, StoredLog};
 
 #[derive(Default)]
 struct Inner {
@@ -211,8 +211,7 @@ impl Inner {
                 .entry(*last)
                 .expect("a readable entry")
                 .expect("the segment has it");
-            let fingerprint = Fingerprint::of(entry.term, &entry.head, entry.payload_crc);
-            (log.last, log.entry) = (*last, Some((*last, fingerprint)));
+            (log.last, log.entry) = (*last, Some(entry));
             log.receipt = Some(self.receipt(group, *first));
             if self.has_lost_all {
                 (log.entry, log.receipt, log.lost_after) = (None, None, Some(first - 1));
