@@ -85,3 +85,17 @@ fn a_repeated_request_of_a_session_loses_only_the_erased_key() {
     (result.and_then(|()| restored.end_restore())).expect("it is valid");
     assert_eq!(restored.digest(), replayed.digest());
 }
+
+#[test]
+fn a_session_tells_which_requests_it_will_never_execute() {
+    let (mut machine, request) = (machine(), creations());
+    let executed = |machine: &dyn StateMachine| {
+        [1, 2].map(|nth| {
+            let (client, number) = (9, number(1, nth));
+            machine.has_executed(Asker { client, number }, CREATE_ACCOUNTS_TOLD, &request)
+        })
+    };
+    assert_eq!(executed(&machine), [false, false]);
+    apply(&mut machine, command(1, CREATE_ACCOUNTS_TOLD, &request));
+    assert_eq!(executed(&machine), [true, false]);
+}

@@ -3,11 +3,13 @@
 //!
 //! - A replacement is stored and read back before anything refers to it. The reference then changes atomically,
 //!   and only if it still names the original. So a pass may be interrupted, and two may run at once.
-//! - Redaction deletes nothing. The sweep and retention delete the originals, as any unreferenced object.
+//! - Redaction deletes nothing. The sweep and retention delete the originals, as any unreferenced object. What a
+//!   bucket then keeps of them is left to [`delete_old_versions`].
 //! - An object that is locked, damaged or cannot be decrypted stays as it is, and the pass goes on.
 
 mod segments;
 mod snapshots;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +18,7 @@ use cold::store::StoreError;
 use raft::redaction::Redactor;
 use shard::group::redaction::Owners;
 
+pub use self::versions::delete_old_versions;
 use crate::error::ObjectError;
 use crate::name::StateName;
 use crate::runner::Store;
@@ -86,6 +89,14 @@ pub(crate) fn is_passing(error: &ObjectError) -> bool {
     matches!(error, ObjectError::Store { source, .. } if source.is_passing())
 }
 
+/// Returns whether the store has refused a request for another reason than a known lock, such as a missing right.
+#[must_use]
+pub fn is_refusal(error: &ObjectError) -> bool {
+    matches!(error, ObjectError::Store { source: StoreError::Denied(why), .. } if why != LOCKED)
+}
+
+const LOCKED: &str = "it is locked";
+
 fn locked(name: &str) -> ObjectError {
-    ObjectError::of_task(name, StoreError::Denied("it is locked".to_owned()))
+    ObjectError::of_task(name, StoreError::Denied(LOCKED.to_owned()))
 }

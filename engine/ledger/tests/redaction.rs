@@ -1,6 +1,7 @@
 //! Tests that encrypting attachments changes no reply, and that a replay needs no key of an erased attachment.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use ledger::Ledger;
 use ledger::account::Account;
@@ -10,10 +11,10 @@ use ledger::erasure::{Erasure, ErasurePage, REPEAT_ERASURES};
 use ledger::instruction::operation as op;
 use ledger::limits::Limits;
 use ledger::pieces::{Events, Subject};
-use ledger::redaction::Redaction;
+use ledger::redaction::{MovedErasures, Redaction};
 use ledger::status::{CreateResult, PutStatus};
 use ledger::transaction::{Context, Reserve, Resolve};
-use raft::redaction::Redactor;
+use raft::redaction::{KeyPlace, Redactor};
 use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
@@ -80,6 +81,17 @@ fn replacement(id: u128, text: &[u8], client: u8) -> Vec<u8> {
     let mut events = Events::default();
     events.replacement(id, ledger_of(id), text, secret(client), 0);
     events.bytes
+}
+
+/// Returns whether a redactor would zero a key of this account in any replacement at `index` of a group's log.
+fn covers(redactor: &dyn Redactor, group: u64, index: u64, owner: u128) -> bool {
+    let key = KeyPlace {
+        owner,
+        bytes: 0..0,
+        version: u64::MAX,
+        fingerprint: [1; 8],
+    };
+    redactor.is_erased(group, index, &key)
 }
 
 /// Returns the request to reserve these accounts, which are the whole chain or only one group's part.
@@ -159,8 +171,11 @@ impl Group {
 
     fn elect(&mut self) {
         self.apply_all_but(0);
-        let secret = u128::from(self.random.next_u64()).to_le_bytes();
-        self.ledger.encrypt_with(secret);
+        if self.log.is_empty() || self.below(2) == 0 {
+            let secret = u128::from(self.random.next_u64()).to_le_bytes();
+            self.ledger.encrypt_with(secret);
+        }
+        self.ledger.renew_secret();
     }
 
     fn propose(&mut self, operation: u8, body: Vec<u8>) {
@@ -199,7 +214,7 @@ impl Group {
             let id = ids[self.below(ids.len())];
             let (text, client) = (NAME.repeat(1 + 15 * self.below(2)), self.below(3) as u8);
             let (put, erase) = (replacement(id, &text, client), replacement(id, b"", client));
-            let request = match self.below(12) {
+            let request = match self.below(13) {
                 0 => (op::CREATE_ACCOUNTS, creation(id, &text, client)),
                 1 | 2 => {
                     self.transactions += 1;
@@ -216,6 +231,7 @@ impl Group {
                     let back = self.below(self.requests.len().min(4));
                     self.requests[self.requests.len() - 1 - back].clone()
                 }
+                10 => (op::PUT_ATTACHMENTS, [&put[..], &erase, &put].concat()),
                 _ => (op::PUT_ATTACHMENTS, put),
             };
             self.requests.push(request.clone());
@@ -242,7 +258,9 @@ impl Group {
     fn keys_of(&self, ids: [u128; 2]) -> impl Iterator<Item = &[u8]> {
         self.log.iter().flat_map(move |entry| {
             let keys = Redaction::default().keys(7, entry.operation, &entry.payload);
-            let keys = keys.into_iter().filter(move |key| ids.contains(&key.owner));
+            let is_own =
+                move |key: &KeyPlace| ids.contains(&key.owner) && key.is_in(&entry.payload);
+            let keys = keys.into_iter().filter(is_own);
             keys.map(|key| &entry.payload[key.bytes])
         })
     }
@@ -260,7 +278,7 @@ impl Group {
             assert_eq!(ledger.digest(), entry.digest);
             for (id, text) in (1..).zip(&entry.attachments) {
                 let is_later = |one: &Erasure| one.account == id && one.time > ledger.time();
-                let has_moved = all.erased_before(group, id) == u64::MAX;
+                let has_moved = covers(all, group, u64::MAX - 2, id);
                 let is_erased = own.iter().any(is_later) || has_moved;
                 let found = attachment(&ledger, id);
                 assert!(found == *text || is_erased && found.is_empty(), "{index}");
@@ -306,7 +324,7 @@ fn a_redacted_log_replays_like_the_original_and_lacks_the_erased_keys() {
             all.add(number, &directory, &erasures(&group.ledger));
         }
         let of_child = groups[1].ledger.redactor(0).expect("a ledger has one");
-        assert_eq!(of_child.erased_before(0, 2), u64::MAX);
+        assert!(covers(&*of_child, 0, u64::MAX - 2, 2));
         let inherited = redacted_snapshot(&all, 1, &groups[0].log[split - 1].snapshot);
         let starts = [empty(0, 7), loaded(1, &inherited)];
         let mut stored = inherited.clone();
@@ -349,7 +367,10 @@ fn the_key_in_an_open_transaction_is_redacted_and_damage_is_refused() {
 fn a_restored_cluster_does_not_apply_old_positions_to_its_new_log() {
     let mut group = Group::of(empty(0, 7), empty(0, 7), 0);
     group.erase(1);
-    let end = |ledger: &Ledger| ledger.redactor(0).map(|all| all.erased_before(0, 1));
+    let end = |ledger: &Ledger| {
+        let all = ledger.redactor(0).expect("a ledger has one");
+        (0..).find(|index| !covers(&*all, 0, *index, 1))
+    };
     assert_eq!(end(&group.ledger), Some(3));
     execute(&mut group.ledger, command(1, 1, REPEAT_ERASURES, &[]));
     assert_eq!(end(&group.ledger), Some(0));
@@ -391,4 +412,86 @@ fn an_attachment_without_a_secret_is_refused_and_stays_out_of_the_log() {
     let reply = execute(&mut ledger, command(2, 2, op::PUT_ATTACHMENTS, &payload));
     let status = records::<CreateResult>(&reply)[1].put_status();
     assert_eq!(status, Some(PutStatus::MalformedDetails));
+}
+
+/// Returns the number of keys that the log has of the account 1, before and after its redaction.
+fn count_keys(group: &Group) -> [usize; 2] {
+    let mut all = Redaction::default();
+    all.add(0, &Directory::new(1), &erasures(&group.ledger));
+    let left = group.replay(0, &all, empty(0, 7), 0);
+    let keys = Vec::from_iter(group.keys_of([1, 1]));
+    let kept = keys.iter().filter(|key| contains(&left, key));
+    [keys.len(), kept.count()]
+}
+
+#[test]
+fn a_request_that_puts_erases_and_puts_keeps_only_its_last_key() {
+    let mut group = Group::of(empty(0, 7), empty(0, 7), 0);
+    group.propose(op::CREATE_ACCOUNTS, creation(1, b"", 0));
+    let changes = [NAME, b"", b"Emil"].map(|text| replacement(1, text, 0));
+    group.propose(op::PUT_ATTACHMENTS, changes.concat());
+    group.apply_all_but(0);
+    assert_eq!(attachment(&group.ledger, 1), b"Emil");
+    assert_eq!(count_keys(&group), [3, 1]);
+}
+
+#[test]
+fn a_delayed_request_that_an_erasure_makes_fail_leaves_no_key() {
+    for (unapplied, logged) in [(0, 3), (2, 6)] {
+        let mut group = Group::of(empty(0, 7), empty(0, 7), 0);
+        group.propose(op::CREATE_ACCOUNTS, creation(1, NAME, 0));
+        for text in [&b""[..], b"Emil"] {
+            group.propose(op::PUT_ATTACHMENTS, replacement(1, text, 0));
+        }
+        // A leader that has applied the erasure logs no key for the delayed requests.
+        group.apply_all_but(unapplied);
+        let mut conditional = Events::default();
+        conditional.replacement(1, 1, NAME, secret(0), 1);
+        group.propose(op::PUT_ATTACHMENTS, conditional.bytes);
+        group.propose(op::CREATE_ACCOUNTS, creation(1, NAME, 0));
+        group.propose(op::RESERVE, reserve(1, &creation(1, NAME, 0), true));
+        group.apply_all_but(0);
+        assert_eq!(attachment(&group.ledger, 1), b"Emil");
+        assert_eq!(count_keys(&group), [logged, 1]);
+    }
+}
+
+#[test]
+fn a_renewed_secret_gives_a_guess_another_key() {
+    let (mut ledger, request) = (empty(0, 7), creation(1, NAME, 0));
+    ledger.encrypt_with([3; 16]);
+    let first = ledger.encrypt(op::CREATE_ACCOUNTS, &request);
+    assert_eq!(ledger.encrypt(op::CREATE_ACCOUNTS, &request), first);
+    ledger.renew_secret();
+    assert_ne!(ledger.encrypt(op::CREATE_ACCOUNTS, &request), first);
+}
+
+#[test]
+fn a_group_purges_the_keys_of_an_account_that_was_erased_after_it_had_left() {
+    let ([mut parent, child], directory, _) = history(0);
+    let moved = Arc::new(MovedErasures::default());
+    parent.ledger.follow_erasures(Arc::clone(&moved));
+    let knows = |ledger: &Ledger| {
+        let all = ledger.redactor(0).expect("a ledger has one");
+        (ledger.discards(), covers(&*all, 0, u64::MAX - 2, 2))
+    };
+    let before = knows(&parent.ledger);
+    moved.add(1, &directory, &erasures(&child.ledger));
+    let after = knows(&parent.ledger);
+    assert!(!before.1 && after.1 && before.0 != after.0);
+}
+
+#[test]
+fn a_restore_erases_the_attachment_that_an_open_transaction_would_bring_back() {
+    let mut group = Group::of(empty(0, 7), empty(0, 7), 0);
+    group.propose(op::RESERVE, reserve(1, &creation(1, NAME, 0), true));
+    group.propose(op::RESOLVE, resolve(1, true));
+    group.erase(1);
+    let (later, posted) = (erasures(&group.ledger), resolve(1, true));
+    for (erased, expected) in [(&[][..], NAME), (later.as_bytes(), &b""[..])] {
+        let mut restored = loaded(0, &group.log[0].snapshot);
+        execute(&mut restored, command(1, 1, REPEAT_ERASURES, erased));
+        execute(&mut restored, command(2, 2, op::RESOLVE, &posted));
+        assert_eq!(attachment(&restored, 1), expected);
+    }
 }

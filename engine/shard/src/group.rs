@@ -3,6 +3,7 @@
 pub(crate) mod absence;
 pub mod chapter_list;
 pub(crate) mod digests;
+pub(crate) mod encryption;
 pub mod entry;
 pub(crate) mod era;
 pub mod fault;

@@ -8,6 +8,7 @@ use ledger::ledger::{ChunkSource, Ledger};
 use ledger::limits::{Limits as LedgerLimits, ROWS_MAX};
 
 use ledger::PageCache;
+use ledger::redaction::MovedErasures;
 use raft::ids::GroupId;
 
 use crate::config::size::ByteSize;
@@ -28,6 +29,7 @@ pub(super) struct Memory {
     pub(super) prefaulted_transfers: Option<u64>,
     pub(super) accounts: Option<ChunkSource>,
     pub(super) history_cache: Option<ByteSize>,
+    pub(super) moved_erasures: Arc<MovedErasures>,
 }
 
 impl Memory {
@@ -64,6 +66,7 @@ impl Memory {
             ledger.grow_to(growth);
             let secret = ring::rand::generate(&ring::rand::SystemRandom::new());
             ledger.encrypt_with(secret.expect("the kernel has random numbers").expose());
+            ledger.follow_erasures(Arc::clone(&self.moved_erasures));
             groups.fetch_max(group.0 + 1, Ordering::Relaxed);
             ledger.share_memory_among(Arc::clone(&groups));
             ledger.belong_to(layout.cluster);

@@ -8,11 +8,13 @@
 //! region::watch      transactions    is a region
 //! region::map_file   region-map      is a region
 //! region::survey     region-survey   is a region
+//! erasures           erasures        keeps a ledger
 //! ```
 //!
 //! The first four services are `async` procedures, which the simulator runs too. A stopping node waits
 //! for none of the threads, because they have no durable state.
 
+pub(crate) mod erasures;
 mod reassignments;
 mod rules;
 mod transactions;
@@ -73,10 +75,7 @@ pub(crate) fn start(
                 }
             },
         )?);
-        let identity = u128::from(SystemClock.wall()) << 64 | u128::from(node.0);
-        let discovery = Discovery::known(layout.clone(), None).expecting(founding.clone());
-        let client = Client::discovered(discovery, identity);
-        let client = tls.iter().cloned().fold(client, Client::with_tls);
+        let client = client_of(layout, node, &founding, tls.as_ref());
         // A new map of regions must not remove the cluster that decides an open payment, so the map's
         // file is read directly after each count of the open payments.
         let mut file = MapFile::new(region, layout, node, client);
@@ -105,6 +104,19 @@ pub(crate) fn start(
     })?;
     threads.push(procedures.woken_by(waker));
     Ok(threads)
+}
+
+/// Returns a client with which one of the node's services reaches the groups.
+pub(crate) fn client_of(
+    layout: &Layout,
+    node: NodeId,
+    founding: &ExpectedFounding,
+    tls: Option<&Tls>,
+) -> Client {
+    let identity = u128::from(SystemClock.wall()) << 64 | u128::from(node.0);
+    let discovery = Discovery::known(layout.clone(), None).expecting(founding.clone());
+    let client = Client::discovered(discovery, identity);
+    tls.into_iter().cloned().fold(client, Client::with_tls)
 }
 
 impl Runner {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use backup::maker::{Obstacle, Report};
+use backup::redaction::is_refusal;
 use raft::ids::{NodeId, Time};
 use serde_json::{Value, json};
 use shard::metrics::kinds;
@@ -32,6 +33,10 @@ const PUT_BACK: &str = "`quorate backup verify` lists the times that can be rest
 
 /// The remedy for an object that cannot be redacted.
 const FREE_OBJECT: &str = "check that object, the keys and the node's rights in the store; the node tries again by itself, and at once after a restart";
+
+/// The remedy for old versions that the store refuses to list or to delete.
+const GRANT_RIGHT: &str =
+    "grant the nodes s3:ListBucketVersions and s3:DeleteObjectVersion; they try again every minute";
 
 /// A handle to a node's knowledge of the backup. Clones share it.
 #[derive(Clone, Debug)]
@@ -125,11 +130,7 @@ impl BackupAge {
         }
         (known.is_maker, known.cause) = (true, report.obstacle().map(cause_of));
         (known.damage, known.is_broken) = (damage_of(report), report.is_broken());
-        known.unredacted = report.redaction_error.as_ref().map(|error| {
-            let text =
-                format!("the backup may still have the key of an erased attachment: {error}");
-            Trouble::warning(kinds::ERASURE_OVERDUE, text, FREE_OBJECT)
-        });
+        known.unredacted = unredacted_of(report);
     }
 
     /// Records why this node cannot begin to create restore points.
@@ -330,6 +331,20 @@ impl Known {
             ..Trouble::warning(kinds::BACKUP_OLD, text, what_to_do)
         })
     }
+}
+
+/// Returns the trouble about erased keys in the store. A refusal to delete old versions is a failure, because it
+/// concerns every erasure and a right ends it.
+fn unredacted_of(report: &Report) -> Option<Trouble> {
+    let versions = report.versions_error.as_ref();
+    if let Some(error) = versions.filter(|error| is_refusal(error)) {
+        let text =
+            format!("the bucket's old versions keep the keys of erased attachments: {error}");
+        return Some(Trouble::failure(kinds::ERASURE_OVERDUE, text, GRANT_RIGHT));
+    }
+    let error = report.redaction_error.as_ref().or(versions)?;
+    let text = format!("the backup may still have the key of an erased attachment: {error}");
+    Some(Trouble::warning(kinds::ERASURE_OVERDUE, text, FREE_OBJECT))
 }
 
 fn damage_of(report: &Report) -> Option<String> {

@@ -40,6 +40,18 @@ pub(super) fn define(bank: &mut Bank) {
     shell.text(&format!("account describe {CASH} --erase"));
 }
 
+/// Gives the penniless account a description, which the next [`exercise`] must not find.
+pub(super) fn describe(bank: &Bank) {
+    let line = format!("account describe {PENNILESS} --description {SECRET}-erased");
+    bank.deployment.shell(SHOP).text(&line);
+}
+
+/// Erases the description of [`describe`].
+pub(super) fn erase(bank: &Bank) {
+    let line = format!("account describe {PENNILESS} --erase");
+    bank.deployment.shell(SHOP).text(&line);
+}
+
 pub(super) fn exercise(bank: &mut Bank) {
     let (deployment, round) = (&bank.deployment, bank.memory.described.len());
     let (mut http, shell) = (
@@ -48,12 +60,17 @@ pub(super) fn exercise(bank: &mut Bank) {
     );
     let accounts = http.post(
         "/v1/lookup/accounts?details=true&timeout_ms=60000",
-        &json!([MERCHANT, CUSTOMER, CASH]),
+        &json!([MERCHANT, CUSTOMER, CASH, PENNILESS]),
     );
     let found = Value::from_iter(list(&accounts).map(|one| one["description"].clone()));
     assert_eq!(
         found,
-        json!([format!("{SECRET}-0"), format!("{SECRET}-{round}"), null])
+        json!([
+            format!("{SECRET}-0"),
+            format!("{SECRET}-{round}"),
+            null,
+            null
+        ])
     );
     shell.text(&format!(
         "account describe {CUSTOMER} --description {SECRET}-{}",

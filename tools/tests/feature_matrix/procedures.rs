@@ -14,7 +14,7 @@ use super::features::{
 };
 use super::interfaces::{Interface, list};
 use super::model::{EUROS, row_of};
-use super::{Bank, Buckets, faults};
+use super::{Bank, Buckets, details, faults};
 use crate::ports::free_address;
 use crate::processes::{KillOnDrop, copy, eventually, files_below};
 use crate::shell::Shell;
@@ -418,10 +418,12 @@ fn restore_twice_in_place(bank: &mut Bank) {
 }
 
 /// Restores to a time before a transfer that is in the backup. That transfer's id must be free
-/// again.
+/// again, and an attachment that was erased after that time must stay erased.
 fn restore_in_full(bank: &mut Bank) {
     bank.memory.export = None;
+    details::describe(bank);
     let (time, mut model) = (await_backup(bank), bank.model.clone());
+    details::erase(bank);
     await_backup(bank);
     let undone = *bank.model.transfers.last().expect("it was booked");
     model.ids(1);
@@ -437,6 +439,7 @@ fn restore_in_full(bank: &mut Bank) {
 }
 
 fn take_over(bank: &mut Bank) {
+    details::describe(bank);
     await_backup(bank);
     let _standbys = spawn_restores(&bank.deployment, "--follow");
     let cluster = bank.deployment.cluster + 1;
@@ -445,6 +448,7 @@ fn take_over(bank: &mut Bank) {
         let record = bank.deployment.path(folder).join("restore.json");
         eventually(|| record.exists().then_some(()).ok_or(format!("{record:?}")));
     }
+    details::erase(bank);
     await_backup(bank);
     lose_all_disks(bank);
     let take_over = |folder: &String| {

@@ -1,11 +1,19 @@
-//! Tests that the key of an erased attachment leaves the archived log, and that other attachments stay.
+//! Tests that the key of an erased attachment leaves the nodes and the store, and that other attachments stay.
 
+use std::fs;
+
+use engine::clock::SystemClock;
 use serde_json::json;
 
 use super::client::{Http, JSON};
 use crate::cluster::Cluster;
-use crate::processes::{eventually, files_below, until};
+use crate::processes::{archive_files, eventually, files_below, until};
 use crate::rules::border::has_bytes;
+
+/// The flags with which a node stores its files uncompressed, and maintains its store often.
+const EAGER: &str =
+    "--cold-compression none --cold-every 50ms --cold-chores-every 200ms --cold-grace 2s";
+const ARCHIVING: &str = "--log-archive-max 1GiB --cold-compression none";
 
 /// Creates the account 1 with a description, and returns its key. Then creates the account 2 with another.
 fn describe_accounts(cluster: &Cluster) -> [[u8; 16]; 1] {
@@ -24,7 +32,7 @@ fn describe_accounts(cluster: &Cluster) -> [[u8; 16]; 1] {
     };
     let key = eventually(|| {
         let files = files_below(&cluster.folder_of(0));
-        let key = (files.iter()).find_map(|file| key_in(std::fs::read(file).ok()?));
+        let key = (files.iter()).find_map(|file| key_in(fs::read(file).ok()?));
         key.ok_or("the log has the key".to_owned())
     });
     create(2, "Max");
@@ -42,11 +50,7 @@ fn the_key_of_an_erased_attachment_leaves_the_store() {
     let key = describe_accounts(&cluster);
     // The store comes later, so that its first snapshot has the key too.
     cluster.kill(0);
-    let flags = "--cold @store --cold-compression none --cold-every 50ms";
-    cluster.start(
-        0,
-        &format!("{flags} --cold-chores-every 200ms --cold-grace 2s"),
-    );
+    cluster.start(0, &format!("--cold @store {EAGER}"));
     let has_key = |folder: &str| has_bytes(&cluster.path("store").join(folder), &key);
     cluster.remote().await_health();
     let mut id = 2;
@@ -75,8 +79,7 @@ fn the_key_of_an_erased_attachment_leaves_the_store() {
 
 #[test]
 fn the_key_of_an_erased_attachment_leaves_a_log_archive_without_a_store() {
-    let flags = "--log-archive-max 1GiB --cold-compression none";
-    let cluster = Cluster::of(1).flags(flags).with_http().started();
+    let cluster = Cluster::of(1).flags(ARCHIVING).with_http().started();
     let key = describe_accounts(&cluster);
     erase(&cluster);
     until("no file has the key", || {
@@ -85,4 +88,87 @@ fn the_key_of_an_erased_attachment_leaves_a_log_archive_without_a_store() {
     cluster.remote().await_health();
     let kept = Http::of(&cluster, 0).get("/v1/accounts/2?details=true");
     assert_eq!(kept["description"], "Max");
+}
+
+#[test]
+fn the_key_leaves_the_archive_of_a_group_from_which_a_split_has_moved_the_account() {
+    let nodes = Cluster::of(1).cores(2).groups(1).flags(ARCHIVING);
+    let mut cluster = nodes.with_http().started();
+    let key = describe_accounts(&cluster);
+    cluster.remote().text("cluster split --ledgers 1");
+    let (folder, parent) = (cluster.folder_of(0), cluster.folder_of(0).join("core-000"));
+    until(
+        "of the parent's files, only its archived log has the key",
+        || {
+            let has_key = |file: &_| {
+                fs::read(file).is_ok_and(|bytes| memchr::memmem::find(&bytes, &key[0]).is_some())
+            };
+            let (mut files, sealed) = (files_below(&parent), archive_files(&folder, "sealed"));
+            files.retain(has_key);
+            !files.is_empty() && files.iter().all(|file| sealed.contains(file))
+        },
+    );
+    // Without a restart, the next purge would wait for half an hour.
+    cluster.stop(&[0]);
+    cluster.start(0, "");
+    cluster.remote().await_health();
+    erase(&cluster);
+    until("no file has the key", || !has_bytes(&folder, &key));
+    let kept = Http::of(&cluster, 0).get("/v1/accounts/2?details=true");
+    assert_eq!(kept["description"], "Max");
+}
+
+#[test]
+fn an_erasure_deletes_the_copies_that_were_set_aside_a_week_ago() {
+    let cluster = Cluster::of(1).with_http().started();
+    let (aside, today) = (
+        cluster.folder_of(0).join("set-aside"),
+        SystemClock.wall() / 1_000_000_000,
+    );
+    let [old, recent] =
+        [8, 6].map(|days| aside.join(format!("{}-core-000", today - days * 86_400)));
+    for copy in [&old, &recent] {
+        fs::create_dir_all(copy.join("core-000")).expect("room");
+    }
+    describe_accounts(&cluster);
+    assert!(old.exists());
+    erase(&cluster);
+    cluster
+        .log(0)
+        .says("was deleted, because it may have had the key");
+    assert!(!old.exists() && recent.exists());
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_key_leaves_three_nodes_their_store_and_a_standby_although_a_node_fails() {
+    let nodes = Cluster::of(3).flags(&format!("--cold @store {EAGER}"));
+    let mut cluster = nodes.with_http().started();
+    let (key, shell) = (describe_accounts(&cluster), cluster.local());
+    let has_key = |cluster: &Cluster, folder: &str| has_bytes(&cluster.path(folder), &key);
+    until("the backup has the key", || {
+        has_key(&cluster, "store") && shell.succeeds("backup verify --cold @store")
+    });
+    // The standby's node is never started, so its address stays unused.
+    let successor = "--cluster 99 --node 1 --nodes 1=127.0.0.1:1 --segment 4MiB";
+    let follow = format!("backup restore --store @store {successor} --follow --data-dir standby");
+    let _standby = shell.spawn(&follow);
+    until("the standby has the key", || has_key(&cluster, "standby"));
+    erase(&cluster);
+    cluster.stop(&[0]);
+    until("the other nodes have redacted the store", || {
+        let records = cluster.path("store/v2/0000000000000000/redactions");
+        records.exists() && !has_key(&cluster, "store")
+    });
+    until("the standby and those nodes lack the key", || {
+        let mut folders = [1, 2].into_iter().map(|node| cluster.folder_of(node));
+        !has_key(&cluster, "standby") && !folders.any(|folder| has_bytes(&folder, &key))
+    });
+    cluster.start(0, "");
+    cluster.remote().await_health();
+    let kept = Http::of(&cluster, 0).get("/v1/accounts/2?details=true");
+    assert_eq!(kept["description"], "Max");
+    until("the backup is verified", || {
+        shell.succeeds("backup verify --cold @store --replay")
+    });
 }

@@ -3,6 +3,7 @@
 //! - An erasure is redacted only after a restore point has included it. Every restore then erases the attachment too.
 //! - A redaction reads much of the backup, so it takes all erasures that have come since the last one.
 //! - A locked backup is not redacted. Its objects expire when their locks end.
+//! - From a ledger's first erasure on, the old versions that a bucket keeps are deleted as often as a redaction runs.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use cold::name::segments_of;
 use cold::offload::Policy;
 use cold::store::{StoreError, Task};
 use foundation::executor::until;
+use futures_lite::future::or;
 use ledger::erasure::Erasure;
 use ledger::redaction::Redaction;
 use shard::sessions::redaction::SessionRedactor;
@@ -22,7 +24,7 @@ use zerocopy::IntoBytes;
 
 use super::{MakerState, Obstacle, SECOND};
 use crate::error::ObjectError;
-use crate::redaction::{GroupRedaction, is_passing};
+use crate::redaction::{GroupRedaction, delete_old_versions, is_passing, is_refusal};
 
 /// The periods of maintenance between two redactions, which make a day by default.
 const PERIODS_BETWEEN: u64 = 24;
@@ -58,6 +60,26 @@ struct Batch {
 }
 
 pub(super) async fn run(shared: &MakerState<'_>) -> Infallible {
+    or(keep_redacting(shared), keep_deleting_versions(shared)).await
+}
+
+async fn keep_deleting_versions(shared: &MakerState<'_>) -> Infallible {
+    let has_erasures = || shared.erased.newest.get() > 0;
+    until(|| shared.published.get().filter(|_| has_erasures())).await;
+    loop {
+        let error = delete_old_versions(&shared.store).await.err();
+        let every = shared.settings.thin_every;
+        let pause = match &error {
+            // A refusal makes the cluster unhealthy, so a right that was granted must be noticed soon.
+            Some(error) if is_passing(error) || is_refusal(error) => every.min(RETRY_NS),
+            _ => every.saturating_mul(PERIODS_BETWEEN),
+        };
+        shared.report(|report| report.versions_error = error);
+        shared.store.pause(pause).await;
+    }
+}
+
+async fn keep_redacting(shared: &MakerState<'_>) -> Infallible {
     let (erased, settings) = (&shared.erased, &shared.settings);
     let (is_locked, mut groups) = (matches!(settings.policy, Policy::Lock(_)), BTreeMap::new());
     let retry_ns = settings.thin_every.min(RETRY_NS);

@@ -38,6 +38,8 @@ pub struct Report {
     pub thinning_error: Option<ObjectError>,
     /// The reason why the last redaction may have left the key of an erased attachment in the store.
     pub redaction_error: Option<ObjectError>,
+    /// The reason why a bucket may have kept such a key in an old version.
+    pub versions_error: Option<ObjectError>,
     /// The missing and damaged objects that are known, as far as something still refers to them.
     pub defects: Vec<ObjectError>,
     /// While a lost object keeps the newest restore point from being restored, the monotonic time up to

@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use futures_lite::future::or;
 use ledger::directory::Listing;
-use ledger::erasure::{Erasure, ErasurePage};
+use ledger::erasure::{Erasure, ErasureLookup};
 use ledger::instruction::operation::{GET_DIRECTORY, GET_ERASURES};
 use transaction::Ask;
-use zerocopy::FromBytes;
 
 use super::{MakerState, Obstacle, SECOND};
 
@@ -38,19 +37,11 @@ impl MakerState<'_> {
         group: u64,
         after: u64,
     ) -> Result<(u64, Vec<Erasure>), Obstacle> {
-        let silent = || Obstacle::Silent(group);
-        let (mut newest, mut position, mut erasures) = (None, 0, Vec::new());
-        loop {
-            let body = [after, position].map(u64::to_le_bytes).concat();
-            let reply = (self.request(group, GET_ERASURES, body).await).ok_or_else(silent)?;
-            let (page, rest) = ErasurePage::read_from_prefix(&reply).map_err(|_| silent())?;
-            erasures.extend_from_slice(<[Erasure]>::ref_from_bytes(rest).map_err(|_| silent())?);
-            // An erasure between two pages may lie in a page that was read before it.
-            let newest = *newest.get_or_insert(page.newest.get());
-            position = page.next.get();
-            if position == 0 {
-                return Ok((newest, erasures));
-            }
+        let mut lookup = ErasureLookup::after(after);
+        while let Some(body) = lookup.next_request() {
+            let reply = self.request(group, GET_ERASURES, body).await;
+            (reply.and_then(|reply| lookup.answered(&reply))).ok_or(Obstacle::Silent(group))?;
         }
+        Ok(lookup.finish())
     }
 }

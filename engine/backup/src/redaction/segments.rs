@@ -7,7 +7,7 @@ use cold::manifest::{Manifest, Stored};
 use cold::name::Segment;
 use raft::redaction::Redactor;
 use sealed::{SegmentReader, SegmentWriter, Taken};
-use shard::group::redaction::{Owners, redact};
+use shard::group::redaction::{Erased, Owners, redact};
 
 use super::{Pass, locked};
 use crate::error::ObjectError;
@@ -24,19 +24,18 @@ pub(super) async fn redact_all(
     known: &mut BTreeMap<Segment, Owners>,
     pass: &mut Pass,
 ) -> Result<(), ObjectError> {
-    let erased = Owners::erased(redactor, group);
-    let end = erased.end();
-    let listed = store.manifest(Manifest::empty(group), 0..=end).await?;
+    let erased = &Erased::of(redactor, group);
+    let listed = store.manifest(Manifest::empty(group), 0..=u64::MAX).await?;
     known.retain(|segment, _| listed.names(segment));
     let mut log = Log {
         store,
         redactor,
+        erased,
         manifest: listed.clone(),
     };
-    let lines = listed.segments().iter();
-    for line in lines.take_while(|line| line.segment.first < end) {
+    for line in listed.segments() {
         let segment = line.segment;
-        if (known.get(&segment)).is_none_or(|owners| owners.may_have(&erased, segment.first)) {
+        if (known.get(&segment)).is_none_or(|owners| owners.may_have(erased)) {
             let mut owners = Owners::default();
             let is_replaced = log.redact(*line, &mut owners).await;
             if is_replaced == Ok(false) {
@@ -51,6 +50,7 @@ pub(super) async fn redact_all(
 struct Log<'a> {
     store: &'a Store,
     redactor: &'a dyn Redactor,
+    erased: &'a Erased,
     /// The newest known manifest.
     manifest: Manifest,
 }
@@ -95,8 +95,8 @@ impl Log<'_> {
     ) -> Result<bool, Box<dyn Error>> {
         let mut spent = 0;
         for entry in segment.entries(0) {
-            let mut entry = entry?;
-            if redact(self.redactor, self.manifest.group, &mut entry, owners)? {
+            let entry = entry?;
+            if owners.scan(self.redactor, self.erased, self.manifest.group, &entry)? {
                 return Ok(true);
             }
             self.spend(&mut spent, &entry.payload).await;
@@ -109,7 +109,7 @@ impl Log<'_> {
         let (group, mut file, mut spent) = (self.manifest.group, Vec::new(), 0);
         for entry in original.entries(0) {
             let mut entry = entry?;
-            redact(self.redactor, group, &mut entry, &mut Owners::default())?;
+            redact(self.redactor, group, &mut entry)?;
             while writer.append(&entry.borrow(), TURN_BYTES, &mut file)? == Taken::Part {}
             self.spend(&mut spent, &entry.payload).await;
         }
@@ -128,7 +128,7 @@ impl Log<'_> {
         let mut is_equal = (copy.spec(), copy.last()) == (original.spec(), original.last());
         for entry in original.entries(0) {
             let mut entry = entry?;
-            redact(self.redactor, group, &mut entry, &mut Owners::default())?;
+            redact(self.redactor, group, &mut entry)?;
             self.spend(&mut spent, &entry.payload).await;
             is_equal &= copies.next().transpose()? == Some(entry);
         }

@@ -1,15 +1,17 @@
 //! Encrypts the attachments of accounts in a request before it enters the log.
 //!
 //! The entry has each attachment's key too, so that a backup is complete in itself. After an erasure, a
-//! [redaction](crate::redaction) zeroes that key.
+//! [redaction](crate::redaction) zeroes that key. A request that an earlier erasure makes fail gets no key at all.
+
+use std::sync::Arc;
 
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::instruction::operation::{CREATE_ACCOUNTS, PUT_ATTACHMENTS, RESERVE};
 use crate::ledger::Ledger;
-use crate::ledger::redaction::Redaction;
+use crate::ledger::redaction::{MovedErasures, Redaction};
 use crate::records::directory::Directory;
-use crate::records::encryption::encrypt;
+use crate::records::encryption::{encrypt, zero_key};
 use crate::records::pieces::{self, Subject};
 use crate::records::transaction::{Context, Framed, Reserve, Reserves, hash_of};
 use crate::records::transfer::Transfer;
@@ -24,24 +26,44 @@ impl Ledger {
         self.secret = Some(secret);
     }
 
+    /// Lets this replica learn of the erasures of accounts that have left its group, whose keys its log still has.
+    pub fn follow_erasures(&mut self, moved: Arc<MovedErasures>) {
+        self.moved_erasures = Some(moved);
+    }
+
+    /// Returns a number that rises with those erasures, or 0 if no account has left the group.
+    pub(super) fn moved_discards(&self) -> u64 {
+        let count = self.moved_erasures.as_ref().map_or(0, |all| all.count());
+        let own = self.books.ownership.own.as_ref().filter(|_| count > 0);
+        let mut splits = own.into_iter().flat_map(|own| own.directory.splits());
+        u64::from(splits.any(|split| split.parent == self.group)) * count
+    }
+
     /// Returns a payload with the attachments in these parts encrypted, or `None` if there are none.
     #[inline]
     pub(super) fn encrypted(&self, payload: &[u8], parts: Vec<Part<'_>>) -> Option<Vec<u8>> {
         let mut copy = None;
         for part in parts {
             let mut events_hash = None;
-            for (at, own) in part.attachments() {
+            for Attachment { at, own, version } in part.attachments() {
                 let events_hash = *events_hash.get_or_insert_with(|| hash_of(part.events));
                 let bytes = &mut copy.get_or_insert_with(|| payload.to_vec())[at..];
                 let (pieces, _) = <[Transfer]>::mut_from_prefix_with_elems(bytes, own.len())
                     .expect("the original has them");
-                let known = self.books.key_of(own[0].id.get());
+                let (id, details) = (own[0].id.get(), &self.books.account_details);
+                // A fingerprint under the key of another text would let a reader of that key test a guess.
+                let may_be_same =
+                    details.of(id).position == 0 || self.books.has_attachment(id, own);
+                let known = self.books.key_of(id).filter(|_| may_be_same);
                 let events_hash = if part.operation == RESERVE {
                     events_hash
                 } else {
                     1
                 };
                 encrypt(pieces, self.secret.as_ref(), known, events_hash);
+                if (details.erasures.find(id)).is_some_and(|erasure| erasure.time > version) {
+                    zero_key(&mut pieces[0]);
+                }
             }
         }
         copy
@@ -50,15 +72,28 @@ impl Ledger {
     /// Returns the group's erasures after this time.
     pub(super) fn redaction(&self, after: u64) -> Redaction {
         let (details, mut redaction) = (&self.books.account_details, Redaction::default());
-        if details.erased_at > after {
+        let has_moved = after < u64::MAX && self.moved_discards() > 0;
+        if details.erased_at > after || has_moved {
             let later = details.erasures.iter().filter(|one| one.time > after);
             let unsplit = Directory::new(self.founding_groups);
             let own = self.books.ownership.own.as_ref();
             let directory = own.map_or(&unsplit, |own| &own.directory);
             redaction.add(self.group, directory, &Vec::from_iter(later.copied()));
         }
+        if let Some(moved) = self.moved_erasures.as_ref().filter(|_| has_moved) {
+            redaction.add_moved(self.group, moved, after);
+        }
         redaction
     }
+}
+
+/// The pieces of one account in a request.
+pub(crate) struct Attachment<'a> {
+    /// Their position in the request's body.
+    pub(crate) at: usize,
+    pub(crate) own: &'a [Transfer],
+    /// The request cannot store them if the account's attachment has changed after this time.
+    pub(crate) version: u64,
 }
 
 /// Adjacent events of a request, which may have the attachments of accounts.
@@ -98,8 +133,8 @@ impl<'a> Part<'a> {
         parts
     }
 
-    /// Returns the position in the body and the pieces of each account that has some.
-    pub(crate) fn attachments(&self) -> impl Iterator<Item = (usize, &'a [Transfer])> {
+    /// Returns the pieces of each account that has some.
+    pub(crate) fn attachments(&self) -> impl Iterator<Item = Attachment<'a>> {
         let mut end = self.start;
         pieces::runs(self.events).filter_map(move |run| {
             end += size_of_val(run);
@@ -110,7 +145,13 @@ impl<'a> Part<'a> {
                     .map(Some)
                     .contains(&Subject::of(last.code.get()))
                 && !pieces::is_piece(last);
-            (!own.is_empty() && !is_other).then_some((end - size_of_val(run), own))
+            let version = match (self.operation, last.user_data_64.get()) {
+                (PUT_ATTACHMENTS, 0) => u64::MAX,
+                (PUT_ATTACHMENTS, demanded) => demanded,
+                _ => 0,
+            };
+            let at = end - size_of_val(run);
+            (!own.is_empty() && !is_other).then_some(Attachment { at, own, version })
         })
     }
 }

@@ -2,10 +2,13 @@
 //!
 //! - In a log, an erasure is bounded by its entry's index. The time of an entry is the leader's clock, which may run
 //!   backwards, so a bound by time could zero a live key.
+//! - It also covers a later entry that creates the account or demands an earlier version, which must fail.
 //! - In a snapshot, it is bounded by the ledger's time, which only rises.
 //! - Below format level 7 nothing is redacted, because applying an entry there needs the keys.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use raft::caller;
 use raft::levels::Features;
@@ -13,10 +16,10 @@ use raft::redaction::{KeyPlace, Redactor, SnapshotRedaction};
 use raft::state_machine::RestoreError;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::ledger::encryption::Part;
+use crate::ledger::encryption::{Attachment, Part};
 use crate::persist::snapshot::{FRAME_BYTES_MAX, FrameHead, Head, Section, frame_checksum};
 use crate::records::directory::Directory;
-use crate::records::encryption::{KEY_AT, Seal};
+use crate::records::encryption::{Fingerprint, KEY_AT, Seal};
 use crate::records::erasure::Erasure;
 use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
@@ -26,8 +29,9 @@ use crate::tables::intents::IntentHead;
 /// The erasures of any number of groups, as a [`Redactor`].
 #[derive(Clone, Debug, Default)]
 pub struct Redaction {
-    /// The index before which an account's keys are erased, for each group and account.
-    indexes: BTreeMap<(u64, u128), u64>,
+    /// For each group and account, the index before which its keys are erased, and the fingerprint of the attachment
+    /// whose key stays in the last of these entries.
+    indexes: BTreeMap<(u64, u128), (u64, Fingerprint)>,
     /// The ledger's time before which they are erased, for each founding group and account. It holds for all groups
     /// that descend from that one, because a new group's first snapshot has all accounts of its parent.
     times: BTreeMap<(u64, u128), u64>,
@@ -41,32 +45,87 @@ impl Redaction {
     ///
     /// The lists in the backup cannot be used here, because they do not say in which log their indexes count.
     pub fn add(&mut self, group: u64, directory: &Directory, erasures: &[Erasure]) {
-        let versions = 0..directory.version();
-        let mut ancestors = Vec::from_iter(versions.map(|at| directory.ancestor_at(group, at)));
-        ancestors.dedup();
-        ancestors.retain(|ancestor| *ancestor != group);
         let founder_of = |group| (group, directory.ancestor_at(group, 0));
         let groups = (0..directory.groups()).chain([group]);
         self.founders.extend(groups.map(founder_of));
+        let ancestors = ancestors_of(group, directory);
         for erasure in erasures {
-            let raise = |bounds: &mut BTreeMap<_, u64>, group, bound: u64| {
-                let known = bounds.entry((group, erasure.account.get())).or_default();
-                *known = bound.max(*known);
-            };
-            raise(&mut self.times, self.founders[&group], erasure.time.get());
-            // If the erasure is inherited, an ancestor's log may have a later key that is live.
-            if erasure.log_end != 0 {
-                raise(&mut self.indexes, group, erasure.log_end.get());
-                // The account never returns to an ancestor.
-                for ancestor in &ancestors {
-                    raise(&mut self.indexes, *ancestor, u64::MAX);
-                }
+            let (account, time) = (erasure.account.get(), erasure.time.get());
+            self.raise(group, account, time, (erasure.log_end.get(), erasure.kept));
+            for ancestor in ancestors.iter().filter(|_| covers_ancestors(erasure)) {
+                self.raise(*ancestor, account, time, WHOLE_LOG);
             }
         }
     }
 
+    /// Adds the erasures after the time `after` of the accounts that have left a group.
+    pub(super) fn add_moved(&mut self, group: u64, moved: &MovedErasures, after: u64) {
+        let times = moved.times();
+        for (&(_, account), &time) in times.range((group, 0)..=(group, u128::MAX)) {
+            if time > after {
+                self.raise(group, account, time, WHOLE_LOG);
+            }
+        }
+    }
+
+    fn raise(&mut self, group: u64, account: u128, time: u64, end: (u64, Fingerprint)) {
+        let founder = self.founder_of(group);
+        let known = self.times.entry((founder, account)).or_default();
+        *known = time.max(*known);
+        let known = self.indexes.entry((group, account)).or_default();
+        *known = end.max(*known);
+    }
+
     fn founder_of(&self, group: u64) -> u64 {
         self.founders.get(&group).copied().unwrap_or(group)
+    }
+}
+
+/// The bound for the log of a group that an account has left. The account never returns there.
+const WHOLE_LOG: (u64, Fingerprint) = (u64::MAX, [0; 8]);
+
+/// If an erasure is inherited, an ancestor's log may have a later key that is live.
+fn covers_ancestors(erasure: &Erasure) -> bool {
+    erasure.log_end != 0
+}
+
+fn ancestors_of(group: u64, directory: &Directory) -> Vec<u64> {
+    let versions = 0..directory.version();
+    let mut ancestors = Vec::from_iter(versions.map(|at| directory.ancestor_at(group, at)));
+    ancestors.dedup();
+    ancestors.retain(|ancestor| *ancestor != group);
+    ancestors
+}
+
+/// The erasures of accounts that splits have moved. The ledgers of a node share them, because a group learns nothing
+/// of them from its own log.
+#[derive(Debug, Default)]
+pub struct MovedErasures {
+    /// The number of erasures that were added, which can be read without waiting.
+    count: AtomicU64,
+    /// The time of the erasure, for each account and each group that it has left.
+    times: Mutex<BTreeMap<(u64, u128), u64>>,
+}
+
+impl MovedErasures {
+    /// Adds erasures that `get_erasures` has returned for a group.
+    pub fn add(&self, group: u64, directory: &Directory, erasures: &[Erasure]) {
+        let ancestors = ancestors_of(group, directory);
+        for erasure in erasures.iter().filter(|erasure| covers_ancestors(erasure)) {
+            let (account, time) = (erasure.account.get(), erasure.time.get());
+            let left = ancestors.iter().map(|group| ((*group, account), time));
+            self.times().extend(left);
+        }
+        let count = erasures.len() as u64;
+        self.count.fetch_add(count, Ordering::Release);
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+
+    fn times(&self) -> MutexGuard<'_, BTreeMap<(u64, u128), u64>> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,24 +137,34 @@ impl Redactor for Redaction {
         }
         let (_, operation, body) = caller::split(operation, payload);
         for part in Part::all_of(operation, body) {
-            for (at, own) in part.attachments() {
-                keys.extend(Seal::of(&own[0]).map(|_| KeyPlace {
+            for Attachment { at, own, version } in part.attachments() {
+                keys.extend(Seal::of(&own[0]).map(|seal| KeyPlace {
                     owner: own[0].id.get(),
                     bytes: at + KEY_AT.start..at + KEY_AT.end,
+                    version,
+                    fingerprint: seal.fingerprints[0],
                 }));
             }
         }
         keys
     }
 
-    fn erased_before(&self, group: u64, owner: u128) -> u64 {
-        self.indexes.get(&(group, owner)).copied().unwrap_or(0)
+    fn is_erased(&self, group: u64, index: u64, key: &KeyPlace) -> bool {
+        let erased_at = self.times.get(&(self.founder_of(group), key.owner));
+        let is_covered = |&(end, kept): &(u64, Fingerprint)| {
+            index < end && (index + 1 < end || key.fingerprint != kept)
+        };
+        erased_at.is_some_and(|time| key.version < *time)
+            || self
+                .indexes
+                .get(&(group, key.owner))
+                .is_some_and(is_covered)
     }
 
-    fn owners(&self, group: u64) -> Vec<u128> {
+    fn erasures(&self, group: u64) -> Vec<(u128, u64)> {
         let founder = self.founder_of(group);
-        let bounds = self.times.range((founder, 0)..=(founder, u128::MAX));
-        bounds.map(|((_, account), _)| *account).collect()
+        let times = self.times.range((founder, 0)..=(founder, u128::MAX));
+        Vec::from_iter(times.map(|((_, account), time)| (*account, *time)))
     }
 
     fn snapshot(&self, group: u64) -> Box<dyn SnapshotRedaction + '_> {

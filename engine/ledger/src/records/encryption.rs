@@ -6,7 +6,7 @@
 //! ```text
 //! offset  bytes
 //!     64      8  the fingerprint of the text under its key
-//!     72      8  its fingerprint under the key that the account had when the leader encrypted it
+//!     72      8  that of the account's attachment, if the leader has found the same text there
 //!     80      8  the value date, as the client sent it
 //!     88     16  the key
 //!    104      8  the hash of the clear events of a transaction's part, or 1 outside a transaction
@@ -55,6 +55,20 @@ impl Seal {
         let (seal, _) = Self::ref_from_prefix(&event.as_bytes()[SEAL_AT..]).ok()?;
         (seal.events_hash != 0).then_some(seal)
     }
+}
+
+/// Zeroes the key in an event of an account's chain, if it is an encrypted piece of terms.
+pub(crate) fn zero_key(event: &mut Transfer) {
+    if Seal::of(event).is_some() {
+        event.as_mut_bytes()[KEY_AT].fill(0);
+    }
+}
+
+/// Returns the successor of a leader's secret, from which that secret cannot be computed.
+pub(crate) fn next_secret(secret: &[u8; 16]) -> [u8; 16] {
+    let mut next = [0; 16];
+    derive("quorate next secret", &[secret], &mut next);
+    next
 }
 
 fn derive(purpose: &str, inputs: &[&[u8]], out: &mut [u8]) {

@@ -17,9 +17,13 @@ pub struct Erasure {
     pub account: U128,
     /// The time of the erasure. It covers every attachment that the account had before.
     pub time: U64,
-    /// The index before which the group's log has only erased keys of the account. It is 0 for an erasure from below
-    /// format level 7, from before a restore, or from the group that this one was split from.
+    /// The index after that of the erasure's log entry. It is 0 for an erasure from below format level 7, from before a
+    /// restore, or from the group that this one was split from.
     pub log_end: U64,
+    /// The fingerprint of the attachment that the same entry has stored after the erasure, or zeros.
+    pub kept: [u8; 8],
+    /// The size of a table's row is a power of two.
+    zero: [u8; 24],
 }
 
 impl Erasure {
@@ -28,6 +32,8 @@ impl Erasure {
             account: U128::new(account),
             time: U64::new(time),
             log_end: U64::ZERO,
+            kept: [0; 8],
+            zero: [0; 24],
         }
     }
 }
@@ -44,4 +50,50 @@ pub struct ErasurePage {
     pub newest: U64,
     /// The position at which the next page begins, or 0 if this page is the last.
     pub next: U64,
+}
+
+/// The reading of a group's erasures with `get_erasures`, page by page. It does no I/O.
+#[derive(Clone, Debug)]
+pub struct ErasureLookup {
+    after: u64,
+    /// The position of the next page, or `None` after the last one.
+    position: Option<u64>,
+    newest: Option<u64>,
+    erasures: Vec<Erasure>,
+}
+
+impl ErasureLookup {
+    /// Prepares to read the erasures after this time.
+    #[must_use]
+    pub const fn after(after: u64) -> Self {
+        Self {
+            after,
+            position: Some(0),
+            newest: None,
+            erasures: Vec::new(),
+        }
+    }
+
+    /// Returns the body of the next request, or `None` if all pages are read.
+    #[must_use]
+    pub fn next_request(&self) -> Option<Vec<u8>> {
+        Some([self.after, self.position?].map(u64::to_le_bytes).concat())
+    }
+
+    /// Takes the reply to the last request. Returns `None` if it is malformed.
+    #[must_use]
+    pub fn answered(&mut self, reply: &[u8]) -> Option<()> {
+        let (page, rest) = ErasurePage::read_from_prefix(reply).ok()?;
+        (self.erasures).extend_from_slice(<[Erasure]>::ref_from_bytes(rest).ok()?);
+        // An erasure between two pages may lie in a page that was read before it.
+        self.newest.get_or_insert(page.newest.get());
+        self.position = Some(page.next.get()).filter(|next| *next != 0);
+        Some(())
+    }
+
+    /// Returns a time up to which all erasures have been read, and the erasures.
+    #[must_use]
+    pub fn finish(self) -> (u64, Vec<Erasure>) {
+        (self.newest.unwrap_or(0), self.erasures)
+    }
 }

@@ -111,13 +111,13 @@ impl AccountDetails {
     }
 
     /// Notes that the log entry at `index` has changed an account's attachment. An erasure covers the keys in its own
-    /// entry too, unless that entry goes on to store a new attachment.
+    /// entry too, apart from that of the attachment which the entry leaves.
     pub(crate) fn bound_erasure(&mut self, account: u128, index: u64) {
-        if let Some(mut erasure) = self.erasures.find(account) {
-            erasure.log_end.set(match self.of(account).position.get() {
-                0 => index + 1,
-                _ => index.min(erasure.log_end.get()),
-            });
+        let entry = self.of(account);
+        if let Some(mut erasure) = self.erasures.find(account)
+            && (entry.position == 0 || erasure.log_end == index + 1)
+        {
+            (erasure.log_end, erasure.kept) = ((index + 1).into(), entry.fingerprint);
             self.erasures.put(erasure);
         }
     }

@@ -11,6 +11,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::memory::id_index::IdHasher;
 use crate::memory::id_map::IdMap;
 use crate::memory::prefetch::prefetch;
+use crate::records::encryption::zero_key;
 use crate::records::pieces;
 use crate::records::row::Record;
 use crate::records::transaction::Context;
@@ -182,6 +183,19 @@ impl Intents {
             .find(|run| run[0].id == account)
             .map(|run| &run[..run.len() - 1])
             .filter(|own| !own.is_empty())
+    }
+
+    /// Zeroes the key of the attachment that an intent would give an account. Returns false if there is no such intent.
+    pub(crate) fn erase_key(&mut self, account: u128) -> bool {
+        if self.pieces_of_account(account).is_none() {
+            return false;
+        }
+        let all = self.open.values_mut();
+        all.filter(|intent| intent.head.context.has(Context::ACCOUNTS))
+            .flat_map(|intent| &mut intent.events)
+            .filter(|event| event.id == account)
+            .for_each(zero_key);
+        true
     }
 
     pub(crate) fn escrow(&self, account: u128) -> Option<&AccountEscrow> {

@@ -15,6 +15,18 @@ pub struct KeyPlace {
     pub owner: u128,
     /// The position of the key in the unpacked payload.
     pub bytes: Range<usize>,
+    /// The entry stores the data only if the owner's data has last changed at or before this time.
+    pub version: u64,
+    /// A hash by which the data differs from other data of the owner.
+    pub fingerprint: [u8; 8],
+}
+
+impl KeyPlace {
+    /// Returns whether the payload still has the key.
+    #[must_use]
+    pub fn is_in(&self, payload: &[u8]) -> bool {
+        payload[self.bytes.clone()].iter().any(|byte| *byte != 0)
+    }
 }
 
 /// A list of erasures, with the knowledge of where a state machine's entries and snapshots have keys. It is
@@ -23,12 +35,11 @@ pub trait Redactor: Send + Sync {
     /// Returns all keys in the unpacked payload of an entry that has this format level.
     fn keys(&self, level: u8, operation: u8, payload: &[u8]) -> Vec<KeyPlace>;
 
-    /// Returns the index before which a group's log has only erased keys of this owner, or 0. A group from which
-    /// the owner has moved away may get `u64::MAX`.
-    fn erased_before(&self, group: u64, owner: u128) -> u64;
+    /// Returns whether an erasure covers a key in the entry at `index` of a group's log.
+    fn is_erased(&self, group: u64, index: u64, key: &KeyPlace) -> bool;
 
-    /// Returns the owners that have erased keys in a group's log or snapshots.
-    fn owners(&self, group: u64) -> Vec<u128>;
+    /// Returns the owners that have erased keys in a group's log or snapshots, each with the time of its latest erasure.
+    fn erasures(&self, group: u64) -> Vec<(u128, u64)>;
 
     /// Starts to redact one snapshot of a group.
     fn snapshot(&self, group: u64) -> Box<dyn SnapshotRedaction + '_>;
@@ -36,8 +47,13 @@ pub trait Redactor: Send + Sync {
     /// Returns an entry's unpacked payload without its erased keys, or `None` if that changes nothing.
     fn redact(&self, group: u64, level: u8, command: Command<'_>) -> Option<Vec<u8>> {
         let mut keys = self.keys(level, command.operation, command.payload);
-        keys.retain(|key| command.index.0 < self.erased_before(group, key.owner));
+        keys.retain(|key| self.is_erased(group, command.index.0, key));
         without(&keys, command.payload)
+    }
+
+    /// Returns an entry's unpacked payload without any key, or `None` if that changes nothing.
+    fn without_keys(&self, level: u8, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        without(&self.keys(level, operation, payload), payload)
     }
 }
 
@@ -58,13 +74,10 @@ pub trait SnapshotRedaction {
 }
 
 /// Returns a payload with these keys zeroed, or `None` if that changes nothing.
-#[must_use]
-pub fn without(keys: &[KeyPlace], payload: &[u8]) -> Option<Vec<u8>> {
+fn without(keys: &[KeyPlace], payload: &[u8]) -> Option<Vec<u8>> {
     let mut copy = None;
-    for KeyPlace { bytes, .. } in keys {
-        if payload[bytes.clone()].iter().any(|byte| *byte != 0) {
-            copy.get_or_insert_with(|| payload.to_vec())[bytes.clone()].fill(0);
-        }
+    for key in keys.iter().filter(|key| key.is_in(payload)) {
+        copy.get_or_insert_with(|| payload.to_vec())[key.bytes.clone()].fill(0);
     }
     copy
 }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use raft::state_machine::Command;
 use rows::{BLOCK_ROWS, Block, ROW_BYTES};
 
-use crate::group::entry::Entry;
+use crate::group::entry::{Entry, EntryHead, EntryHeadError};
 use crate::limits::PAYLOAD_BYTES_MAX;
 
 /// The minimum number of rows that a payload must have to be packed.
@@ -140,6 +140,22 @@ impl<'a> Packed<'a> {
         }
         plain[at..].copy_from_slice(from);
         plain
+    }
+}
+
+impl EntryHead {
+    /// Returns a stored payload and its checksum `crc` as the client sent them. `room` is a buffer for unpacking.
+    pub(crate) fn unpack<'a>(
+        &self,
+        payload: &'a [u8],
+        crc: u32,
+        room: &'a mut Vec<u8>,
+    ) -> Result<(&'a [u8], u32), EntryHeadError> {
+        if !self.is_packed() {
+            return Ok((payload, crc));
+        }
+        let packed = Packed::parse(payload).ok_or(EntryHeadError::Packing)?;
+        Ok((packed.unpack(room), packed.crc()))
     }
 }
 

@@ -1,58 +1,87 @@
-//! Zeroes the keys of erased data in the entries of sealed segments.
+//! Finds and zeroes the keys of erased data in the entries of sealed segments.
 //!
 //! A redacted entry keeps its index, its term and its head. Only its payload and checksum change.
 
-use raft::redaction::{Redactor, without};
+use std::collections::BTreeMap;
+
+use raft::ids::Index;
+use raft::redaction::Redactor;
+use raft::state_machine::Command;
 use sealed::OwnedEntry;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::group::entry::{EntryHead, EntryHeadError, EntryKind};
-use crate::group::packing::{Packed, repack};
+use crate::group::packing::repack;
 
-/// A filter of the owners whose keys a segment has. It saves reading the segment for the erasures of others.
-#[derive(Clone, Debug, Default)]
-pub struct Owners(Vec<u32>);
-
-impl Owners {
-    /// Returns the filter of the owners that have erased keys in a group's log.
-    #[must_use]
-    pub fn erased(redactor: &dyn Redactor, group: u64) -> Erased {
-        let bound = |owner| (hash_of(owner), redactor.erased_before(group, owner));
-        let mut bounds = Vec::from_iter(redactor.owners(group).into_iter().map(bound));
-        // The highest bound of each hash sorts first, and stays.
-        bounds.sort_unstable_by_key(|(hash, before)| (*hash, u64::MAX - before));
-        bounds.dedup_by_key(|(hash, _)| *hash);
-        Erased(bounds)
-    }
-
-    /// Returns false if the segment, which begins at the index `first`, surely has no erased key.
-    #[must_use]
-    pub fn may_have(&self, erased: &Erased, first: u64) -> bool {
-        self.0.iter().any(|hash| {
-            let found = erased.0.binary_search_by_key(hash, |(hash, _)| *hash);
-            found.is_ok_and(|nth| first < erased.0[nth].1)
-        })
-    }
-}
-
-/// The hashes of the owners with erasures, each with the index before which their keys are erased.
+/// A *stamp* for each hash of an owner with erased keys in a group's log. It changes with every erasure of that owner.
 #[derive(Clone, Debug)]
-pub struct Erased(Vec<(u32, u64)>);
+pub struct Erased(BTreeMap<u32, u32>);
 
 impl Erased {
-    /// Returns the index from which the log has no erased key.
+    /// Returns the stamps of a group's erasures.
     #[must_use]
-    pub fn end(&self) -> u64 {
-        self.0.iter().map(|(_, before)| *before).max().unwrap_or(0)
+    pub fn of(redactor: &dyn Redactor, group: u64) -> Self {
+        let mut stamps = BTreeMap::<u32, u32>::new();
+        for (owner, time) in redactor.erasures(group) {
+            let stamp = stamps.entry(hash_of(owner)).or_default();
+            *stamp = stamp.wrapping_add(hash_of(time.into()));
+        }
+        Self(stamps)
+    }
+
+    /// Returns true if the group has no erasures.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn stamp(&self, hash: u32) -> u32 {
+        self.0.get(&hash).copied().unwrap_or(0)
     }
 }
 
-fn hash_of(owner: u128) -> u32 {
-    xxh3_64(&owner.to_le_bytes()) as u32
+fn hash_of(value: u128) -> u32 {
+    xxh3_64(&value.to_le_bytes()) as u32
 }
 
-/// Zeroes the erased keys of a group's entry, and returns whether that changed it. The owners of the keys that
-/// it had are added to `owners`.
+/// The hashes of the owners whose keys a segment has, each with its stamp when the segment was read. It saves reading
+/// the segment again until one of them has a further erasure.
+#[derive(Clone, Debug, Default)]
+pub struct Owners(Vec<(u32, u32)>);
+
+impl Owners {
+    /// Adds the owners of the keys in a group's entry, and returns whether one of these keys is erased.
+    ///
+    /// # Errors
+    /// Fails if the entry cannot be parsed.
+    pub fn scan(
+        &mut self,
+        redactor: &dyn Redactor,
+        erased: &Erased,
+        group: u64,
+        entry: &OwnedEntry,
+    ) -> Result<bool, EntryHeadError> {
+        let (mut room, mut has_erased_keys) = (Vec::new(), false);
+        let Some((head, command)) = command_of(entry, &mut room)? else {
+            return Ok(false);
+        };
+        let keys = redactor.keys(head.level, command.operation, command.payload);
+        for key in keys.iter().filter(|key| key.is_in(command.payload)) {
+            let hash = hash_of(key.owner);
+            self.0.push((hash, erased.stamp(hash)));
+            has_erased_keys |= redactor.is_erased(group, entry.index, key);
+        }
+        Ok(has_erased_keys)
+    }
+
+    /// Returns false if a segment that had no erased key when it was read surely has none now.
+    #[must_use]
+    pub fn may_have(&self, erased: &Erased) -> bool {
+        (self.0.iter()).any(|(hash, stamp)| erased.stamp(*hash) != *stamp)
+    }
+}
+
+/// Zeroes the erased keys of a group's entry.
 ///
 /// # Errors
 /// Fails if the entry cannot be parsed. It is then unchanged.
@@ -60,40 +89,114 @@ pub fn redact(
     redactor: &dyn Redactor,
     group: u64,
     entry: &mut OwnedEntry,
-    owners: &mut Owners,
-) -> Result<bool, EntryHeadError> {
-    let (head, mut room) = (EntryHead::parse(&entry.head)?, Vec::new());
-    if head.kind() != EntryKind::Command {
-        return Ok(false);
-    }
-    let plain = unpacked(&head, &entry.payload, &mut room)?;
-    let mut keys = redactor.keys(head.level, head.operation, plain);
-    keys.retain(|key| plain[key.bytes.clone()].iter().any(|byte| *byte != 0));
-    owners.0.extend(keys.iter().map(|key| hash_of(key.owner)));
-    keys.retain(|key| entry.index < redactor.erased_before(group, key.owner));
-    let Some(mut payload) = without(&keys, plain) else {
-        return Ok(false);
+) -> Result<(), EntryHeadError> {
+    let mut room = Vec::new();
+    let Some((head, command)) = command_of(entry, &mut room)? else {
+        return Ok(());
+    };
+    let Some(mut payload) = redactor.redact(group, head.level, command) else {
+        return Ok(());
     };
     if head.is_packed() {
         let packed = repack(&payload).ok_or(EntryHeadError::Packing)?;
         // The segment may become the only copy of the entry, so prove that it can be unpacked.
-        if unpacked(&head, &packed, &mut Vec::new())? != payload {
+        if head.unpack(&packed, 0, &mut room)?.0 != payload {
             return Err(EntryHeadError::Packing);
         }
         payload = packed;
     }
     (entry.payload_crc, entry.payload) = (crc32fast::hash(&payload), payload);
-    Ok(true)
+    Ok(())
 }
 
-fn unpacked<'a>(
-    head: &EntryHead,
-    payload: &'a [u8],
+/// Returns whether two entries are copies of one, from which redactions may have removed different keys.
+pub(crate) fn are_copies(redactor: Option<&dyn Redactor>, entries: [&OwnedEntry; 2]) -> bool {
+    let without_keys = |entry: &OwnedEntry| {
+        let mut room = Vec::new();
+        let (head, command) = command_of(entry, &mut room).ok()??;
+        let zeroed = redactor?.without_keys(head.level, command.operation, command.payload);
+        Some(zeroed.unwrap_or_else(|| command.payload.to_vec()))
+    };
+    let [one, other] = entries;
+    (one.term, &one.head) == (other.term, &other.head)
+        && (one.payload_crc == other.payload_crc
+            || without_keys(one).is_some_and(|own| Some(own) == without_keys(other)))
+}
+
+/// Returns an entry's head and its unpacked command, unless it is of another kind.
+fn command_of<'a>(
+    entry: &'a OwnedEntry,
     room: &'a mut Vec<u8>,
-) -> Result<&'a [u8], EntryHeadError> {
-    if !head.is_packed() {
-        return Ok(payload);
+) -> Result<Option<(EntryHead, Command<'a>)>, EntryHeadError> {
+    let head = EntryHead::parse(&entry.head)?;
+    let command = Command {
+        index: Index(entry.index),
+        time: head.time.get(),
+        operation: head.operation,
+        payload: head.unpack(&entry.payload, entry.payload_crc, room)?.0,
+    };
+    Ok((head.kind() == EntryKind::Command).then_some((head, command)))
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::redaction::{KeyPlace, SnapshotRedaction};
+    use zerocopy::IntoBytes;
+
+    use super::*;
+
+    /// A redactor for payloads whose first byte is a key.
+    struct FirstByte;
+
+    impl Redactor for FirstByte {
+        fn keys(&self, _: u8, _: u8, _: &[u8]) -> Vec<KeyPlace> {
+            vec![KeyPlace {
+                owner: 1,
+                bytes: 0..1,
+                version: 0,
+                fingerprint: [0; 8],
+            }]
+        }
+
+        fn is_erased(&self, _: u64, _: u64, _: &KeyPlace) -> bool {
+            true
+        }
+
+        fn erasures(&self, _: u64) -> Vec<(u128, u64)> {
+            vec![(1, 1)]
+        }
+
+        fn snapshot(&self, _: u64) -> Box<dyn SnapshotRedaction + '_> {
+            unreachable!("the test has no snapshots")
+        }
     }
-    let packed = Packed::parse(payload).ok_or(EntryHeadError::Packing)?;
-    Ok(packed.unpack(room))
+
+    fn entry(time: u64, plain: &[u8]) -> OwnedEntry {
+        let (head, packed) = (EntryHead::command(Index(0), time, 1, 1, 1), repack(plain));
+        let head = packed.as_ref().map_or(head, |_| head.packed());
+        let payload = packed.unwrap_or_else(|| plain.to_vec());
+        OwnedEntry {
+            index: 1,
+            term: 1,
+            time,
+            head: head.as_bytes().to_vec(),
+            payload_crc: crc32fast::hash(&payload),
+            payload,
+        }
+    }
+
+    #[test]
+    fn an_entry_is_a_copy_of_another_only_if_they_differ_in_nothing_but_keys() {
+        for bytes in [2, 1_024] {
+            let mut plain = vec![7; bytes];
+            let (original, later) = (entry(5, &plain), entry(6, &plain));
+            let mut redacted = original.clone();
+            redact(&FirstByte, 0, &mut redacted).unwrap();
+            plain[1] = 8;
+            let is_copy = |other: &OwnedEntry| are_copies(Some(&FirstByte), [&original, other]);
+            assert!(redacted != original && is_copy(&redacted));
+            assert!(!is_copy(&later) && !is_copy(&entry(5, &plain)));
+            assert!(are_copies(None, [&original; 2]) && !are_copies(None, [&original, &redacted]));
+        }
+    }
 }

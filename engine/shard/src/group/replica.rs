@@ -25,6 +25,7 @@ use wal::{Device, Wal};
 use crate::clock::Clock;
 use crate::group::absence::{Announced, Presence};
 use crate::group::digests::Digests;
+use crate::group::encryption::SecretUse;
 use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
@@ -103,6 +104,7 @@ pub struct Replica<M> {
     /// been.
     pub(crate) crowded: Option<(TableFill, Time)>,
     pub(crate) filling: Filling,
+    pub(crate) secret_use: SecretUse,
     pub(crate) stall: Stall,
     pub(crate) digests: Digests,
     /// True from the time at which the replica is outvoted until its files are deleted. It ignores its
@@ -348,6 +350,7 @@ impl<M> Replica<M> {
             led_by: None,
             crowded: None,
             filling: Filling::default(),
+            secret_use: SecretUse::default(),
             stall: Stall::default(),
             digests: Digests::default(),
             is_rebuilding: false,
@@ -405,6 +408,11 @@ impl<M> Replica<M> {
     /// Returns whether the state machine has yet to apply an entry of the group's format level.
     pub(crate) const fn is_rising(&self) -> bool {
         self.level < self.writes
+    }
+
+    /// Returns whether the replica has applied all entries of earlier terms.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.raft.term_at(self.applied) == Some(self.raft.term())
     }
 
     /// Returns the newest configuration that is known to be committed.

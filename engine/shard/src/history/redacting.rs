@@ -1,10 +1,10 @@
-//! Rebuilds the local sealed segments that have erased keys, on a node without an object store.
+//! Rebuilds the local sealed segments that have erased keys.
 //!
 //! ```text
 //! log purged -> each segment is scanned -> one with erased keys is rebuilt under its name, like a merge
 //! ```
 //!
-//! - With an object store, the segments leave the node, and the backup is redacted there.
+//! - A segment that waits for the object store is redacted too, because the store may be away for long.
 //! - A group's erasures are taken when the purge begins. By its end the log has released the entries that they
 //!   cover. If the repair of a log block gets a redacted entry all the same, the block's checksums refuse it.
 //! - A segment is scanned once after a start, and again only if it has a key of a newly erased owner.
@@ -18,7 +18,7 @@ use raft::state_machine::StateMachine;
 use sealed::SegmentReader;
 
 use crate::context::{Context, Interfaces};
-use crate::group::redaction::{Erased, Owners, redact};
+use crate::group::redaction::{Erased, Owners};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::{History, SealedSegment, SealedSegments};
 use crate::history::ArchivedLogs;
@@ -71,8 +71,8 @@ impl GroupRedaction {
     /// Returns `None` if the group's log has no erased keys.
     fn of(replica: &Replica<impl StateMachine>) -> Option<Self> {
         let redactor = replica.machine.redactor(0)?;
-        let erased = Owners::erased(&*redactor, replica.group.0);
-        (erased.end() > 0).then_some(Self {
+        let erased = Erased::of(&*redactor, replica.group.0);
+        (!erased.is_empty()).then_some(Self {
             redactor,
             erased,
             next: 0,
@@ -84,10 +84,10 @@ impl GroupRedaction {
         let Some(scan) = &mut self.scan else {
             return self.begin_scan(sealed);
         };
-        let redactor = &*self.redactor;
+        let (redactor, erased) = (&*self.redactor, &self.erased);
         let read = scan.walk.next().map(|entry| {
-            let mut entry = entry.ok()?;
-            scan.has_erased_keys |= redact(redactor, group, &mut entry, &mut scan.owners).ok()?;
+            let entry = entry.ok()?;
+            scan.has_erased_keys |= scan.owners.scan(redactor, erased, group, &entry).ok()?;
             Some(entry.head.len() + entry.payload.len())
         });
         if let Some(Some(bytes)) = read {
@@ -107,10 +107,9 @@ impl GroupRedaction {
     }
 
     fn begin_scan(&mut self, sealed: &SealedSegments) -> Step {
-        let (erased, end) = (&self.erased, self.erased.end());
         let is_due = |file: &&SealedSegment| {
-            (file.last >= self.next && file.first < end)
-                && (file.owners.as_ref()).is_none_or(|owners| owners.may_have(erased, file.first))
+            file.last >= self.next
+                && (file.owners.as_ref()).is_none_or(|owners| owners.may_have(&self.erased))
         };
         let Some(file) = sealed.files().iter().find(is_due) else {
             return Step::Done;
@@ -131,13 +130,9 @@ impl GroupRedaction {
 }
 
 impl ArchivedLogs {
-    const fn redacts(&self) -> bool {
-        self.sealing.options.is_some() && !self.offloading.has_store()
-    }
-
     /// Takes the erasures of all groups, because a purge of the log begins.
     pub(crate) fn purge_began<I: Interfaces>(&mut self, context: &Context<'_, I>) {
-        if self.redacts() {
+        if self.sealing.options.is_some() {
             let redactions = (context.groups.replicas.iter())
                 .filter_map(|replica| Some((replica.group.0, GroupRedaction::of(replica)?)));
             self.sealing.redactions.waiting.extend(redactions);
@@ -146,9 +141,7 @@ impl ArchivedLogs {
 
     /// Redacts a group's segments again, because a peer may have sent it entries with erased keys.
     pub(crate) fn redact_backfill(&mut self, replica: &Replica<impl StateMachine>) {
-        if self.redacts()
-            && let Some(redaction) = GroupRedaction::of(replica)
-        {
+        if let Some(redaction) = GroupRedaction::of(replica) {
             (self.sealing.redactions.due).insert(replica.group.0, redaction);
         }
     }

@@ -19,7 +19,7 @@ use wal::archive::{Archive, Name, Place, Work};
 
 use crate::group::entry::EntryHead;
 use crate::group::group_files::Lent;
-use crate::group::redaction::{Owners, redact};
+use crate::group::redaction::redact;
 use crate::group::sealed_segments::{History, SealedSegment, sealed_segment_name};
 use crate::history::compression::{Compression, PendingEntry};
 use crate::limits;
@@ -261,9 +261,8 @@ impl SegmentBuilder {
         };
         match walk.as_mut().and_then(Iterator::next) {
             Some(Ok(mut entry)) if entry.index == self.next => {
-                let (group, owners) = (self.name.group, &mut Owners::default());
                 if let Some(redactor) = &self.redactor
-                    && redact(&**redactor, group, &mut entry, owners).is_err()
+                    && redact(&**redactor, self.name.group, &mut entry).is_err()
                 {
                     return BuildStep::Fails;
                 }

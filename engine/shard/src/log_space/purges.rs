@@ -48,14 +48,12 @@ impl Purges {
         now: Time,
     ) {
         let mut secrets = Secrets::default();
-        for discards in context
-            .groups
-            .replicas
-            .iter()
-            .filter_map(|one| one.machine.discards())
-        {
-            secrets.groups += 1;
-            secrets.discards = secrets.discards.wrapping_add(discards);
+        for replica in &mut context.groups.replicas {
+            if let Some(discards) = replica.machine.discards() {
+                secrets.groups += 1;
+                secrets.discards = secrets.discards.wrapping_add(discards);
+                replica.tend_secret(now);
+            }
         }
         if self.is_due(secrets, now) {
             context.io.wal.begin_purge();

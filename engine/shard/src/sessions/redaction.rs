@@ -37,21 +37,21 @@ impl Redactor for SessionRedactor {
             return keys;
         };
         for batch in batches.iter() {
-            for KeyPlace { owner, bytes } in self.inner.keys(level, once.inner, batch) {
-                let bytes = start + bytes.start..start + bytes.end;
-                keys.push(KeyPlace { owner, bytes });
+            for key in self.inner.keys(level, once.inner, batch) {
+                let bytes = start + key.bytes.start..start + key.bytes.end;
+                keys.push(KeyPlace { bytes, ..key });
             }
             start += batch.len();
         }
         keys
     }
 
-    fn erased_before(&self, group: u64, owner: u128) -> u64 {
-        self.inner.erased_before(group, owner)
+    fn is_erased(&self, group: u64, index: u64, key: &KeyPlace) -> bool {
+        self.inner.is_erased(group, index, key)
     }
 
-    fn owners(&self, group: u64) -> Vec<u128> {
-        self.inner.owners(group)
+    fn erasures(&self, group: u64) -> Vec<(u128, u64)> {
+        self.inner.erasures(group)
     }
 
     fn snapshot(&self, group: u64) -> Box<dyn SnapshotRedaction + '_> {

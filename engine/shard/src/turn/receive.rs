@@ -206,8 +206,7 @@ fn admit<M: StateMachine>(
 }
 
 /// Lets the state machine encrypt the request's payload, and packs it if that makes it sufficiently smaller.
-/// Returns `None` if the leader cannot encrypt yet, because the entry would be compared with unapplied entries whose keys
-/// it does not know.
+/// Returns `None` if the leader [cannot encrypt it yet](crate::group::encryption).
 pub(crate) fn for_log<M: StateMachine>(
     replica: &Replica<M>,
     mut request: Request,
@@ -218,7 +217,7 @@ pub(crate) fn for_log<M: StateMachine>(
             .machine
             .encrypt(request.head.operation, &request.payload)
     {
-        (is_caught_up(replica) && !replica.is_rising()).then_some(())?;
+        let encrypted = replica.accept_encrypted(&request.head, encrypted)?;
         request.payload_crc = crc32fast::hash(&encrypted);
         request.payload = encrypted.into();
     }
@@ -231,11 +230,6 @@ pub(crate) fn for_log<M: StateMachine>(
     Some(request)
 }
 
-/// Returns whether the replica has applied all entries of earlier terms.
-fn is_caught_up<M>(replica: &Replica<M>) -> bool {
-    replica.raft.term_at(replica.applied) == Some(replica.raft.term())
-}
-
 /// Converts a state machine's refusal into the status for the client.
 ///
 /// The operations that a state machine knows depend on its state, and clients treat "unknown operation"
@@ -246,7 +240,7 @@ fn refused<M: StateMachine>(replica: &Replica<M>, head: &RequestHead, refusal: R
     let raft = &replica.raft;
     let needs_leader =
         head.consistency != Consistency::Local && !is_planted(Mutant::AnyReplicaRefuses);
-    let is_caught_up = is_caught_up(replica);
+    let is_caught_up = replica.is_caught_up();
     let is_rising = replica.is_rising();
     match refusal {
         Refusal::UnknownOperation if needs_leader && raft.role() != Role::Leader => {

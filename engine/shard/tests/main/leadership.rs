@@ -280,3 +280,28 @@ fn a_new_leader_encrypts_nothing_until_it_has_applied_an_entry_of_its_term() {
     world.add(0, b"personal");
     assert_eq!(world.settle(0), [b"PERSONAL"]);
 }
+
+#[test]
+fn a_leader_encrypts_no_repetition_of_a_request_that_it_has_not_applied() {
+    let mut world = led_by_the_first();
+    let id = world.request(1, 0, ADD, b"personal", false);
+    world.next_id -= 1;
+    world.request(1, 0, ADD, b"personal", false);
+    assert_eq!(world.await_reply(SECOND, id).0.status, Status::Busy);
+    world.run_for(SECOND);
+    assert_eq!(world.settle(0), [b"PERSONAL"]);
+}
+
+#[test]
+fn a_state_machine_with_secrets_renews_them_twice_an_hour() {
+    let mut world = World::new(1, 1);
+    world.elect();
+    world.run_for(3 * SECOND);
+    world.add(0, b"personal");
+    let renewals = [29, 2].map(|minutes| {
+        world.run_for(minutes * 60 * SECOND);
+        world.add(0, b"personal");
+        world.shard(1).replicas()[0].machine.renewals
+    });
+    assert_eq!(renewals, [0, 1]);
+}

@@ -91,6 +91,8 @@ pub(crate) struct Tally {
     taken: Option<Vec<u8>>,
     barrier: Option<BackupMark>,
     level: u8,
+    /// The number of times that the secret was renewed.
+    pub(crate) renewals: u64,
     /// The format level at which each payload was applied since the start.
     pub(crate) levels: Vec<u8>,
 }
@@ -212,6 +214,15 @@ impl StateMachine for Tally {
 
     fn encrypt(&self, _: u8, payload: &[u8]) -> Option<Vec<u8>> {
         (payload == b"personal").then(|| payload.to_ascii_uppercase())
+    }
+
+    fn renew_secret(&mut self) {
+        self.renewals += 1;
+    }
+
+    fn discards(&self) -> Option<u64> {
+        let first = self.payloads.first();
+        first.filter(|payload| *payload == b"PERSONAL").map(|_| 0)
     }
 
     /// Interprets the first eight bytes of an added payload as the timestamp that the request

@@ -93,7 +93,7 @@ pub(crate) struct World {
     client: Vec<Option<ConnectionId>>,
     pub(crate) replies: Vec<(ReplyHead, Vec<u8>)>,
     pub(crate) groups: u64,
-    next_id: u64,
+    pub(crate) next_id: u64,
     incarnation: u64,
     pub(crate) stopped: Vec<bool>,
     /// The nanoseconds by which each node's wall clock is ahead.

@@ -129,6 +129,17 @@ impl StateMachine for Watched {
         self.machine.kept()?.encrypt(operation, payload)
     }
 
+    fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
+        let kept = self.machine.kept();
+        kept.is_some_and(|kept| kept.has_executed(requester, operation, payload))
+    }
+
+    fn renew_secret(&mut self) {
+        if let Some(kept) = self.machine.kept_mut() {
+            kept.renew_secret();
+        }
+    }
+
     fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
         self.machine.kept()?.redactor(after)
     }

@@ -2,7 +2,6 @@
 
 use crate::group::entry::{EntryHead, HEAD_BYTES};
 use crate::group::group_files::Lent;
-use crate::group::packing::Packed;
 use crate::history::answer::{AnswerHead, PieceHead};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
@@ -72,17 +71,11 @@ impl ArchivedRead {
         let Ok(entry_head) = EntryHead::parse(head) else {
             return self.give_plain(index, term, head, crc, payload);
         };
-        let packed = entry_head.is_packed().then(|| Packed::parse(payload));
+        let mut room = Vec::new();
+        let unpacked = entry_head.unpack(payload, crc, &mut room);
+        let (payload, crc) = unpacked.unwrap_or((payload, crc));
         // A reader gets the entry as its client sent it, so the head shows neither packing nor a level.
-        let head = entry_head.plain();
-        match packed.flatten() {
-            None => self.give_plain(index, term, head.as_bytes(), crc, payload),
-            Some(packed) => {
-                let mut plain = Vec::new();
-                let payload = packed.unpack(&mut plain);
-                self.give_plain(index, term, head.as_bytes(), packed.crc(), payload);
-            }
-        }
+        self.give_plain(index, term, entry_head.plain().as_bytes(), crc, payload);
     }
 
     fn give_plain(&mut self, index: u64, term: u64, head: &[u8], crc: u32, payload: &[u8]) {
