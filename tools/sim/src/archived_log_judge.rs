@@ -57,7 +57,7 @@ pub fn wrong(
         let is_command =
             EntryHead::parse(&piece.head).map(|head| head.kind() == EntryKind::Command);
         if let (Some(applied), Ok(true)) = (agreed, is_command)
-            && applied.payload.get(from..from + bytes.len()) != Some(bytes)
+            && !applied.has_bytes(from, bytes)
         {
             return Some("an entry is not the agreed one");
         }

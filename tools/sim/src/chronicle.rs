@@ -15,6 +15,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use ledger::instruction::operation::PUT_ATTACHMENTS;
 use raft::state_machine::Command;
 
 pub(crate) use self::books::Books;
@@ -47,6 +48,19 @@ pub struct Applied {
     pub digest: u128,
     /// The simulated time at which the first replica applied the command.
     pub seen_at: u64,
+}
+
+impl Applied {
+    /// Returns whether these are the bytes of the payload from the position `from` on. In a change of attachments, a
+    /// redaction may have zeroed some.
+    pub(crate) fn has_bytes(&self, from: usize, bytes: &[u8]) -> bool {
+        let is_redacted = |own: &[u8]| {
+            let mut pairs = own.iter().zip(bytes);
+            self.operation == PUT_ATTACHMENTS && pairs.all(|(own, byte)| byte == own || *byte == 0)
+        };
+        let own = self.payload.get(from..from + bytes.len());
+        own.is_some_and(|own| own == bytes || is_redacted(own))
+    }
 }
 
 #[derive(Debug, Default)]

@@ -1,12 +1,13 @@
 //! Checks that entries which were truncated from the log stay available and unchanged.
 //!
 //! - Every applied entry of every group is in a log, in a sealed segment, or in the object store.
-//! - A sealed segment never changes, and its entries are the committed ones.
+//! - A sealed segment never changes except by a redaction, and its entries are the committed ones.
 //! - Entries that an upload receipt reports as stored are read back from the object store at the
 //!   end of a run, and compared byte for byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ledger::instruction::operation::PUT_ATTACHMENTS;
 use raft::ids::GroupId;
 use sealed::{Codec, SegmentReader};
 use shard::group::entry::{EntryHead, EntryKind};
@@ -74,6 +75,9 @@ impl SealedJudges {
                 }
                 let (contents, codec) = self.entries(scope, node.number, bytes, chronicle)?;
                 self.files.insert(key, (hash, codec));
+                let Some(contents) = contents else {
+                    continue;
+                };
                 // A later process may seal the same range again with another codec.
                 if known.is_some_and(|(_, known)| known == codec) {
                     return Err(Broken::SealedChanged {
@@ -99,26 +103,29 @@ impl SealedJudges {
     }
 
     /// Checks that the entries of a sealed segment equal those that other replicas sealed and
-    /// applied. Returns their hash, and the codec of the segment.
+    /// applied. Returns their hash unless a redaction may change them, and the codec of the segment.
     fn entries(
         &mut self,
         scope: Scope,
         node: usize,
         bytes: &[u8],
         chronicle: &Chronicle,
-    ) -> Result<([u8; 32], Codec), Broken> {
+    ) -> Result<(Option<[u8; 32]>, Codec), Broken> {
         let otherwise = |index| Broken::SealedOtherwise { scope, node, index };
         let segment = SegmentReader::open(bytes).map_err(|_| otherwise(0))?;
-        let mut next = segment.first();
+        let (mut next, mut has_keys) = (segment.first(), false);
         for entry in segment.entries(next) {
             let entry = entry.map_err(|_| otherwise(next))?;
+            let head = EntryHead::parse(&entry.head).map_err(|_| otherwise(next))?;
             let mut hasher = Xxh3::new();
             hasher.update(&entry.term.to_le_bytes());
             hasher.update(&entry.head);
-            hasher.update(&entry.payload);
+            match head.operation {
+                PUT_ATTACHMENTS => has_keys = true,
+                _ => hasher.update(&entry.payload),
+            }
             let hash = hasher.digest();
             let known = *self.entries.entry((scope, next)).or_insert(hash);
-            let head = EntryHead::parse(&entry.head).map_err(|_| otherwise(next))?;
             let is_agreed = head.kind() != EntryKind::Command
                 || chronicle.read(|groups| {
                     let applied = groups.get(&scope).and_then(|group| group.get(&next));
@@ -128,7 +135,9 @@ impl SealedJudges {
                         _ => &entry.payload,
                     };
                     applied.is_none_or(|applied| {
-                        applied.operation == head.operation && applied.payload == payload
+                        (applied.operation, applied.payload.len())
+                            == (head.operation, payload.len())
+                            && applied.has_bytes(0, payload)
                     })
                 });
             if entry.index != next || known != hash || !is_agreed {
@@ -143,7 +152,7 @@ impl SealedJudges {
         let hash = segment
             .entries_hash()
             .map_err(|_| otherwise(segment.first()))?;
-        Ok((hash, segment.spec().codec))
+        Ok(((!has_keys).then_some(hash), segment.spec().codec))
     }
 
     /// Checks that all segments in the manifests of a cluster's object store can be read, contain

@@ -19,6 +19,7 @@
 //!
 //! - `Backups`: every cluster runs the production uploader and restore point maker. The operator
 //!   erases, restores and reconciles clusters (`disasters`), and `backup_judge` checks the stores.
+//! - `Erasures`: the attachments of accounts are put and erased, and `erasures` checks the backups for them.
 //! - `Rules`: `officers` install versions of the rules and freeze accounts.
 //! - `Routes`: a payee's region may send its vote straight to the decision cluster, and running nodes
 //!   are given new region maps (`maps`).
@@ -32,6 +33,7 @@ mod bank;
 mod caller;
 mod disasters;
 mod early_resolver;
+mod erasures;
 mod judge;
 mod ledger_client;
 mod mail;

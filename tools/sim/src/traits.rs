@@ -25,6 +25,8 @@ pub enum Trait {
     RegionSplits,
     /// Payments have attachments, value dates and conditions.
     Details,
+    /// Accounts get attachments, which are replaced and erased.
+    Erasures,
     /// Payments take the shortcut to their decision cluster, and running nodes take new maps.
     Routes,
     /// The payers of a region share a ledger client, and sites go dark.

@@ -76,7 +76,8 @@ impl WorldName {
             Self::Rise | Self::PowerStorm | Self::RepairStorm | Self::LogStorm => {
                 vec![Trait::SmallChapters]
             }
-            Self::Payments | Self::Backups | Self::History => of_stack.to_vec(),
+            Self::Payments | Self::History => of_stack.to_vec(),
+            Self::Backups => [&of_stack[..], &[Trait::Erasures]].concat(),
             Self::Rules => [&of_stack[..], &[Trait::Owners]].concat(),
             Self::Stores => Vec::new(),
         }

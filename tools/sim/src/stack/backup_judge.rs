@@ -32,6 +32,7 @@ use crate::chance::Chance;
 use crate::chronicle::Books;
 use crate::stack::restore::{Restored, Restorer, empty_stores};
 use crate::stack::{MILLISECOND, SECOND, Stack};
+use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
@@ -195,7 +196,7 @@ impl World {
         Ok(())
     }
 
-    fn periods(&self, cluster: usize) -> Result<Vec<Period>, Broken> {
+    pub(super) fn periods(&self, cluster: usize) -> Result<Vec<Period>, Broken> {
         let (store, lost) = (self.backup_of(cluster), BTreeSet::new());
         match store.inspect(async |store| catalog::periods(store, &lost).await) {
             Ok(periods) if periods.is_empty() => Err(broken(KEPT, cluster, "none is listed")),
@@ -315,8 +316,15 @@ impl World {
         let mut clusters = 0..self.plan.asked.topology.clusters.len();
         let judged = (stack.judge_backups(self))
             .and_then(|()| clusters.try_for_each(|cluster| stack.audit(self, cluster)));
+        let accounts =
+            Vec::from_iter((0..stack.bank.ledger_clusters()).map(|it| stack.bank.accounts(it)));
         self.stack = Some(stack);
-        judged
+        judged?;
+        if self.plan.has(Trait::Erasures) {
+            (accounts.iter().enumerate())
+                .try_for_each(|(cluster, all)| self.judge_erasures(cluster, all))?;
+        }
+        Ok(())
     }
 
     /// Returns the index and the time of the last entry that has changed a group's ledger.

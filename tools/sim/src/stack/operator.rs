@@ -165,6 +165,9 @@ impl Stack {
             return Ok(());
         }
         world.probe_health(&mut self.chance);
+        if world.plan.has(Trait::Erasures) {
+            self.change_attachment(world);
+        }
         if world.plan.has(Trait::Routes) && self.chance.permille(30) {
             self.give_wrong_map(world)?;
         }
