@@ -265,7 +265,7 @@ impl ServerBuilder {
         self.node.losses = single_start::unused(&folder, is_new, self.node.losses.clone())?;
         rebuilding::tidy(&self.node.dir);
         let (origin, accounts) = (folder.origin(), self.memory.accounts.clone());
-        let new_ledger = std::mem::take(&mut self.memory).ledgers(&folder, &self.node.options);
+        let new_ledger = self.memory.clone().ledgers(&folder, &self.node.options);
         drop(folder);
         let Periods { usual, light } = self.cold_every;
         loop {
@@ -334,11 +334,19 @@ impl ServerBuilder {
                 accounts,
             };
             services.push(rebuilding.start().map_err(failed)?);
-            services.extend(encrypting::start(restore_points, &self.node.dir).map_err(failed)?);
             let previous = self.node.old_history.previous_store.as_deref();
-            let checks = store_checks::start(restore_points, &self.node.dir, previous);
-            services.extend(checks.map_err(failed)?);
+            let encrypting = encrypting::start(restore_points, &self.node.dir, previous);
+            services.extend(encrypting.map_err(failed)?);
+            services.extend(store_checks::start(restore_points).map_err(failed)?);
         }
+        let erasures = node_services::erasures::ErasureWatch {
+            client: node_services::client_of(layout, id, &founding, tls.as_ref()),
+            dir: self.node.dir.clone(),
+            cores: layout.cores,
+            has_archive: self.node.options.history.is_some(),
+            moved: self.memory.moved_erasures.clone(),
+        };
+        services.push(erasures.start().map_err(failed)?);
         if let Some(region) = region {
             let age = node.last_start.age_ns();
             let port = PeeringPort::open(region, layout, id, founding.clone(), tls.clone(), age)?;

@@ -7,8 +7,8 @@
 //!   core-000/         the log, copied, and the archive, whose immutable files are hard links
 //! ```
 //!
-//! A copy has the extension `partial` until it is complete and durable. Nothing ever removes a
-//! complete one.
+//! A copy has the extension `partial` until it is complete and durable. Only its
+//! [expiry](super::set_aside_expiry) removes a complete one.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

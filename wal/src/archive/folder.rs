@@ -418,6 +418,11 @@ impl Archive for FolderArchive {
         Ok(found)
     }
 
+    fn length_now(&self, name: Name) -> Option<u64> {
+        let stored = fs::metadata(self.state.found_path(name)).ok()?.len();
+        (self.state.keys.as_ref()).map_or(Some(stored), |_| clear_bytes(stored))
+    }
+
     fn open_now(&mut self, name: Name) -> Result<Contents, ArchiveError> {
         self.open_reading(name, &mut |_| {})
     }
