@@ -66,6 +66,7 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::credit_limit::CreditLimit;
+use crate::records::encryption::next_secret;
 use crate::records::erasure::{Erasure, REPEAT_ERASURES};
 use crate::records::limits::{AHEAD_MAX, COMMAND_TIME_MAX, Limits, LimitsError};
 use crate::records::mark::Marks;
@@ -131,6 +132,7 @@ pub struct Ledger {
     origin_in: Option<u64>,
     /// The secret from which this replica derives keys; see [`Self::encrypt_with`].
     secret: Option<[u8; 16]>,
+    moved_erasures: Option<Arc<redaction::MovedErasures>>,
 }
 
 impl Ledger {
@@ -187,6 +189,7 @@ impl Ledger {
             expected: Horizon::default(),
             origin_in: None,
             secret: None,
+            moved_erasures: None,
         }
     }
 
@@ -547,6 +550,7 @@ impl Ledger {
             founding_groups: self.founding_groups,
             growth: self.growth,
             secret: self.secret,
+            moved_erasures: self.moved_erasures.take(),
             node_groups: self.node_groups.take(),
             ..Self::empty(self.limits, self.hasher)
         };
@@ -739,6 +743,10 @@ impl StateMachine for Ledger {
         let (_, operation, body) = caller::split(operation, payload);
         // The caller's name follows the body, so positions in the body are positions in the payload.
         self.encrypted(payload, encryption::Part::all_of(operation, body))
+    }
+
+    fn renew_secret(&mut self) {
+        self.secret = self.secret.as_ref().map(next_secret);
     }
 
     fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
@@ -966,7 +974,8 @@ impl StateMachine for Ledger {
 
     fn discards(&self) -> Option<u64> {
         let details = &self.books.account_details;
-        (details.changed_at > 0 || details.discards > 0).then_some(details.discards)
+        let discards = details.discards + self.moved_discards();
+        (details.changed_at > 0 || discards > 0).then_some(discards)
     }
 
     fn is_unfinished(&self) -> bool {

@@ -522,6 +522,18 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         copy
     }
 
+    fn renew_secret(&mut self) {
+        self.inner.renew_secret();
+    }
+
+    fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
+        if self.named_once(operation, payload).is_none() {
+            return self.inner.has_executed(requester, operation, payload);
+        }
+        let last = self.table.session_of(requester.client);
+        last.is_some_and(|[session, request, _]| requester.number <= number(session, request))
+    }
+
     fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
         let inner = self.inner.redactor(after)?;
         Some(Arc::new(SessionRedactor::new(inner, self.once)))

@@ -129,6 +129,8 @@ impl Books {
                 digest.answered(erasure.account.as_bytes());
                 self.change_attachment(digest, erasure.account.get(), &[], times.at(count));
                 count += 1;
+            } else if self.transactions.intents.erase_key(erasure.account.get()) {
+                digest.answered(erasure.account.as_bytes());
             }
         }
         self.account_details.leave_log();

@@ -69,7 +69,7 @@ pub(crate) fn lookup(permit: Permit, is_first_group: bool) -> Box<dyn Cursor> {
 }
 
 /// The rows of the table of erasures that one page covers.
-const ERASURE_PAGE_ROWS: usize = 16_384;
+const ERASURE_PAGE_ROWS: usize = 8_192;
 
 /// Answers `get_erasures`. A row never changes its position, so the pages miss no erasure that precedes the first page.
 pub(crate) fn erasures(books: &Books, request: &[U64]) -> Vec<u8> {

@@ -181,10 +181,20 @@ pub trait StateMachine {
     /// same length, and gets the same reply as a well-formed original.
     ///
     /// The shard asks only for entries from format level 7 on. It uses the result only if the state has applied every
-    /// entry of an earlier leader or level, so the same replica has encrypted all entries in between.
+    /// entry of an earlier leader, level or secret, so the same replica has encrypted all entries in between.
     fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
         let _ = (operation, payload);
         None
+    }
+
+    /// Replaces the secret from which [`Self::encrypt`] derives keys, so that the earlier one cannot be recovered.
+    fn renew_secret(&mut self) {}
+
+    /// Returns true if the state will never execute this request, because it has executed it or a later one of the
+    /// same requester. The log then needs no keys for it.
+    fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
+        let _ = (requester, operation, payload);
+        false
     }
 
     /// Returns whether a request needs a timestamp that [`StateMachine::confine`] would deny its
