@@ -14,6 +14,9 @@ mod authority;
 mod balance;
 mod benchmarks;
 mod books;
+#[path = "../../wal/cold/tests/server.rs"]
+#[allow(dead_code, reason = "the cold tier's tests need more of it")]
+mod bucket_server;
 #[path = "../../engine/tests/gateway/caller.rs"]
 #[allow(dead_code, reason = "the engine's tests need more of it")]
 mod caller;

@@ -6,9 +6,11 @@ use engine::clock::SystemClock;
 use serde_json::json;
 
 use super::client::{Http, JSON};
+use crate::bucket_server::Server;
 use crate::cluster::Cluster;
-use crate::processes::{archive_files, eventually, files_below, until};
+use crate::processes::{archive_files, eventually, files_below, until, wrapped};
 use crate::rules::border::has_bytes;
+use crate::shell::trouble;
 
 /// The flags with which a node stores its files uncompressed, and maintains its store often.
 const EAGER: &str =
@@ -171,4 +173,54 @@ fn the_key_leaves_three_nodes_their_store_and_a_standby_although_a_node_fails() 
     until("the backup is verified", || {
         shell.succeeds("backup verify --cold @store --replay")
     });
+}
+
+/// Returns a node whose store is a mock of an S3 bucket with versioning, and that mock.
+fn with_bucket() -> (Cluster, Server) {
+    let (mut cluster, server) = (Cluster::of(1).with_http().formatted(), Server::start());
+    server.bucket().has_locks = true;
+    let (mut command, url) = (wrapped(&["env"]), server.url());
+    command.envs(server.variables());
+    let flags = format!("--cold s3://bucket/x?endpoint={url}&region=here {EAGER}");
+    cluster.start_as(command, 0, &flags);
+    (cluster, server)
+}
+
+#[test]
+fn the_key_leaves_the_old_versions_of_a_bucket_and_a_missing_right_is_a_failure() {
+    let (cluster, server) = with_bucket();
+    let [key] = describe_accounts(&cluster);
+    let versions_with_key = || server.bucket().versions_with(&key);
+    until("the bucket has the key", || versions_with_key() > 0);
+    server.answers(|request| {
+        let destroys = request.method == "DELETE" && request.query.contains_key("versionId");
+        destroys.then_some((403, "AccessDenied"))
+    });
+    erase(&cluster);
+    let right = "s3:DeleteObjectVersion";
+    let is_named = |status: &_| trouble(status, "erasure_overdue", right).is_some();
+    let status = cluster.remote().status_when(is_named);
+    assert!(
+        status["healthy"] == false && versions_with_key() > 0,
+        "{status}"
+    );
+    server.answers(|_| None);
+    until("no version has the key", || versions_with_key() == 0);
+    cluster.remote().await_health();
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_key_leaves_the_segments_that_wait_for_a_store_which_is_away() {
+    let (cluster, server) = with_bucket();
+    cluster.remote().await_health();
+    server.answers(|request| (request.method == "PUT").then_some((503, "SlowDown")));
+    let key = describe_accounts(&cluster);
+    erase(&cluster);
+    until("no file has the key", || {
+        !has_bytes(&cluster.folder_of(0), &key)
+    });
+    server.answers(|_| None);
+    cluster.remote().await_health();
+    assert_eq!(server.bucket().versions_with(&key[0]), 0);
 }
