@@ -260,9 +260,9 @@ impl Bank {
 /// The reads that the next test leaves out. Its ledger has no rules or splits, so the reads about them
 /// would find nothing. `trace_payment` and `check_account_ids` show the newest states, and need not
 /// reflect a single instant. `lookup_details` and `get_open_holds` show each result as it is when they reach it.
-/// `read_cut` shows an instant that its request names.
+/// `get_cut` shows an instant that its request names.
 const LEFT_OUT: [u8; 12] = [
-    op::READ_CUT,
+    op::GET_CUT,
     op::LOOKUP_DETAILS,
     op::GET_OPEN_HOLDS,
     op::GET_DIRECTORY,

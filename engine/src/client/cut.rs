@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ledger::cut::GroupCut;
-use ledger::instruction::operation::READ_CUT;
+use ledger::instruction::operation::GET_CUT;
 use net::request::Status;
 use raft::ids::GroupId;
 use transaction::cut::CutSearch;
@@ -22,7 +22,7 @@ impl Client {
         let mut search = CutSearch::default();
         while Duration::from_nanos(SystemClock.now().since(began)) < self.timeout {
             std::thread::park_timeout(Duration::from_nanos(search.pause_ns()));
-            let ask = |group| self.request(GroupId(group), READ_CUT, search.request());
+            let ask = |group| self.request(GroupId(group), GET_CUT, search.request());
             let answers = (0..groups).map(ask).collect::<Result<Vec<_>, _>>()?;
             let found = search.answered(&answers);
             if let Some(cut) = found.map_err(|_| ClientError::Refused(Status::Malformed))? {

@@ -28,7 +28,7 @@ enum Step {
     Parts,
 }
 
-/// The search for one cut. Its caller sends each round's request to all groups as `read_cut`.
+/// The search for one cut. Its caller sends each round's request to all groups as `get_cut`.
 #[derive(Debug, Default)]
 pub struct CutSearch {
     step: Step,

@@ -130,7 +130,7 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
                 .to_vec(),
             true,
         ),
-        READ_CUT => {
+        GET_CUT => {
             let (time, late) = (u64::MAX, Vec::new());
             (
                 ledger::cut::GroupCut { time, late }.accounts(&[HIDDEN]),

@@ -51,7 +51,7 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
         | Read::GetBalancesAt(_)
         | Read::GetAccountSums(_)
         | Read::GetCreditLimits(_)
-        | Read::ReadCut(_)
+        | Read::GetCut(_)
         | Read::GetMarked(_)
         | Read::GetTotals(_)
         | Read::GetMarks(())

@@ -69,7 +69,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::GetMarked(_), _) => (MARKED_PAGE_ROWS + 1) * size_of::<Marked>(),
         (Read::GetTotals(_), _) => RULES_MAX * size_of::<TotalUsage>(),
         (Read::TracePayment(_), _) => 1,
-        (Read::ReadCut(step), _) => step.reply_bytes_max(),
+        (Read::GetCut(step), _) => step.reply_bytes_max(),
         (Read::LookupDetails(keys), _) => keys.len(),
         (Read::GetTransactionStates(requests), _) => requests.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
@@ -147,7 +147,7 @@ impl Ledger {
                 known(customers::totals(books, filter, &permit, self.timestamp))
             }
             Read::LookupAccounts(_) => accounts::lookup(books, permit),
-            Read::ReadCut(step) => cut::begin(books, step, permit, self.timestamp),
+            Read::GetCut(step) => cut::begin(books, step, permit, self.timestamp),
             Read::LookupDetails(_) => details::lookup(permit, self.group == 0),
             Read::GetOpenHolds(filter) => holds::open(books, **filter),
             Read::LookupTransfers(_) => transfers::lookup(books, permit),

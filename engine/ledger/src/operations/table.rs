@@ -129,7 +129,7 @@ macro_rules! operation_table {
                     by [Client Auditor Operator];
                 /// Takes one step towards a consistent cut through all groups, or returns accounts as
                 /// they are at such a cut; see [`crate::cut`].
-                217 READ_CUT ReadCut {CutStep} => (u8) {} by [Client Auditor];
+                217 GET_CUT GetCut {CutStep} => (u8) {} by [Client Auditor];
                 /// Returns this group's posted parts of payments between regions, newest first; see
                 /// [`crate::payment`].
                 218 GET_POSTED_PAYMENTS GetPostedPayments {Since} => (PaymentPart) {}

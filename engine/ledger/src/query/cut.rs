@@ -1,4 +1,4 @@
-//! A group's answers to `read_cut`; see [`crate::records::cut`].
+//! A group's answers to `get_cut`; see [`crate::records::cut`].
 
 use core::ops::{ControlFlow, Range};
 
@@ -22,7 +22,7 @@ use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 
-/// Begins `read_cut` in a ledger whose last timestamp is `now`.
+/// Begins `get_cut` in a ledger whose last timestamp is `now`.
 pub(crate) fn begin(
     books: &Books,
     step: &CutStep<'_>,

@@ -1,4 +1,4 @@
-//! The wire format of `read_cut`, with which a reader finds a consistent cut through all groups, and reads the
+//! The wire format of `get_cut`, with which a reader finds a consistent cut through all groups, and reads the
 //! balances at that cut.
 //!
 //! A cut has each group's rows up to one time. A chain over several groups is posted at another time in each, so
@@ -120,7 +120,7 @@ impl GroupCut {
     }
 }
 
-/// The body of `read_cut` (217).
+/// The body of `get_cut` (217).
 #[derive(Debug)]
 pub(crate) enum CutStep<'a> {
     Candidates(u64),

@@ -2,7 +2,7 @@
 
 use ledger::account::{Account, AccountFlags};
 use ledger::cut::{self, GroupCut};
-use ledger::instruction::operation::READ_CUT;
+use ledger::instruction::operation::GET_CUT;
 use ledger::status::CreateTransferStatus;
 use ledger::transfer::{Transfer, TransferFlags};
 use transaction::cut::CutSearch;
@@ -72,7 +72,7 @@ impl Busy {
             }
             self.step();
         }
-        self.cluster.send(group, READ_CUT, body)
+        self.cluster.send(group, GET_CUT, body)
     }
 
     fn find_cut(&mut self) -> Vec<GroupCut> {
@@ -88,12 +88,13 @@ impl Busy {
     }
 
     fn accounts_at(&mut self, cut: &[GroupCut]) -> Vec<Account> {
+        let accounts = self.random.accounts();
         let read = |account: Account| {
             let group = self.cluster.group_of(account.ledger.get());
             let body = cut[group as usize].accounts(&[account.id.get()]);
             Account::read_from_bytes(&self.read(group, &body)).expect("one account")
         };
-        self.random.accounts().into_iter().map(read).collect()
+        accounts.into_iter().map(read).collect()
     }
 
     fn stored(&self, ledger: u32, id: u128) -> Transfer {
@@ -195,7 +196,7 @@ fn a_time_within_a_chain_of_one_group_moves_to_the_end_of_that_chain() {
     let results = cluster.create(0, &events);
     let times = Vec::from_iter(results.iter().map(|result| result.timestamp.get()));
     let ends = [times[0] - 1, times[0], times[1], times[2], times[3]].map(|time| {
-        let reply = cluster.send(0, READ_CUT, &cut::candidates(time));
+        let reply = cluster.send(0, GET_CUT, &cut::candidates(time));
         u128::read_from_bytes(&reply).expect("only a time") as u64
     });
     assert_eq!(ends, [times[0] - 1, times[2], times[2], times[2], times[3]]);

@@ -10,7 +10,7 @@ use ledger::account::Account;
 use ledger::cut::GroupCut;
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
-use ledger::instruction::operation::READ_CUT;
+use ledger::instruction::operation::GET_CUT;
 use ledger::limits::MOMENTS_MAX;
 use ledger::period::BalanceAt;
 use zerocopy::FromZeros;
@@ -142,7 +142,7 @@ fn lines_at_cut(
         let mut read = Vec::new();
         for (group, ids) in ids {
             let body = cut[group as usize].accounts(&ids);
-            let own = client.records::<Account>(GroupId(group), READ_CUT, &body);
+            let own = client.records::<Account>(GroupId(group), GET_CUT, &body);
             read.extend(own.map_err(failure)?);
         }
         Ok(read)

@@ -15,7 +15,7 @@ use ledger::cut::{GroupCut, Span};
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{
-    FIND_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_ACCOUNTS, QUERY_TRANSFERS, READ_CUT,
+    FIND_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_ACCOUNTS, QUERY_TRANSFERS, GET_CUT,
 };
 use ledger::limits::TIMESTAMP_MAX;
 use net::tigerbeetle::batches::Batches;
@@ -46,7 +46,7 @@ impl Cutting {
 }
 
 fn search(search: CutSearch, reply: Option<Bytes>, groups: u64) -> (Phase, Vec<PlannedRequest>) {
-    let planned = plan::of_all(groups, READ_CUT, &search.request().into());
+    let planned = plan::of_all(groups, GET_CUT, &search.request().into());
     (Phase::Cut(Cutting::Search(search, reply)), planned)
 }
 
@@ -127,7 +127,7 @@ fn accounts_at(reply: Bytes, cut: &[GroupCut], directory: &Directory) -> Request
     let wanted = (0..).zip(&ids).filter(|(_, ids)| !ids.is_empty());
     let planned = Vec::from_iter(wanted.map(|(group, ids)| PlannedRequest {
         group,
-        operation: READ_CUT,
+        operation: GET_CUT,
         body: cut[group as usize].accounts(ids).into(),
     }));
     let groups = planned.iter().map(|one| one.group).collect();
