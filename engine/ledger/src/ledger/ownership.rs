@@ -48,7 +48,7 @@ impl Ledger {
             Step::Propose | Step::Publish | Step::Withdraw => 0,
             Step::Release => next.last().from,
             Step::Adopt => next.last().to,
-            Step::ShareLess => self.group,
+            Step::ShareLess | Step::NarrowLane => self.group,
         };
         (group, next.founding_groups()) == (self.group, self.founding_groups)
     }
