@@ -66,6 +66,8 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::credit_limit::CreditLimit;
+use crate::records::directory::Step;
+use crate::records::directory::family::Member;
 use crate::records::encryption::next_secret;
 use crate::records::erasure::{Erasure, REPEAT_ERASURES};
 use crate::records::limits::{AHEAD_MAX, COMMAND_TIME_MAX, Limits, LimitsError};
@@ -89,8 +91,6 @@ pub struct Ledger {
     books: Books,
     /// The last timestamp that was assigned; 0 before the first.
     timestamp: u64,
-    /// The timestamps that this group may assign (every n-th nanosecond), from format level 3 on.
-    own_lane: Lane,
     /// The numbers of the group and of its cluster, on which applying an entry never depends.
     group: u64,
     cluster: Option<u64>,
@@ -167,7 +167,6 @@ impl Ledger {
             hasher,
             books: Books::new(&limits, hasher),
             timestamp: 0,
-            own_lane: Lane::ALL,
             group: 0,
             cluster: None,
             founding_groups: 1,
@@ -280,10 +279,15 @@ impl Ledger {
     }
 
     fn lane(&self) -> Lane {
-        match &self.books.ownership.own {
-            Some(own) => own.lane,
-            None if self.books.features.lanes => self.own_lane,
-            None => Lane::ALL,
+        let (table, features) = (&self.books.ownership, &self.books.features);
+        let member = match &table.own {
+            Some(own) => own.member,
+            None if self.founding_groups == 1 || !features.lanes => return Lane::ALL,
+            None => Member::founder(self.group, self.founding_groups),
+        };
+        match features.exclusive_lanes {
+            true => Lane::exclusive(member, table.lane_halvings),
+            false => Lane::shared(member),
         }
     }
 
@@ -544,7 +548,6 @@ impl Ledger {
         let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
         let cache = self.cache.take();
         *self = Self {
-            own_lane: self.own_lane,
             group: self.group,
             cluster: self.cluster,
             founding_groups: self.founding_groups,
@@ -634,6 +637,7 @@ fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
         Write::MarkMoment(_) => (features.backup, false),
         Write::RaiseLimits(_) => (features.growing_tables, false),
         Write::AcceptLoss(_) => (features.origins, false),
+        Write::Reassign((Step::NarrowLane, _)) => (features.exclusive_lanes, false),
         Write::ProposeReassignment(_) | Write::Reassign(_) => (features.directory, false),
         Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => {
             (features.rules, true)
@@ -874,7 +878,7 @@ impl StateMachine for Ledger {
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
-        (self.own_lane, self.group) = (Lane::of(group, groups), group);
+        self.group = group;
         self.founding_groups = groups.max(1);
     }
 
@@ -966,6 +970,10 @@ impl StateMachine for Ledger {
 
     fn time(&self) -> u64 {
         self.timestamp.saturating_sub(self.lane().lead())
+    }
+
+    fn lacks_timestamps(&self, time: u64) -> bool {
+        self.lane().is_used_up(self.timestamp, time)
     }
 
     fn backup_mark(&self) -> Option<BackupMark> {
@@ -1114,6 +1122,7 @@ impl StateMachine for Ledger {
             self.books.check_rows(&bytes)?;
         }
         self.books.attach_chapter(bytes)?;
+        self.release_inherited_rows();
         self.making.pop_front();
         self.writer.take_if(|writer| writer.name() == name);
         Ok(())

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ledger::account::{Account, AccountFlags};
-use ledger::change::ChangesFilter;
+use ledger::capacity::{Capacity, TableRows};
+use ledger::change::{Change, ChangesFilter};
 use ledger::credit_limit::CreditLimit;
 use ledger::directory::{Directory, Step, StepStatus};
 use ledger::filter::QueryFilter;
@@ -18,7 +19,7 @@ use ledger::transfer::Transfer;
 use raft::state_machine::{Admission, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::commands::{command, execute, reply_to};
+use crate::commands::{attach_due, command, execute, query, reply_to};
 
 /// The accounts have the ids from 1 to this one, and belong to the ledgers 1 and 2 in turn.
 const ACCOUNTS: u128 = 4_000;
@@ -28,9 +29,13 @@ const fn ledger_of(account: u128) -> u32 {
 }
 
 fn empty(group: u64) -> Ledger {
+    empty_at(group, u8::MAX)
+}
+
+fn empty_at(group: u64, level: u8) -> Ledger {
     let mut ledger = Ledger::new(Limits::default()).expect("valid limits");
     ledger.assign_group(group, 1);
-    ledger.raise(u8::MAX);
+    ledger.raise(level);
     ledger
 }
 
@@ -65,7 +70,10 @@ fn payment(id: u128, payer: u128, amount: u128) -> Transfer {
 /// Returns a group in which the accounts 11 and 12 each have a credit limit of 10, and a pending
 /// transfer of 4 whose id equals the account's.
 fn before_the_split() -> Ledger {
-    let mut ledger = empty(0);
+    with_holds(empty(0))
+}
+
+fn with_holds(mut ledger: Ledger) -> Ledger {
     let account = |id: u128| Account {
         user_data_128: (7 * id).into(),
         ..Account::new(id, ledger_of(id), 3)
@@ -280,4 +288,105 @@ fn the_rows_in_memory_are_divided_among_the_groups_down_to_two_chapters() {
         ledger.backlog().1
     });
     assert_eq!(limits, [1 << 24, 1 << 21, 1 << 17]);
+}
+
+/// Splits ledger 2 off a group, and returns the new group.
+fn split_off(parent: &mut Ledger) -> Ledger {
+    let next = Directory::new(1).with(&[2], None).expect("a split");
+    apply(parent, op::REASSIGN, &next.encode(Step::Release as u8));
+    parent.begin_snapshot();
+    apply(parent, op::PULSE, &[]);
+    let mut child = loaded(parent, 1);
+    apply(&mut child, op::REASSIGN, &next.encode(Step::Adopt as u8));
+    child
+}
+
+fn capacity(ledger: &Ledger) -> Capacity {
+    query(ledger, op::GET_LIMITS, &[]).remove(0)
+}
+
+#[test]
+fn a_group_drops_the_other_groups_holds_also_if_it_was_split_at_an_earlier_level() {
+    for level in [raft::levels::LEVEL_MIN, raft::levels::LEVEL_MAX] {
+        let mut parent = with_holds(empty_at(0, level));
+        let child = split_off(&mut parent);
+        for (group, mut running, payer) in [(0, parent, 11), (1, child, 12)] {
+            running.raise(u8::MAX);
+            apply(&mut running, op::PULSE, &[]);
+            running.begin_snapshot();
+            for mut ledger in [loaded(&mut running, group), running] {
+                let used = capacity(&ledger).used;
+                assert_eq!(
+                    [used.accounts.get(), used.pendings.get()],
+                    [ACCOUNTS as u64 / 2, 1]
+                );
+                let post = |hold: u128| Transfer::new(30 + hold, 0, 0).posting(hold);
+                let ownership = ledger.ownership().expect("it was split");
+                assert!(ownership.refuses(op::CREATE_TRANSFERS, post(23 - payer).as_bytes()));
+                assert!(is_created(
+                    &mut ledger,
+                    op::CREATE_TRANSFERS,
+                    post(payer).as_bytes()
+                ));
+                assert_eq!(
+                    ledger.account(payer).map(|one| one.debits_pending.get()),
+                    Some(0)
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn the_two_groups_divide_the_limits_that_were_raised() {
+    let mut parent = before_the_split();
+    let most = TableRows {
+        accounts: 40_010_000.into(),
+        pendings: 9_000_000.into(),
+        ..TableRows::default()
+    };
+    apply(&mut parent, op::RAISE_LIMITS, most.as_bytes());
+    let child = split_off(&mut parent);
+    let limits = [parent, child].map(|one| capacity(&one).most);
+    assert_eq!(
+        limits.map(|most| [most.accounts.get(), most.pendings.get()]),
+        [[20_010_000, 6_000_000], [20_000_000, 3_000_000]]
+    );
+}
+
+#[test]
+fn a_new_group_keeps_no_inherited_transfer_in_memory_and_shows_no_padding() {
+    let mut parent = before_the_split();
+    let free = Vec::from_iter((1_000..9_000).map(|id| payment(id, 2, 0)));
+    apply(&mut parent, op::CREATE_TRANSFERS, free.as_bytes());
+    let mut child = split_off(&mut parent);
+    assert!(is_created(
+        &mut child,
+        op::CREATE_TRANSFERS,
+        payment(9_000, 2, 0).as_bytes()
+    ));
+    let before = child.bytes();
+    assert_eq!(attach_due(&mut child, 1 << 20).len(), 1);
+    assert_eq!(child.unattached(), 1);
+    assert!(child.bytes() < before / 4, "{} of {before}", child.bytes());
+    assert!(
+        [1_000, 8_999, 9_000]
+            .iter()
+            .all(|id| child.transfer(*id).is_some())
+    );
+    assert!(!is_created(
+        &mut child,
+        op::CREATE_TRANSFERS,
+        free[7].as_bytes()
+    ));
+
+    let ids = |option: u8| {
+        let mut filter = ChangesFilter::new_zeroed();
+        let last = parent.unattached() as u64 - 1;
+        (filter.number_min, filter.limit, filter.reserved[0]) = (last.into(), 9.into(), option);
+        let changes: Vec<Change> = query(&child, op::GET_CHANGES, filter.as_bytes());
+        Vec::from_iter(changes.iter().map(|one| one.event.transfer_id.get()))
+    };
+    assert_eq!(ids(0), [9_000]);
+    assert_eq!(ids(ChangesFilter::WITH_INHERITED_ROWS), [8_999, 9_000]);
 }

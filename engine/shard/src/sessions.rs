@@ -664,6 +664,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.time()
     }
 
+    fn lacks_timestamps(&self, time: u64) -> bool {
+        self.inner.lacks_timestamps(time)
+    }
+
     fn backup_mark(&self) -> Option<raft::state_machine::BackupMark> {
         self.inner.backup_mark()
     }

@@ -348,6 +348,10 @@ fn decide_all(
         if !replica.waiting.is_empty() {
             turn.waiting.forget(&replica.waiting);
             let time = replica.entry_time(now, wall);
+            if leads && replica.machine.lacks_timestamps(time) {
+                decide::refuse(replica, &mut turn.replies, Status::Busy);
+                continue;
+            }
             decide::propose(replica, slot, turn, now, time);
             let began = std::mem::replace(&mut proposed_at, clock.now());
             replica.request_ns += proposed_at.since(began);

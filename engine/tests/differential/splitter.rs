@@ -42,7 +42,7 @@ impl Splitter {
             Step::Propose => (0, Some(Step::Release)),
             Step::Release => (last.from as usize, Some(Step::Adopt)),
             Step::Adopt => (last.to as usize, Some(Step::Publish)),
-            Step::Publish | Step::Withdraw | Step::ShareLess => (0, None),
+            Step::Publish | Step::Withdraw | Step::ShareLess | Step::NarrowLane => (0, None),
         };
         let (payload, mut reply) = (&self.directory.encode(step as u8), Vec::new());
         groups[group].apply(

@@ -24,6 +24,8 @@
 //!   under a key) follow a key row that also has the flag `PIECE`.
 //! - A change of an account's attachment is stored like a part of an audit record, with the flag `ATTACHMENT_CHANGE`.
 //!   The account is on the debit side, `code` is the [`AttachmentChange`], and `user_data_64` is the time.
+//! - *Padding* fills the last chapter that a new group has inherited in a split. It is stored like an empty part of an
+//!   audit record, with the flag `PADDING`.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -49,6 +51,7 @@ const PIECE: TransferFlags = TransferFlags::BALANCING_DEBIT;
 const LAST_PIECE: TransferFlags = TransferFlags::BALANCING_CREDIT;
 /// The flag that marks the replacement or the erasure of an account's attachment.
 const ATTACHMENT_CHANGE: TransferFlags = TransferFlags::CLOSING_DEBIT;
+const PADDING: TransferFlags = TransferFlags::CLOSING_CREDIT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowKind {
@@ -209,6 +212,16 @@ impl EventRow {
 
     pub(crate) fn is_attachment_change(&self) -> bool {
         self.is_hidden() && self.has(ATTACHMENT_CHANGE)
+    }
+
+    pub(crate) fn padding(timestamp: u64) -> Self {
+        let mut row = Self::trail(&[], false, timestamp);
+        row.add_flags(PADDING);
+        row
+    }
+
+    pub(crate) fn is_padding(&self) -> bool {
+        self.is_hidden() && self.has(PADDING)
     }
 
     /// Marks a key row as the first row of a note. Access to the note is governed by the client's rights in `ledger`.

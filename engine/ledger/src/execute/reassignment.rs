@@ -7,6 +7,9 @@
 //!                                +-- a ledger has accounts, and it is no split --> group 0: withdraw
 //! ```
 //!
+//! If the new group of a split gets its timestamps from the lane of a third group, that group narrows its lane
+//! before the release.
+//!
 //! Every step can be repeated at any later time. A group that refuses to give up a ledger because it
 //! has accounts need not record that refusal: accounts never leave their ledger, so a retry is refused
 //! too.
@@ -17,6 +20,7 @@ use std::sync::Arc;
 use rules::rights::Right;
 
 use crate::records::directory::{Directory, Listing, Reassignment, Step, StepStatus};
+use crate::records::limits::Limits;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
@@ -48,6 +52,7 @@ impl Books {
         let known = own.filter(|own| own.version() >= next.version());
         match (step, known) {
             (Step::Propose, _) => return (self.propose(next, now), next.clone()),
+            (Step::NarrowLane, _) => return self.narrow_lane(next, now),
             (Step::Release | Step::Adopt, Some(own)) => {
                 return (StepStatus::Done, own.at(next.version()));
             }
@@ -68,6 +73,21 @@ impl Books {
             }
         }
         (StepStatus::Done, next.clone())
+    }
+
+    /// Gives up the timestamps of all members of the group's family that `next` has. Returns `next` with a time
+    /// after which the group uses none of them.
+    fn narrow_lane(&mut self, next: &Directory, now: u64) -> (StepStatus, Directory) {
+        let table = &mut self.ownership;
+        // A group that knows of no split has lost one, and must repeat that first.
+        let own = (table.own.as_ref()).filter(|own| own.member.members > 1);
+        let Some(own) = own.filter(|_| self.features.exclusive_lanes) else {
+            return (StepStatus::Busy, next.clone());
+        };
+        table.lane_halvings = table.lane_halvings.max(next.member(own.group).halvings());
+        let last = next.last();
+        let dated = next.clone().dated(now, last.first_chapter, last.volumes);
+        (StepStatus::Done, dated)
     }
 
     fn share_at_most(&mut self, other: &Directory) {
@@ -216,6 +236,11 @@ impl Books {
             self.partners = Partners::default();
             self.definitions = Definitions::default();
             self.former_accounts = FormerAccounts::new(Vec::new(), self.hasher);
+            if self.features.lean_splits {
+                let timestamp = self.transfers.last_timestamp();
+                self.transfers.rows_mut().pad_chapter(timestamp);
+                self.index();
+            }
             let counts = self.transfers.counts();
             self.ownership.inherited = Inherited {
                 last_account: self.last_account_timestamp(),
@@ -225,7 +250,7 @@ impl Books {
                 id_sum: counts.id_sum,
             };
             self.ownership.own = Some(OwnLedgers::new(group, parent.directory.clone()));
-            self.ownership.listing = None;
+            (self.ownership.listing, self.ownership.lane_halvings) = (None, 0);
         }
         self.freeze_foreign_pendings();
     }
@@ -237,15 +262,48 @@ impl Books {
             .max(self.ownership.last_account)
     }
 
-    /// Removes the accounts that belong to the other group after a split, if they are still here. The
-    /// split's log entry cannot do that, because the state after that entry is also the new group's
-    /// initial state.
-    pub(crate) fn remove_foreign_accounts(&mut self) {
-        let is_due = std::mem::take(&mut self.ownership.has_foreign_accounts);
-        let Some(own) = self.ownership.own.as_ref().filter(|_| is_due) else {
+    /// Removes what belongs to the other group after a split, if it is still here. The split's log entry cannot
+    /// do that, because the state after that entry is also the new group's initial state. `first` has the limits
+    /// with which the cluster was formatted.
+    pub(crate) fn remove_foreign_rows(&mut self, first: &Limits) {
+        let follows_split = std::mem::take(&mut self.ownership.has_foreign_accounts);
+        let is_lean = self.features.lean_splits && !is_planted(Mutant::ExpiresInBothGroups);
+        // A split below format level 7 has left the other group's pending transfers here.
+        let is_due = follows_split || is_lean && self.ownership.foreign_pendings > 0;
+        let Some(own) = self.ownership.own.as_ref().filter(|_| is_due).cloned() else {
             return;
         };
         let is_parent = own.directory.last().from == own.group;
+        if !is_lean {
+            return self.remove_foreign_accounts(&own, is_parent);
+        }
+        let before = [self.accounts.len(), self.pendings.open_count()];
+        let slots = (self.pendings).retain(self.hasher, |one| own.contains(one.ledger.get()));
+        self.ownership.foreign_pendings = 0;
+        self.remove_foreign_accounts(&own, is_parent || !follows_split);
+        let customers = self.accounts.rows().map(|account| self.party(account));
+        let sums = self.rules.totals.rows_of(customers);
+        self.rules.totals.retain(&sums, &slots);
+        if follows_split {
+            self.divide_limits(first, before, is_parent);
+        }
+    }
+
+    /// Lowers the limits on accounts and on pending transfers to the group's share of those that its parent had
+    /// `before` the split, but not below `first`. The two groups' tables are then as full as the parent's were.
+    fn divide_limits(&mut self, first: &Limits, before: [usize; 2], is_parent: bool) {
+        // The parent counts one more row, so that it keeps the limit of an empty table.
+        let share = |most: usize, kept: usize, before: usize| {
+            most * (kept + usize::from(is_parent)) / (before + 1)
+        };
+        let accounts = share(self.accounts.rows_max(), self.accounts.len(), before[0]);
+        let pendings = share(self.pendings.most(), self.pendings.open_count(), before[1]);
+        self.accounts.set_limit(accounts.max(first.accounts_max));
+        self.pendings.set_limit(pendings.max(first.pendings_max));
+    }
+
+    /// With `keeps_fields`, the constant fields of the removed accounts stay, for the group's stream of changes.
+    fn remove_foreign_accounts(&mut self, own: &OwnLedgers, keeps_fields: bool) {
         let (mut former, mut new_rows, mut kept) =
             (self.former_accounts.rows().to_vec(), Vec::new(), 0);
         self.accounts.retain(|account| {
@@ -260,7 +318,7 @@ impl Books {
                     false => *limit = VACANT,
                 }
             }
-            former.extend((is_parent && !is_kept).then(|| FormerAccount::of(account)));
+            former.extend((keeps_fields && !is_kept).then(|| FormerAccount::of(account)));
             new_rows.push(if is_kept { kept } else { 0 });
             kept += u32::from(is_kept);
             is_kept
@@ -322,6 +380,7 @@ impl Books {
                 // A client without the right to pay in that ledger must not learn that the pending
                 // transfer exists.
                 self.ledger_of_pending(event)
+                    .or_else(|| self.ledger_of_inherited(event))
                     .filter(|ledger| self.rules.allows(Right::Pay, *ledger))
                     .unwrap_or(0)
             }
@@ -343,6 +402,15 @@ impl Books {
                 .for_each(|one| _ = unknown.remove(&one.id.get()));
         }
         !unknown.is_empty()
+    }
+
+    /// Returns the ledger of a transfer from before a split that a post or a void names. If the other group has
+    /// that ledger, only that group knows whether the transfer is still open.
+    #[cold]
+    fn ledger_of_inherited(&self, event: &Transfer) -> Option<u32> {
+        (self.features.lean_splits && self.ownership.own.is_some()).then_some(())?;
+        let row = self.transfers.find_transfer(event.pending_id.get())?;
+        Some(self.transfers.row(row).ledger.get())
     }
 
     fn ledger_of_pending(&self, event: &Transfer) -> Option<u32> {

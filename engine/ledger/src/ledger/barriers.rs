@@ -66,10 +66,10 @@ impl Ledger {
     ) {
         let is_first = self.barriers.changed_at.get() < self.barriers.marked_at.get();
         let first = is_first.then(|| self.first_timestamp_of(request, command.time));
-        // Remove the accounts that a split has moved to another group. A barrier skips this step,
+        // Remove the rows that a split has moved to another group. A barrier skips this step,
         // because it must record the digest from before its entry.
         if !matches!(request, Write::MarkMoment(_)) {
-            self.books.remove_foreign_accounts();
+            self.books.remove_foreign_rows(&self.limits);
         }
         let rows = self.books.transfers.len();
         self.write(request, command, reply);

@@ -1,9 +1,10 @@
-//! Shrinks a group's share of its node's memory when splits add groups.
+//! Keeps a group within its share of its node's memory when splits add groups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::ledger::Ledger;
+use crate::persist::gathering::Pool;
 
 impl Ledger {
     /// Makes the limits of [`Self::grow_to`] and on the rows in memory shrink as `groups` grows beyond
@@ -24,6 +25,16 @@ impl Ledger {
         {
             Some(groups) if groups > self.founding_groups => rows / groups * self.founding_groups,
             _ => rows,
+        }
+    }
+
+    /// Returns the memory that a new group has needed for its inherited rows, if the last of them has just gone into a
+    /// chapter. A group usually keeps such memory for its next rows, but this one may stay idle.
+    pub(super) fn release_inherited_rows(&mut self) {
+        let rows = self.books.transfers.rows_mut();
+        if rows.attached() as u64 == self.books.ownership.inherited.rows {
+            rows.shrink();
+            self.pool = Pool::default();
         }
     }
 

@@ -142,6 +142,12 @@ impl<T: Freeze> Freezing<T> {
         }
     }
 
+    /// Acts as [`Self::retain`], with one mark for each row.
+    pub(crate) fn retain_marked(&mut self, marks: &[bool]) {
+        let mut marks = marks.iter();
+        self.retain(|_| marks.next() == Some(&true));
+    }
+
     pub(crate) fn last(&self) -> Option<&T> {
         self.rows.last()
     }

@@ -3,7 +3,8 @@
 //! - Every row of the transfer table is one change. Its sequence number is the row number, so it is the
 //!   same on every replica. Rows of the audit trail and of details appear as placeholders, and so does the record that
 //!   ends an intent (a prepared part of a transaction).
-//! - The stream of a group that was split off another begins after the rows that it has inherited.
+//! - The stream of a group that was split off another begins after the rows that it has inherited. A reader of those
+//!   rows is not shown the padding that follows them.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
 use std::collections::BTreeMap;
@@ -225,6 +226,10 @@ impl Scan {
     /// Returns what the reader is shown of a row.
     fn read(&mut self, books: &Books, row: usize) -> Option<Change> {
         let event = books.transfers.event(TransferRow::new(row));
+        if event.is_padding() {
+            self.rows.start = (books.transfers.rows().end_of_padding(row)).min(self.rows.end);
+            return None;
+        }
         let is_internal = is_placeholder(&event);
         self.placeholders_from = (self.placeholders_from.or(Some(row)))
             .filter(|_| is_internal && self.skips_placeholders && row > self.start);

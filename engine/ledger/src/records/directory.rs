@@ -5,6 +5,8 @@
 //! reassignments, and its *version* is their number. The list only grows, so it contains all earlier
 //! versions.
 
+pub(crate) mod family;
+
 use std::collections::BTreeSet;
 
 use raft::ownership::Split;
@@ -432,6 +434,9 @@ pub enum Step {
     Withdraw,
     /// Any group learns that a repeated split shares fewer files of old history than the original did.
     ShareLess,
+    /// A group gives half of its lane (its set of timestamps) to a new group; see [`Directory::lane_donors`].
+    /// This precedes the release, which is dated after it.
+    NarrowLane,
 }
 
 /// The result of a step. A reply encodes it in the tag byte before the directory.
@@ -481,6 +486,7 @@ impl Framed<'_> for NextVersion<'_> {
             Step::Publish,
             Step::Withdraw,
             Step::ShareLess,
+            Step::NarrowLane,
         ];
         Some((*all.get(usize::from(tag))?, Box::new(directory)))
     }

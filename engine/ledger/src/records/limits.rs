@@ -91,8 +91,8 @@ pub(crate) const PARTS: usize = 1 << FANOUT_BITS;
 /// The number of tier-0 chapters that are written between two parts of a top-tier index.
 pub(crate) const PART_EVERY: u64 = 16;
 
-/// The maximum number of groups whose timestamps are disjoint. Each of them can still assign 15
-/// million timestamps per second, which is more than a core can apply.
+/// The most lanes (disjoint sets of timestamps) that are so wide that no group can use up its own. Each has 15
+/// million timestamps per second, which is more than a core can apply. Below level 7, further groups share them.
 pub const LANES_MAX: u64 = 64;
 
 /// The maximum number of nanoseconds by which a timestamp in a transaction request may move a

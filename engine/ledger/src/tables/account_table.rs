@@ -160,7 +160,12 @@ impl AccountTable {
     }
 
     pub(crate) fn raise_limit(&mut self, rows_max: usize) {
-        self.rows_max = self.rows_max.max(rows_max);
+        self.set_limit(self.rows_max.max(rows_max));
+    }
+
+    /// Changes the limit, but not to less than the rows that are used or reserved.
+    pub(crate) fn set_limit(&mut self, rows_max: usize) {
+        self.rows_max = rows_max.max(self.rows.len() + self.kept);
         self.index.expect(self.rows_max);
     }
 

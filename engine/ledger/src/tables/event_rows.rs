@@ -31,6 +31,9 @@ use crate::records::transfer::TransferFlags;
 use crate::tables::horizon::OldRows;
 use crate::volumes::names::CHILDREN;
 
+/// A chapter that is filled to less than one part in this many gets no padding, because its rows take little memory.
+const PADDED_FROM: usize = 64;
+
 /// A row that is aligned so that it occupies exactly two cache lines.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C, align(64))]
@@ -175,6 +178,39 @@ impl EventRows {
         self.balances
             .release_before(TransferRow::new(self.attached).0);
         Ok(())
+    }
+
+    /// Fills the newest chapter with padding, so that it can be written and its rows can leave the memory.
+    /// `timestamp` is that of the newest row.
+    pub(crate) fn pad_chapter(&mut self, timestamp: u64) {
+        let size = 1 << self.chapter_set.row_bits().unwrap_or(0);
+        if self.len() % size >= size / PADDED_FROM {
+            for _ in self.len()..self.len().next_multiple_of(size) {
+                self.push(EventRow::padding(timestamp));
+                self.settle_nothing();
+            }
+        }
+    }
+
+    /// Returns the row after the padding to which this row belongs.
+    pub(crate) fn end_of_padding(&self, row: usize) -> usize {
+        (row + 1).next_multiple_of(1 << self.chapter_set.row_bits().unwrap_or(0))
+    }
+
+    /// Frees all memory but that of the rows which are in no chapter, unless those fill a chapter.
+    pub(crate) fn shrink(&mut self) {
+        if (self.len() - self.attached) >> self.chapter_set.row_bits().unwrap_or(0) > 0 {
+            return;
+        }
+        let mut kept = Vec::new();
+        self.read_whole(self.attached..self.len(), |row, both| {
+            kept.push((*row, both))
+        });
+        self.rows.start_at(self.attached);
+        self.balances.start_at(self.attached);
+        for (row, both) in &kept {
+            self.restore(row, both);
+        }
     }
 
     pub(crate) fn replace_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {

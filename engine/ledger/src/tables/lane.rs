@@ -2,15 +2,19 @@
 //!
 //! - Lanes keep timestamps unique across the groups of a cluster. A client that pages with
 //!   `timestamp + 1` would otherwise skip one of two changes with equal timestamps.
-//! - If there are more than [`LANES_MAX`] groups, some share a lane. With a larger step, a busy
-//!   group's timestamps would run ahead of the clock.
+//! - With more than [`LANES_MAX`] lanes, a busy group can use up its timestamps faster than the clock
+//!   advances. Its writes then wait for the clock.
 
-use crate::records::directory::Directory;
+use crate::records::directory::family::Member;
 use crate::records::limits::{EVENTS_MAX, LANES_MAX};
 use crate::records::mutants::{Mutant, is_planted};
 
 /// An upper bound on the full batches that a leader proposes with the same wall-clock time.
 const BURST: u64 = 64;
+
+/// The nanoseconds by which the timestamps of a narrow lane may run ahead of the clock. This exceeds the usual
+/// difference between the nodes' clocks, which requests carry from group to group.
+const OVERDRAFT_NS: u64 = 250_000_000;
 
 /// The set of timestamps that leave `remainder` when divided by `step`.
 #[derive(Clone, Copy, Debug)]
@@ -33,34 +37,42 @@ impl Lane {
         step: 1,
     };
 
+    #[cfg(test)]
     pub(crate) fn of(group: u64, groups: u64) -> Self {
+        Self::exclusive(Member::founder(group, groups), 0)
+    }
+
+    /// Returns a group's lane from format level 7 on, which is a part of [`Self::shared`]. `halvings` counts
+    /// also for the members of the family that the group's own directory lacks.
+    pub(crate) fn exclusive(member: Member, halvings: u8) -> Self {
         if is_planted(Mutant::LanesShared) {
             return Self::ALL;
         }
-        let step = groups.clamp(1, LANES_MAX);
-        let remainder = group % step;
+        let whole = match member.founding_groups {
+            groups @ ..=LANES_MAX => groups,
+            groups => groups.next_multiple_of(LANES_MAX),
+        };
+        let step = (whole * member.first_parts()) << halvings.max(member.halvings());
+        let remainder = (member.founder + whole * member.rank) % step;
         Self { remainder, step }
     }
 
-    /// Returns a group's lane, given the splits in `directory`. When one of the cluster's original
-    /// groups first splits, its lane is divided into as many parts as `LANES_MAX` allows. The group and
-    /// its descendants take those parts round-robin, so no other group's lane changes.
-    pub(crate) fn in_directory(group: u64, directory: &Directory) -> Self {
-        let root = directory.ancestor_at(group, 0);
-        let whole = Self::of(root, directory.founding_groups());
-        let family = (directory.founding_groups()..directory.groups())
-            .filter(|one| directory.ancestor_at(*one, 0) == root);
-        let family = Vec::from_iter(family);
-        let parts = if family.is_empty() {
-            1
-        } else {
-            LANES_MAX / whole.step
-        };
-        let part = family.partition_point(|one| *one <= group) as u64 % parts;
-        Self {
-            remainder: whole.remainder + whole.step * part,
-            step: whole.step * parts,
+    /// Returns a group's lane at the format levels 3 to 6, where groups share lanes once those are all taken.
+    pub(crate) fn shared(member: Member) -> Self {
+        if is_planted(Mutant::LanesShared) {
+            return Self::ALL;
         }
+        let (whole, parts) = (member.founding_groups.min(LANES_MAX), member.first_parts());
+        Self {
+            remainder: member.founder % whole + whole * (member.rank % parts),
+            step: whole * parts,
+        }
+    }
+
+    /// Returns whether a group whose last timestamp is `last` must wait before it writes at `time`.
+    #[inline]
+    pub(crate) const fn is_used_up(self, last: u64, time: u64) -> bool {
+        self.step > LANES_MAX && last.saturating_sub(time) > OVERDRAFT_NS
     }
 
     /// Returns the lane's timestamps from `earliest` on.
@@ -75,8 +87,8 @@ impl Lane {
     ///
     /// The ledger subtracts this lead from the time that it reports. Otherwise the leader would
     /// adopt the advanced time, and the lead would grow with every burst.
-    pub(crate) const fn lead(self) -> u64 {
-        (self.step - 1) * BURST * EVENTS_MAX as u64
+    pub(crate) fn lead(self) -> u64 {
+        (self.step.min(LANES_MAX) - 1) * BURST * EVENTS_MAX as u64
     }
 }
 

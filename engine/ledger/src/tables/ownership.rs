@@ -9,14 +9,14 @@ use std::sync::Arc;
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::records::directory::{Directory, Listing};
-use crate::tables::lane::Lane;
+use crate::records::directory::family::Member;
+use crate::records::directory::{Directory, Listing, REASSIGNMENTS_MAX};
 
 /// The ledgers that one group owns in one version of the directory, which maps ledgers to groups.
 pub(crate) struct OwnLedgers {
     pub(crate) group: u64,
     pub(crate) directory: Directory,
-    pub(crate) lane: Lane,
+    pub(crate) member: Member,
     /// For a founding group (one that the cluster was formatted with), the ledgers that it has given
     /// away. For any other group, the ledgers that it has. They are in ascending order.
     exceptions: Vec<u32>,
@@ -38,7 +38,7 @@ impl OwnLedgers {
         exceptions.sort_unstable();
         Arc::new(Self {
             group,
-            lane: Lane::in_directory(group, &directory),
+            member: directory.member(group),
             directory,
             exceptions,
             is_founding,
@@ -87,8 +87,11 @@ pub(crate) struct OwnershipTable {
     /// The number of times that this instance has renumbered its accounts. No snapshot has it.
     pub(crate) renumberings: u32,
     /// The number of open pending transfers in ledgers that other groups own. It can be recomputed from
-    /// the tables.
+    /// the tables. From format level 7 on, the next write removes them.
     pub(crate) foreign_pendings: u64,
+    /// How often the group's lane is halved for new groups that `own` may lack. A snapshot has it as the tag of
+    /// that directory.
+    pub(crate) lane_halvings: u8,
 }
 
 /// The tag of the directory in [`Saved::staying`] which says that it is [`OwnershipTable::draining`].
@@ -122,7 +125,8 @@ impl OwnershipTable {
         let draining =
             (self.draining.as_ref()).map(|own| (own.group, own.directory.encode(DRAINING)));
         let saved = Saved {
-            own: self.own.as_deref().map(encode),
+            own: (self.own.as_ref())
+                .map(|own| (own.group, own.directory.encode(self.lane_halvings))),
             staying: self.staying.as_deref().map(encode).or(draining),
             paying_remote: self.paying_remote.as_deref().map(encode),
             listing: self.listing.as_ref().map(Listing::encode),
@@ -145,7 +149,11 @@ impl OwnershipTable {
             let (_, directory) = Directory::decode(&bytes)?;
             (directory.version_of(group) > 0).then(|| Some(OwnLedgers::new(group, directory)))
         };
+        let tag = saved.own.as_ref().and_then(|(_, bytes)| bytes.first());
+        let lane_halvings = tag.copied().unwrap_or(0);
+        (u32::from(lane_halvings) <= REASSIGNMENTS_MAX.ilog2() + 1).then_some(())?;
         Some(Self {
+            lane_halvings,
             own: saved.own.map_or(Some(None), decode)?,
             draining: draining.map_or(Some(None), decode)?,
             staying: saved.staying.map_or(Some(None), decode)?,

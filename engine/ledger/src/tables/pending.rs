@@ -159,7 +159,12 @@ impl Pendings {
     }
 
     pub(crate) fn raise_limit(&mut self, open_max: usize) {
-        self.open_max = self.open_max.max(open_max);
+        self.set_limit(self.open_max.max(open_max));
+    }
+
+    /// Changes the limit, but not to less than the slots that exist or are reserved.
+    pub(crate) fn set_limit(&mut self, open_max: usize) {
+        self.open_max = open_max.max(self.slots()).max(self.open + self.kept);
         self.ids.expect(self.open_max);
     }
 
@@ -397,6 +402,36 @@ impl Pendings {
             }
         }
         count
+    }
+
+    /// Removes the open pending transfers for which `keep` is false, and the free slots. That renumbers the slots.
+    /// Returns for each former slot whether it remains.
+    pub(crate) fn retain(
+        &mut self,
+        hasher: IdHasher,
+        keep: impl Fn(&Transfer) -> bool,
+    ) -> Vec<bool> {
+        let remains =
+            |slot: usize| self.slot_rows.get(slot).is_taken() && keep(&self.reserved.get(slot).0);
+        let kept = Vec::from_iter((0..self.slots()).map(remains));
+        self.reserved.retain_marked(&kept);
+        self.slot_rows.retain_marked(&kept);
+        let slots = self.slots();
+        let positions = core::mem::replace(&mut self.heap_positions, vec![NEVER; slots]);
+        (self.free, self.open, self.heap) = (NONE, 0, Vec::new());
+        self.ids = IdIndex::new(self.open_max);
+        let positions = positions
+            .into_iter()
+            .zip(&kept)
+            .filter(|(_, is_kept)| **is_kept);
+        for (slot, (position, _)) in (0..).map(Slot).zip(positions) {
+            let hash = hasher.hash(self.transfer(slot).id.get());
+            self.enter(slot, hash);
+            if position == NEVER {
+                self.unschedule(slot);
+            }
+        }
+        kept
     }
 
     /// Gives the accounts of all open pending transfers their new rows.

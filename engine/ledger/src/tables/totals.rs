@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use rkyv::{Archive, Deserialize, Serialize};
 use rules::calendar::Period;
-use rules::facts::{Facts, Field};
+use rules::facts::{Facts, Field, Party};
 use rules::limits::{LEDGER_TOTALS_MAX, TOTAL_MAX};
 use rules::policy::Sum;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
@@ -154,11 +154,16 @@ impl SumTable {
     }
 
     fn push(&mut self, row: Row) {
-        let index = self.rows.len() as u32;
         self.rows.push(row);
-        if index.is_multiple_of(self.ring) {
-            self.index.insert(self.hasher.hash(row.key), index);
-            self.hints.fit((index / self.ring) as usize + 1);
+        self.enter(self.rows.len() as u32 - 1);
+    }
+
+    /// Adds a row to the index, if it is the first of its customer.
+    fn enter(&mut self, row: u32) {
+        if row.is_multiple_of(self.ring) {
+            let key = self.rows.get(row as usize).key;
+            self.index.insert(self.hasher.hash(key), row);
+            self.hints.fit((row / self.ring) as usize + 1);
         }
     }
 
@@ -328,6 +333,30 @@ impl Totals {
     pub(crate) fn keep_tables(&mut self, is_needed: impl Fn(u32) -> bool) {
         let unneeded = self.tables.extract_if(.., |table| !is_needed(table.serial));
         (self.dropped).extend(unneeded.filter(|table| self.frozen.contains(&table.serial)));
+    }
+
+    /// Returns for each row of each table whether it belongs to the customer of one of these accounts.
+    pub(crate) fn rows_of(&self, accounts: impl Iterator<Item = Party>) -> Vec<Vec<bool>> {
+        let mut marks =
+            Vec::from_iter((self.tables.iter()).map(|table| vec![false; table.rows.len()]));
+        for account in accounts.take_while(|_| !self.tables.is_empty()) {
+            for (table, marks) in self.tables.iter().zip(&mut marks) {
+                if let Some(first) = table.search(table.sum.per.key(&account)) {
+                    marks[first as usize..][..table.ring as usize].fill(true);
+                }
+            }
+        }
+        marks
+    }
+
+    /// Keeps only the rows that [`Self::rows_of`] has marked, and the marked slots of pending transfers.
+    pub(crate) fn retain(&mut self, rows: &[Vec<bool>], slots: &[bool]) {
+        self.pendings.retain_marked(slots);
+        for (table, marks) in self.tables.iter_mut().zip(rows) {
+            table.rows.retain_marked(marks);
+            (table.index, table.hints) = (IdIndex::new(CUSTOMERS_EXPECTED), Hints::default());
+            (0..table.rows.len() as u32).for_each(|row| table.enter(row));
+        }
     }
 
     /// Changes a customer's sum in the period of `at`, unless a later period has begun. Returns the

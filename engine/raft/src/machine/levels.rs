@@ -117,6 +117,11 @@ pub struct Features {
     /// A split that waits for open transactions stops only new transactions, and only until an open
     /// one stalls.
     pub draining_splits: bool,
+    /// No two groups share a lane, however many groups there are.
+    pub exclusive_lanes: bool,
+    /// After a split, a group drops the other group's pending transfers and sums, and the new group keeps no
+    /// inherited transfers in memory.
+    pub lean_splits: bool,
     /// A group records the replacements and erasures of attachments, for the stream of changes and for the backup.
     pub erasures: bool,
     /// Log entries and intents have the attachments of accounts in encrypted form.
@@ -157,6 +162,8 @@ impl Features {
             hashed_rows: level >= DIGESTS_LEVEL,
             loss_records: level >= DIGESTS_LEVEL,
             draining_splits: level >= DIGESTS_LEVEL,
+            exclusive_lanes: level >= DIGESTS_LEVEL,
+            lean_splits: level >= DIGESTS_LEVEL,
             erasures: level >= DIGESTS_LEVEL,
             encrypted_attachments: level >= DIGESTS_LEVEL,
         }

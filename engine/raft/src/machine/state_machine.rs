@@ -339,6 +339,13 @@ pub trait StateMachine {
         0
     }
 
+    /// Returns whether the state has used up the timestamps for an entry with this time. The leader then
+    /// answers "busy" to writes until its clock has caught up.
+    fn lacks_timestamps(&self, time: u64) -> bool {
+        let _ = time;
+        false
+    }
+
     /// Returns the time and the operation of the next scheduled change, such as an expiry, which no
     /// client requests. The time is in nanoseconds, as in [`Command::time`]. At that time the
     /// leader proposes the operation, unless it proposes something else.

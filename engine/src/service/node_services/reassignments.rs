@@ -38,9 +38,35 @@ enum Refusal {
 /// The lost reassignments that cannot be repeated, each as its version, its new group and its ledgers.
 type Refused = BTreeSet<(u32, u64, Vec<u32>)>;
 
+/// The groups that this process has yet to tell of the new groups to which they give half of their lanes.
+///
+/// A split tells its donor itself. But a split below format level 7 has not, and a donor may forget the step when an
+/// operator accepts a loss, for which a node is restarted. So each process repeats the step once.
+#[derive(Default)]
+struct UntoldDonors {
+    /// The number of groups in the directory from which `untold` was last filled.
+    groups: u64,
+    untold: BTreeSet<u64>,
+}
+
+impl UntoldDonors {
+    /// The donors take turns, so that one without a leader holds up no other.
+    async fn tell_one(&mut self, calls: &Calls, published: &Directory, round: u64) -> Option<()> {
+        let known = std::mem::replace(&mut self.groups, published.groups());
+        if known < self.groups {
+            let mut all = published.lane_donors();
+            self.untold.extend(all.split_off(&known).into_values());
+        }
+        let turn = round.checked_rem(self.untold.len() as u64)?;
+        let donor = *self.untold.iter().nth(turn as usize)?;
+        narrow_lane(calls, donor, published).await.ok()??;
+        self.untold.remove(&donor).then_some(())
+    }
+}
+
 /// `has_store` says whether the node has an object store.
 pub(super) async fn carry_out(calls: Calls, has_store: bool) {
-    let mut refused = Refused::new();
+    let (mut refused, mut donors) = (Refused::new(), UntoldDonors::default());
     for round in 0..=u64::MAX {
         let reply = match calls.read_local(0, GET_DIRECTORY, Vec::new()).await {
             Err(Status::UnknownGroup) => calls.request(0, GET_DIRECTORY, Vec::new()).await,
@@ -57,6 +83,7 @@ pub(super) async fn carry_out(calls: Calls, has_store: bool) {
             } else {
                 let group = group_to_check(round, published.groups(), calls.layout().cores);
                 repair(&calls, &published, group, has_store, &mut refused).await;
+                donors.tell_one(&calls, &published, round).await;
             }
         }
         calls.pause(EVERY_NS).await;
@@ -149,7 +176,17 @@ async fn read(calls: &Calls, group: u64) -> Option<Listing> {
 /// Carries out a version that group 0 has accepted, or withdraws it. Returns `None` if a step must be
 /// tried again.
 async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refusal>> {
-    let released = match release(calls, proposed).await? {
+    let last = proposed.reassignments().last()?;
+    let donor = proposed.lane_donors().remove(&last.to);
+    let narrowed = match donor.filter(|_| last.is_split) {
+        None => None,
+        Some(donor) => match narrow_lane(calls, donor, proposed).await {
+            // Below format level 7 the groups share the lane, until `UntoldDonors` ends that.
+            Err(Status::UnknownOperation | Status::Malformed) => None,
+            narrowed => Some(narrowed.ok()??),
+        },
+    };
+    let released = match release(calls, narrowed.as_ref().unwrap_or(proposed)).await? {
         Ok(released) => released,
         Err(refusal) => {
             take(calls, 0, Step::Withdraw, proposed).await?;
@@ -166,6 +203,18 @@ async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refu
     let adopted = adopted.sharing_at_most(&released).unwrap_or(adopted);
     take(calls, 0, Step::Publish, &adopted).await?;
     Some(Ok(()))
+}
+
+/// Has a donor narrow its lane, and returns the version with the time at which it has done so. Returns `None` if
+/// the step must be tried again.
+async fn narrow_lane(
+    calls: &Calls,
+    donor: u64,
+    next: &Directory,
+) -> Result<Option<Directory>, Status> {
+    let body = next.encode(Step::NarrowLane as u8);
+    let reply = StepStatus::decode(&calls.request(donor, REASSIGN, body).await?);
+    Ok(reply.and_then(|(status, dated)| (status == StepStatus::Done).then_some(dated)))
 }
 
 /// Has the former group release the ledgers, and returns the version as that group has recorded it.
