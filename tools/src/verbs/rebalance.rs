@@ -107,9 +107,14 @@ fn measure(survey: &mut Survey<'_>, arguments: &Arguments) -> Result<Proposal, F
     let voters = voters.map_err(|cause| survey.failure(&cluster::ORDER_REFUSED, cause))?;
     let measured = Measurement::take(&arguments.nodes, survey, &voters, arguments.duration)?;
     let groups = Vec::from_iter(measured.groups.into_values());
+    let cluster = splits::Cluster {
+        nodes: &measured.nodes,
+        group_count: voters.len() as u64,
+        may_move: assignment.is_some(),
+    };
     let splits = staying_ledgers(&arguments.nodes, survey, &measured.ledgers)
         .inspect_err(|failure| log::info!("no group can be split: {}", failure.cause()))
-        .map(|staying| splits::plan(&measured.nodes, &groups, &measured.ledgers, &staying));
+        .map(|staying| splits::plan(cluster, &groups, &measured.ledgers, &staying));
     let moves = assignment
         .as_ref()
         .map(|_| planner::plan(&measured.nodes, groups));
@@ -144,7 +149,8 @@ fn staying_ledgers(
     Ok(staying)
 }
 
-/// Returns the splits that were made. The rules may forbid some, which must not prevent the moves.
+/// Returns the splits that were made. The rules may forbid one, which must not prevent the moves. It does prevent the
+/// later splits, whose new groups would get other numbers, and so other cores, than the plan has assumed.
 fn make_splits(arguments: &Arguments, splits: Vec<Split>) -> Result<Vec<Split>, Failure> {
     let (mut made, count) = (Vec::new(), splits.len());
     for (number, split) in (1..).zip(splits) {
@@ -157,7 +163,8 @@ fn make_splits(arguments: &Arguments, splits: Vec<Split>) -> Result<Vec<Split>, 
         ) {
             Ok(_) => made.push(split),
             Err(failure) if failure.is(&cluster::REASSIGNMENT_REFUSED) => {
-                log::warn!("it is left out: {}", failure.cause())
+                log::warn!("it is left out, with all later splits: {}", failure.cause());
+                break;
             }
             Err(failure) => return Err(failure),
         }
@@ -275,9 +282,10 @@ impl fmt::Display for RebalanceReport {
         }
         for (number, one) in (1..).zip(&self.splits) {
             let [load, share] = [one.load_ratio, one.transfers_ratio].map(core_share);
+            let [before, after] = [one.ratio_before, one.ratio_after].map(core_share);
             writeln!(
                 f,
-                "{number:>2}. split {one}\n      the group needs {load} of a core, and these ledgers have {share} of its transfers"
+                "{number:>2}. split {one}\n      the group needs {load} of a core, and these ledgers have {share} of its transfers\n      the load of its busiest core goes from {before} to {after}"
             )?;
         }
         for (number, one) in (self.splits.len() + 1..).zip(&self.moves) {

@@ -6,7 +6,7 @@
 //!   stratified sample of the new rows, so the measurement adds no work per transfer.
 //! - Rows that arrive with a snapshot do not count as load.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use foundation::split_mix::mix;
 use raft::ids::Time;
@@ -23,9 +23,12 @@ const LISTED_MIN: usize = 8;
 /// `SAMPLES_MIN`.
 const SAMPLES: usize = 256;
 const SAMPLES_MIN: usize = 4;
-/// The most rows that are searched after a linked transfer for the next transfer of its chain. The rows between the two
-/// hold the first transfer's details.
+/// The most rows that are searched for a transfer's neighbour in its chain. The rows between the two hold the first
+/// transfer's details.
 const LINK_ROWS_MAX: usize = 64;
+
+/// The invalid ledger that stands, in [`CoreLoad::chains`], for all ledgers with which a ledger has no pair of its own.
+pub const OTHER_LEDGERS: u32 = 0;
 
 /// The load of one core during its last complete interval.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -41,8 +44,8 @@ pub struct CoreLoad {
     pub unlisted_ratio: f64,
     /// The busiest ledgers of the groups that the core leads, in descending order.
     pub ledgers: Vec<LedgerLoad>,
-    /// The pairs of ledgers, in groups that the core leads, that most often occur in the same chain of
-    /// linked transfers. Each comes with its chains per second.
+    /// The pairs of listed ledgers that most often follow each other in a chain of linked transfers. Each comes with
+    /// its chains per second. The further chains of a listed ledger are in its pair with [`OTHER_LEDGERS`].
     pub chains: Vec<([u32; 2], f64)>,
 }
 
@@ -112,7 +115,8 @@ pub(crate) struct LoadMeter {
     replicas: Vec<ReplicaMeter>,
     /// The estimated number of transfers, by group and ledger.
     ledgers: BTreeMap<(u64, u32), f64>,
-    /// The estimated number of chains of linked transfers that span two ledgers, by pair of ledgers.
+    /// The estimated number of links in chains, by the ledger of the sampled transfer and the other ledger. Each link
+    /// counts from both ends.
     chains: BTreeMap<[u32; 2], f64>,
 }
 
@@ -151,16 +155,8 @@ impl LoadMeter {
             if let Some(ledger) = rows.ledger_at(row) {
                 let represented = (in_memory.end - first_new) as f64 / samples as f64;
                 *self.ledgers.entry((replica.group, ledger)).or_default() += represented;
-                let next = rows.is_linked(row).then(|| {
-                    (row + 1..in_memory.end)
-                        .take(LINK_ROWS_MAX)
-                        .find_map(|next| rows.ledger_at(next))
-                });
-                if let Some(next) = next.flatten().filter(|next| *next != ledger) {
-                    *self
-                        .chains
-                        .entry([ledger.min(next), ledger.max(next)])
-                        .or_default() += represented;
+                for other in linked_ledgers(rows, row).filter(|other| *other != ledger) {
+                    *self.chains.entry([ledger, other]).or_default() += represented;
                 }
             }
         }
@@ -199,12 +195,10 @@ impl LoadMeter {
         let listed = (LISTED_MAX / usize::from(cores)).max(LISTED_MIN);
         let unlisted = replicas.split_off(listed.min(replicas.len()));
         ledgers.truncate(listed);
-        let chains = std::mem::take(&mut self.chains).into_iter();
-        let mut chains = Vec::from_iter(chains.map(|(pair, count)| (pair, count * 1e9 / nanos)));
-        chains.sort_by(|one, other| other.1.total_cmp(&one.1));
-        chains.truncate(listed);
+        let chains = listed_chains(&std::mem::take(&mut self.chains), &ledgers, listed);
+        let per_second = |(pair, count): ([u32; 2], f64)| (pair, count * 1e9 / nanos);
         Some(CoreLoad {
-            chains,
+            chains: chains.into_iter().map(per_second).collect(),
             busy_ratio: busy_ratio.min(1.0),
             transfers_per_second,
             replicas,
@@ -212,6 +206,46 @@ impl LoadMeter {
             ledgers,
         })
     }
+}
+
+/// Returns the ledgers of the transfers before and after this row in its chain.
+fn linked_ledgers(rows: &dyn TransferRows, row: u64) -> impl Iterator<Item = u32> {
+    let in_memory = rows.rows_in_memory();
+    let transfer = |row| Some((row, rows.ledger_at(row)?));
+    let before = (in_memory.start..row)
+        .rev()
+        .take(LINK_ROWS_MAX)
+        .find_map(transfer);
+    let before = before.filter(|(row, _)| rows.is_linked(*row));
+    let searched = usize::from(rows.is_linked(row)) * LINK_ROWS_MAX;
+    let after = (row + 1..in_memory.end).take(searched).find_map(transfer);
+    before.into_iter().chain(after).map(|(_, ledger)| ledger)
+}
+
+/// Returns the `most` busiest pairs of these ledgers, and then each ledger's other links, so that none of its
+/// links is left out.
+fn listed_chains(
+    links: &BTreeMap<[u32; 2], f64>,
+    ledgers: &[LedgerLoad],
+    most: usize,
+) -> Vec<([u32; 2], f64)> {
+    let listed = BTreeSet::from_iter(ledgers.iter().map(|one| one.ledger));
+    let links = || links.iter().filter(|([own, _], _)| listed.contains(own));
+    let pair = |[own, other]: [u32; 2]| [own.min(other), own.max(other)];
+    let mut pairs = BTreeMap::<_, f64>::new();
+    for (link, count) in links().filter(|([_, other], _)| listed.contains(other)) {
+        *pairs.entry(pair(*link)).or_default() += count / 2.0;
+    }
+    let mut chains = Vec::from_iter(pairs);
+    chains.sort_by(|one, other| other.1.total_cmp(&one.1));
+    chains.truncate(most);
+    let pairs = BTreeSet::from_iter(chains.iter().map(|(pair, _)| *pair));
+    let mut others = BTreeMap::<_, f64>::new();
+    for (link, count) in links().filter(|(link, _)| !pairs.contains(&pair(**link))) {
+        *others.entry([OTHER_LEDGERS, link[0]]).or_default() += count;
+    }
+    chains.extend(others);
+    chains
 }
 
 impl ReplicaMeter {
@@ -293,6 +327,60 @@ mod tests {
                 assert!(error.abs() <= error_max, "{rows}: {ledger:?}");
             }
         }
+    }
+
+    /// A table of chains of two transfers, whose ledgers are drawn from 100,000.
+    struct Exchanges(u64);
+
+    impl TransferRows for Exchanges {
+        fn transfer_count(&self) -> u64 {
+            self.0
+        }
+
+        fn rows_in_memory(&self) -> Range<u64> {
+            0..self.0
+        }
+
+        fn is_linked(&self, row: u64) -> bool {
+            row.is_multiple_of(2)
+        }
+
+        fn ledger_at(&self, row: u64) -> Option<u32> {
+            Some((1 + row % 2 + 2 * (mix(row) % 50_000)) as u32)
+        }
+    }
+
+    #[test]
+    fn every_chain_of_a_listed_ledger_is_reported_however_many_ledgers_there_are() {
+        let mut meter = LoadMeter::default();
+        let load = (0..=20).find_map(|heartbeat| {
+            let replica = Observed {
+                group: 0,
+                is_leader: true,
+                restores: Some(0),
+                apply_ns: 0,
+                request_ns: 0,
+                rows: Some(&Exchanges(heartbeat * 10_000)),
+            };
+            meter.observe(0, &replica, 1);
+            meter.finish(Time(heartbeat * INTERVAL_NS / 20), 0, 2)
+        });
+        let load = load.expect("the interval has ended");
+        let transfers: f64 = load
+            .ledgers
+            .iter()
+            .map(|one| one.transfers_per_second)
+            .sum();
+        let ends = |pair: &[u32; 2]| if pair[0] == OTHER_LEDGERS { 1.0 } else { 2.0 };
+        let linked: f64 = load
+            .chains
+            .iter()
+            .map(|(pair, rate)| ends(pair) * rate)
+            .sum();
+        assert_eq!(
+            (load.ledgers.len(), linked.round()),
+            (256, transfers.round())
+        );
     }
 
     #[test]

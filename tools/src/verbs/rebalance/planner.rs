@@ -86,12 +86,34 @@ pub(super) struct CoreChange {
 /// Returns the moves in the order in which they are to be made.
 pub(super) fn plan(nodes: &[MeasuredNode], groups: Vec<MeasuredGroup>) -> Vec<Move> {
     let mut planner = Planner::new(nodes, groups);
-    while planner.moves.len() < MOVES_MAX
-        && let Some(best) = planner.best_candidate()
-    {
-        planner.make(&best);
-    }
+    planner.make_all();
     planner.moves
+}
+
+/// Returns the load of the busiest core that runs one of the groups `watched`. With `may_move`, that is after the
+/// moves that [`plan`] would choose.
+pub(super) fn peak(
+    nodes: &[MeasuredNode],
+    groups: Vec<MeasuredGroup>,
+    may_move: bool,
+    watched: &[u64],
+) -> Load {
+    let mut planner = Planner::new(nodes, groups);
+    if may_move {
+        planner.make_all();
+    }
+    let mut peak = Load::default();
+    for group in planner
+        .groups
+        .iter()
+        .filter(|one| watched.contains(&one.id))
+    {
+        for &node in &group.voters {
+            let load = planner.cores[node][nodes[node].core_of(group.id)];
+            peak = std::array::from_fn(|period| peak[period].max(load[period]));
+        }
+    }
+    peak
 }
 
 pub(super) fn mean(load: Load) -> f64 {
@@ -146,6 +168,14 @@ impl<'a> Planner<'a> {
             groups,
             cores,
             moves: Vec::new(),
+        }
+    }
+
+    fn make_all(&mut self) {
+        while self.moves.len() < MOVES_MAX
+            && let Some(best) = self.best_candidate()
+        {
+            self.make(&best);
         }
     }
 

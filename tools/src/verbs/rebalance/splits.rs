@@ -1,30 +1,55 @@
 //! Chooses the groups to split, and the ledgers that each gives away. It is a pure function.
 //!
-//! A split cannot be undone, and a chain over two groups costs more than one within a group. So a group is split
-//! only if it is busy throughout the measurement, and if each new copy can get a core without a busy group.
+//! A split cannot be undone. So it is proposed only if a model of the cluster says that the busiest core of the two
+//! parts has clearly less to do than the busiest core of the whole group, in every period of the measurement.
+//!
+//! - The new group runs on the core that its number selects, on its parent's nodes or on those to which it can move.
+//! - Each part costs more than its share of the transfers, and much more for each chain that crosses to the other.
+//! - Ledgers that the measurement has not listed stay, and a chain with an unnamed ledger counts as crossing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin::load::ClusterLoad;
+use engine::monitor::load::OTHER_LEDGERS;
 
-use super::planner::{Load, MeasuredGroup, MeasuredNode, PERIODS, mean, sum};
+use super::planner::{self, Load, MeasuredGroup, MeasuredNode, PERIODS, mean, sum};
 
 /// The load on its leader, as a fraction of a core, from which a group counts as busy.
 const BUSY_MIN: f64 = 0.1;
 
-/// Two ledgers stay in one group if this fraction of the less busy ledger's transfers is in chains that
-/// also involve the other ledger.
-const CHAINED_MIN: f64 = 0.1;
+/// The factor by which a transfer costs more after a split, because requests are divided and ids are checked in the
+/// other group.
+const SPLIT_COST: f64 = 1.2;
 
-/// The fraction of a group's transfers that each of its two parts must have.
-const PART_MIN: f64 = 0.2;
+/// The cost of a chain over two groups to each of them, in plain transfers. Such chains run at about a twelfth of the
+/// rate of plain transfers.
+const CROSSING_COST: f64 = 12.0;
+
+/// The fraction of its load by which a split must relieve the busiest core.
+const GAIN_MIN: f64 = 0.1;
+
+/// Two ledgers stay in one group if this fraction of the less busy ledger's transfers is in chains that
+/// also involve the other ledger. Parting them would then cost more than that ledger's transfers do.
+const CHAINED_MIN: f64 = 1.0 / CROSSING_COST;
 
 #[derive(Default)]
 pub(super) struct MeasuredLedgers {
     /// The transfers per second, by group and ledger.
     rates: BTreeMap<u64, BTreeMap<u32, Load>>,
-    /// The mean chains per second of each pair of ledgers.
-    chains: BTreeMap<[u32; 2], f64>,
+    /// The transfers per second of each group, including those of the ledgers that are not listed.
+    totals: BTreeMap<u64, Load>,
+    /// The chains per second of each pair of ledgers.
+    chains: BTreeMap<[u32; 2], Load>,
+}
+
+/// The cluster for which splits are planned.
+#[derive(Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    pub(super) nodes: &'a [MeasuredNode],
+    /// The number of all groups, which the next new group gets.
+    pub(super) group_count: u64,
+    /// True if groups can move between the nodes.
+    pub(super) may_move: bool,
 }
 
 /// One split of a plan.
@@ -36,37 +61,77 @@ pub(super) struct Split {
     pub(super) load_ratio: f64,
     /// The fraction of the group's transfers that are in these ledgers.
     pub(super) transfers_ratio: f64,
+    /// The load of the busiest core that runs the group, and that which is expected for the two parts.
+    pub(super) ratio_before: f64,
+    pub(super) ratio_after: f64,
 }
 
-/// Returns the splits, with that of the busiest group first. None of them moves a ledger that is `staying`.
+/// The ledgers that would leave a group, with their rates as fractions of the group's rate of transfers.
+struct Part {
+    ledgers: Vec<u32>,
+    transfers: Load,
+    crossing_chains: Load,
+}
+
+/// Returns the splits in the order in which they must be made, which gives each new group its number. None of them
+/// moves a ledger that is `staying`.
 pub(super) fn plan(
-    nodes: &[MeasuredNode],
+    cluster: Cluster<'_>,
     groups: &[MeasuredGroup],
     ledgers: &MeasuredLedgers,
     staying: &BTreeSet<u32>,
 ) -> Vec<Split> {
-    let mut groups = Vec::from_iter(
-        groups
-            .iter()
-            .filter(|group| mean(group.load_on(0)) >= BUSY_MIN * PART_MIN),
-    );
-    groups.sort_by(|one, other| mean(other.load_on(0)).total_cmp(&mean(one.load_on(0))));
-    let cores: usize = nodes.iter().map(|node| node.cores.len()).sum();
-    let mut free = cores.saturating_sub(groups.iter().map(|group| group.voters.len()).sum());
-    let split = |group: &MeasuredGroup| {
-        let is_busy = group.load_on(0).iter().all(|ratio| *ratio >= BUSY_MIN);
-        let (ledgers, transfers_ratio) = ledgers
-            .leaving_half(group.id, staying)
-            .filter(|_| is_busy)?;
-        free = free.checked_sub(group.voters.len())?;
-        Some(Split {
-            group: group.id,
-            ledgers,
-            load_ratio: mean(group.load_on(0)),
-            transfers_ratio,
-        })
-    };
-    groups.into_iter().filter_map(split).collect()
+    let (mut model, mut splits) = (groups.to_vec(), Vec::new());
+    model.sort_by(|one, other| mean(other.load_on(0)).total_cmp(&mean(one.load_on(0))));
+    for at in 0..groups.len() {
+        let (group, load) = (model[at].id, model[at].load_on(0));
+        let is_busy = load.iter().all(|ratio| *ratio >= BUSY_MIN);
+        let Some(part) = is_busy
+            .then(|| ledgers.leaving_part(group, staying))
+            .flatten()
+        else {
+            continue;
+        };
+        let (mut divided, child) = (model.clone(), cluster.group_count + splits.len() as u64);
+        divided[at] = part.applied_to(&model[at], group, part.transfers.map(|share| 1.0 - share));
+        divided.push(part.applied_to(&model[at], child, part.transfers));
+        let [before, after] = [&model, &divided].map(|groups| {
+            planner::peak(
+                cluster.nodes,
+                groups.clone(),
+                cluster.may_move,
+                &[group, child],
+            )
+        });
+        if (0..PERIODS).all(|period| after[period] <= (1.0 - GAIN_MIN) * before[period]) {
+            model = divided;
+            splits.push(Split {
+                group,
+                ledgers: part.ledgers,
+                load_ratio: mean(load),
+                transfers_ratio: mean(part.transfers),
+                ratio_before: mean(before),
+                ratio_after: mean(after),
+            });
+        }
+    }
+    splits
+}
+
+impl Part {
+    /// Returns the expected load of the group `id`, which gets this share of the transfers of `whole`.
+    fn applied_to(&self, whole: &MeasuredGroup, id: u64, share: Load) -> MeasuredGroup {
+        let factor = |period: usize| {
+            SPLIT_COST * share[period] + CROSSING_COST * self.crossing_chains[period]
+        };
+        let scaled = |load: Load| std::array::from_fn(|period| load[period] * factor(period));
+        MeasuredGroup {
+            id,
+            applying: scaled(whole.applying),
+            requests: scaled(whole.requests),
+            ..whole.clone()
+        }
+    }
 }
 
 impl MeasuredLedgers {
@@ -77,60 +142,72 @@ impl MeasuredLedgers {
     /// Adds the ledgers' load from one poll. `polls` is the number of polls in the period.
     pub(super) fn add(&mut self, load: &ClusterLoad, period: usize, polls: f64) {
         for one in &load.ledgers {
-            self.rates
-                .entry(one.group)
-                .or_default()
-                .entry(one.ledger)
-                .or_default()[period] += one.transfers_per_second / polls;
+            let rates = self.rates.entry(one.group).or_default();
+            rates.entry(one.ledger).or_default()[period] += one.transfers_per_second / polls;
+        }
+        for one in &load.groups {
+            self.totals.entry(one.group).or_default()[period] += one.transfers_per_second / polls;
         }
         for (pair, rate) in &load.chains {
-            *self.chains.entry(*pair).or_default() += rate / polls / PERIODS as f64;
+            self.chains.entry(*pair).or_default()[period] += rate / polls;
         }
     }
 
-    /// Divides a group's ledgers into two parts whose transfer rates are as equal as possible. Ledgers that often occur
-    /// in the same chain of linked transfers stay in the same part. Returns the ledgers that move to the new group, and
-    /// their fraction of the group's transfers. Returns `None` unless each part has more than `PART_MIN` of the
-    /// transfers in every measured period.
-    fn leaving_half(&self, group: u64, staying: &BTreeSet<u32>) -> Option<(Vec<u32>, f64)> {
-        let mut sets = self.chained_sets(self.rates.get(&group)?);
+    /// Divides a group's ledgers into two parts whose transfer rates are as equal as possible, and returns the one that
+    /// moves to the new group. Ledgers that often occur in the same chain of linked transfers stay in the same part.
+    fn leaving_part(&self, group: u64, staying: &BTreeSet<u32>) -> Option<Part> {
+        let rates = self.rates.get(&group)?;
+        let listed = rates.values().copied().fold(Load::default(), sum);
+        // The listed rates are estimates, whose sum may exceed the group's exact rate.
+        let exact = self.totals.get(&group)?;
+        let total: Load = std::array::from_fn(|period| exact[period].max(listed[period]));
+        total.iter().all(|rate| *rate > 0.0).then_some(())?;
+
+        let mut sets = self.chained_sets(rates);
+        let stays = |one: &u32| *one == OTHER_LEDGERS || staying.contains(one);
+        sets.retain(|(ledgers, _)| !ledgers.iter().any(stays));
         sets.sort_by(|one, other| mean(other.1).total_cmp(&mean(one.1)));
-        let mut halves = <[(Vec<u32>, Load); 2]>::default();
-        let stays = |ledgers: &[u32]| ledgers.iter().any(|one| staying.contains(one));
-        for (ledgers, rate) in sets.extract_if(.., |set| stays(&set.0)) {
-            halves[1].0.extend(ledgers);
-            halves[1].1 = sum(halves[1].1, rate);
+        let (mut leaving, mut rate) = (BTreeSet::new(), Load::default());
+        for (ledgers, more) in sets {
+            // Take a set if that brings the part nearer to one half.
+            if 2.0 * mean(rate) + mean(more) < mean(total) {
+                leaving.extend(ledgers);
+                rate = sum(rate, more);
+            }
         }
-        for (ledgers, rate) in sets {
-            halves[0].0.extend(ledgers);
-            halves[0].1 = sum(halves[0].1, rate);
-            halves.sort_by(|one, other| mean(one.1).total_cmp(&mean(other.1)));
-        }
-        halves.sort_by_key(|half| stays(&half.0));
-        let [(mut ledgers, rate), (_, other)] = halves;
-        let total = sum(rate, other);
-        ledgers.sort_unstable();
-        let is_even = |period: usize| rate[period].min(other[period]) > PART_MIN * total[period];
-        (0..PERIODS)
-            .all(is_even)
-            .then(|| (ledgers, mean(rate) / mean(total)))
+        let crosses = |[one, other]: &[u32; 2]| leaving.contains(one) != leaving.contains(other);
+        let crossing = self.chains.iter().filter(|(pair, _)| crosses(pair));
+        let crossing = crossing.map(|(_, rate)| *rate).fold(Load::default(), sum);
+        let share = |rate: Load| std::array::from_fn(|period| rate[period] / total[period]);
+        (!leaving.is_empty()).then(|| Part {
+            ledgers: leaving.into_iter().collect(),
+            transfers: share(rate),
+            crossing_chains: share(crossing),
+        })
     }
 
-    /// Returns the sets of ledgers that stay together, each with its rate.
+    /// Returns the sets of ledgers that stay together, each with its rate. One of them has [`OTHER_LEDGERS`].
     fn chained_sets(&self, rates: &BTreeMap<u32, Load>) -> Vec<(Vec<u32>, Load)> {
         let mut sets = Vec::from_iter(rates.iter().map(|(ledger, rate)| (vec![*ledger], *rate)));
+        sets.push((vec![OTHER_LEDGERS], Load::default()));
+        let mut set_of =
+            BTreeMap::from_iter(sets.iter().enumerate().map(|(at, set)| (set.0[0], at)));
         for (pair, chains) in &self.chains {
-            if let [Some(one), Some(other)] =
-                pair.map(|ledger| sets.iter().position(|set| set.0.contains(&ledger)))
+            let mut ends = pair.iter().filter_map(|ledger| rates.get(ledger));
+            if let [Some(one), Some(other)] = pair.map(|ledger| set_of.get(&ledger).copied())
                 && one != other
-                && pair
-                    .iter()
-                    .any(|ledger| *chains >= CHAINED_MIN * mean(rates[ledger]))
+                && ends.any(|rate| mean(*chains) >= CHAINED_MIN * mean(*rate))
             {
-                let (ledgers, rate) = sets.swap_remove(one.max(other));
-                let kept = &mut sets[one.min(other)];
-                kept.0.extend(ledgers);
-                kept.1 = sum(kept.1, rate);
+                let is_smaller = sets[one].0.len() < sets[other].0.len();
+                let (from, to) = if is_smaller {
+                    (one, other)
+                } else {
+                    (other, one)
+                };
+                let (ledgers, rate) = std::mem::take(&mut sets[from]);
+                set_of.extend(ledgers.iter().map(|ledger| (*ledger, to)));
+                sets[to].0.extend(ledgers);
+                sets[to].1 = sum(sets[to].1, rate);
             }
         }
         sets
@@ -141,58 +218,115 @@ impl MeasuredLedgers {
 mod tests {
     use super::*;
 
-    /// Plans for one node with one group, whose four ledgers have 400, 300, 200 and 50 transfers a second.
-    fn planned(
-        cores: usize,
+    /// A cluster whose group 0 is busy on its first node, with four ledgers of 400, 300, 200 and 50 transfers a second.
+    struct Case {
+        /// The load of other groups on each core of each node.
+        nodes: Vec<Vec<f64>>,
+        group_count: u64,
         applying: Load,
-        chains: &[([u32; 2], f64)],
-        staying: &[u32],
-    ) -> Vec<Vec<u32>> {
-        let node = MeasuredNode {
-            id: raft::ids::NodeId(1),
+        rates: Vec<f64>,
+        unlisted_rate: f64,
+        chains: Vec<([u32; 2], f64)>,
+        staying: Vec<u32>,
+    }
+
+    /// Returns the ledgers that leave, in a case that `change` has made from that of one node with two idle cores.
+    fn planned(change: impl FnOnce(&mut Case)) -> Vec<u32> {
+        let mut case = Case {
+            nodes: vec![vec![0.0; 2]],
+            group_count: 1,
+            applying: [0.5; PERIODS],
+            rates: vec![400.0, 300.0, 200.0, 50.0],
+            unlisted_rate: 0.0,
+            chains: Vec::new(),
+            staying: Vec::new(),
+        };
+        change(&mut case);
+        let nodes = Vec::from_iter((1..).zip(&case.nodes).map(|(id, cores)| MeasuredNode {
+            id: raft::ids::NodeId(id),
             site: String::new(),
-            cores: vec![Load::default(); cores],
+            cores: cores.iter().map(|ratio| [*ratio; PERIODS]).collect(),
             is_resting: false,
             disk_used_ratio: 0.0,
-        };
+        }));
         let group = MeasuredGroup {
             id: 0,
             voters: vec![0],
             follows_preference: true,
-            applying,
+            applying: case.applying,
             requests: Load::default(),
         };
-        let rates = (1..)
-            .zip([400.0, 300.0, 200.0, 50.0].map(|rate| [rate; PERIODS]))
-            .collect();
+        let rates = (1..).zip(case.rates.iter().map(|rate| [*rate; PERIODS]));
+        let total = case.rates.iter().sum::<f64>() + case.unlisted_rate;
         let ledgers = MeasuredLedgers {
-            rates: [(0, rates)].into(),
-            chains: chains.iter().copied().collect(),
+            rates: [(0, rates.collect())].into(),
+            totals: [(0, [total; PERIODS])].into(),
+            chains: (case
+                .chains
+                .iter()
+                .map(|(pair, rate)| (*pair, [*rate; PERIODS])))
+            .collect(),
         };
-        plan(
-            &[node],
+        let cluster = Cluster {
+            nodes: &nodes,
+            group_count: case.group_count,
+            may_move: nodes.len() > 1,
+        };
+        let splits = plan(
+            cluster,
             &[group],
             &ledgers,
-            &staying.iter().copied().collect(),
-        )
-        .into_iter()
-        .map(|split| split.ledgers)
-        .collect()
+            &case.staying.into_iter().collect(),
+        );
+        splits.into_iter().flat_map(|split| split.ledgers).collect()
     }
 
     #[test]
     fn a_busy_group_is_halved_without_parting_ledgers_that_often_share_a_chain() {
-        let busy = [0.5; PERIODS];
-        assert_eq!(planned(2, busy, &[([1, 2], 5.0)], &[]), [[1, 4]]);
-        assert_eq!(planned(2, busy, &[], &[1]), [[2, 3]]);
-        assert!(planned(2, busy, &[], &[1, 2, 3]).is_empty());
-        assert_eq!(planned(2, busy, &[([1, 2], 50.0)], &[]), [[3, 4]]);
-        assert!(planned(2, busy, &[([1, 2], 50.0), ([2, 3], 50.0)], &[]).is_empty());
+        assert_eq!(planned(|case| case.chains = vec![([1, 2], 5.0)]), [1, 4]);
+        assert_eq!(planned(|case| case.staying = vec![1]), [2, 3]);
+        assert!(planned(|case| case.staying = vec![1, 2, 3]).is_empty());
+        assert_eq!(planned(|case| case.chains = vec![([1, 3], 50.0)]), [1, 3]);
+        assert!(planned(|case| case.chains = vec![([1, 2], 50.0), ([2, 3], 50.0)]).is_empty());
     }
 
     #[test]
-    fn no_group_is_split_for_a_burst_or_without_a_free_core() {
-        assert!(planned(2, [0.9, 0.01, 0.9], &[], &[]).is_empty());
-        assert!(planned(1, [0.9; PERIODS], &[], &[]).is_empty());
+    fn no_group_is_split_for_a_burst() {
+        assert!(planned(|case| case.applying = [0.9, 0.01, 0.9]).is_empty());
+    }
+
+    #[test]
+    fn the_core_that_the_new_group_gets_must_have_time_to_spare() {
+        assert!(planned(|case| case.nodes = vec![vec![0.0]]).is_empty());
+        assert!(planned(|case| case.nodes = vec![vec![0.0, 0.4]]).is_empty());
+        assert!(planned(|case| case.group_count = 2).is_empty());
+        assert_eq!(planned(|case| case.group_count = 3), [1, 4]);
+        assert_eq!(planned(|case| case.nodes = vec![vec![0.0]; 2]), [1, 4]);
+    }
+
+    #[test]
+    fn many_rare_chains_count_as_much_as_a_frequent_one() {
+        let many = |chains_each: f64| {
+            planned(|case| {
+                case.rates = vec![100.0; 100];
+                let pairs = (1..=100).flat_map(|one| (1..one).map(move |other| [other, one]));
+                case.chains = pairs.map(|pair| (pair, chains_each)).collect();
+            })
+        };
+        assert_eq!([0.01, 0.5].map(|each| many(each).len()), [50, 0]);
+    }
+
+    #[test]
+    fn the_transfers_and_the_chains_of_ledgers_that_are_not_listed_count() {
+        assert!(planned(|case| case.unlisted_rate = 9_000.0).is_empty());
+        assert_eq!(planned(|case| case.unlisted_rate = 950.0), [1, 2, 3, 4]);
+        let with_others = |case: &mut Case| {
+            case.unlisted_rate = 950.0;
+            let ledgers = (1..).zip(&case.rates);
+            case.chains = ledgers
+                .map(|(one, rate)| ([OTHER_LEDGERS, one], 0.08 * rate))
+                .collect();
+        };
+        assert!(planned(with_others).is_empty());
     }
 }
