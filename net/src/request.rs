@@ -251,6 +251,15 @@ impl ReplyHead {
         (self.status, self.index) == (Status::Busy, Self::DEFERRED)
     }
 
+    /// The `index` of a "busy" reply that [is impossible](Self::is_impossible).
+    pub const IMPOSSIBLE: u64 = 2;
+
+    /// Returns whether a write was refused because the group's members could not make the copies that it demands, even
+    /// if all were alive. Waiting would not help.
+    pub fn is_impossible(&self) -> bool {
+        (self.status, self.index) == (Status::Busy, Self::IMPOSSIBLE)
+    }
+
     /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; REQUEST_HEAD_BYTES] {
         zerocopy::transmute!(WireReply {

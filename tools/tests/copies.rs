@@ -1,5 +1,6 @@
 //! Tests clusters whose groups live on some of their nodes (`quorate cluster members --copies`).
 
+mod demands;
 mod rebalancing;
 
 use std::collections::BTreeSet;

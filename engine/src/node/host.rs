@@ -38,6 +38,7 @@ use crate::storage::log;
 use crate::storage::offload_thread::OffloadThread;
 use crate::storage::set_aside::set_aside;
 use crate::telemetry::backup::BackupAge;
+use crate::telemetry::front_ends::Members;
 use crate::telemetry::notices::{Notices, Severity};
 
 /// Makes the empty state machine of a group.
@@ -174,10 +175,14 @@ impl<M: StateMachine> Hosted<M> {
         let Some(mut peers) = self.shard.take_nodes() else {
             return;
         };
-        if self.core == 0 {
-            self.gateway.set_copies(self.shard.copies());
-        }
         peers.retain(|(node, _)| *node != self.node);
+        if self.core == 0 {
+            let others = peers.iter().map(|(node, _)| node.0);
+            self.gateway.set_members(&Members {
+                nodes: others.chain([self.node.0]).collect(),
+                copies: self.shard.copies(),
+            });
+        }
         let mut replicas = self.shard.replicas().iter();
         if self.core == 0
             && peers.is_empty()

@@ -495,8 +495,9 @@ fn explain(reason: Reason) -> &'static str {
             "this client is too new for the cluster; run `quorate cluster upgrade`"
         }
         Reason::InvalidOperation => {
-            "the operation is unknown; if the cluster runs a state machine of your own, put `engine::gateway::with_sessions` \
-             around its ledger"
+            "the operation is unknown, or its nodes cannot make the copies that this client demands; demand only what the \
+             present members can store, and if the cluster runs a state machine of your own, put \
+             `engine::gateway::with_sessions` around its ledger"
         }
         Reason::InvalidBody => "the request is invalid for its operation",
         Reason::InvalidBodySize => "the request is too long",

@@ -5,9 +5,10 @@
 //! - Far more slow requests are kept than are listed, so that a caller can find its own by its trace id.
 //! - No request holds an account, an amount or the name of a client.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use net::demand::Durability;
 use raft::ids::Time;
 use shard::metrics::slow::{KEPT_NS, Span};
 use shard::metrics::stopwatch::{Buckets, Durations};
@@ -143,14 +144,22 @@ pub fn trace_id(traceparent: &str) -> Option<u128> {
     (is_complete && version != 0xff && trace != 0 && parent != 0).then_some(trace)
 }
 
-/// The request latencies of a node's front ends, and the number of copies of each group as the cores
-/// report it. Clones share both.
+/// The request latencies of a node's front ends, and the nodes that can store copies, as the cores
+/// report them. Clones share both.
 #[derive(Clone, Debug, Default)]
 pub struct FrontEnds {
     recorded: Arc<[Mutex<Recorded>; RequestKind::ALL.len()]>,
-    /// The number of nodes that have each group, or 0 if all do.
-    copies: Arc<AtomicU8>,
+    members: Arc<Mutex<Members>>,
     busy: Arc<AtomicU64>,
+}
+
+/// The nodes of the cluster.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Members {
+    /// The ids of the nodes that this node knows, or none before the first report.
+    pub(crate) nodes: Vec<u32>,
+    /// The number of nodes that have each group, if that is fewer than all.
+    pub(crate) copies: Option<u8>,
 }
 
 /// The latencies of one kind of request.
@@ -169,14 +178,25 @@ impl FrontEnds {
         (self.recorded[kind as usize].lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn set_copies(&self, copies: Option<u8>) {
-        self.copies.store(copies.unwrap_or(0), Ordering::Relaxed);
+    fn members(&self) -> MutexGuard<'_, Members> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_members(&self, members: &Members) {
+        self.members().clone_from(members);
     }
 
     /// Returns the number of nodes that have each group, if that is fewer than all.
     #[must_use]
     pub fn copies(&self) -> Option<u8> {
-        Some(self.copies.load(Ordering::Relaxed)).filter(|copies| *copies > 0)
+        self.members().copies
+    }
+
+    /// Returns whether every node has every group, and the nodes that this node knows cannot make these copies.
+    #[must_use]
+    pub fn lacks_nodes_for(&self, durability: Durability) -> bool {
+        let Members { nodes, copies } = &*self.members();
+        copies.is_none() && !nodes.is_empty() && !durability.is_met_by(nodes.iter().copied())
     }
 
     /// Counts a request that a front end has refused because too many were waiting.

@@ -7,7 +7,7 @@
 //! cores through memory. The others have threads, because joining a large read would delay payments.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -125,10 +125,9 @@ impl Clients {
         let region = security.region().cloned().map(|region| {
             let lacks = || io::Error::other("in a region, the HTTP API needs the node's gateway");
             let mut gateway = server.gateway_address().ok_or_else(lacks)?;
-            match gateway {
-                _ if !gateway.ip().is_unspecified() => {}
-                SocketAddr::V4(_) => gateway.set_ip(Ipv4Addr::LOCALHOST.into()),
-                SocketAddr::V6(_) => gateway.set_ip(Ipv6Addr::LOCALHOST.into()),
+            // A listener at `[::]` accepts IPv4 too, and a host may lack `::1`.
+            if gateway.ip().is_unspecified() {
+                gateway.set_ip(Ipv4Addr::LOCALHOST.into());
             }
             Ok::<_, io::Error>((region, gateway))
         });
@@ -164,6 +163,12 @@ impl Clients {
         clients[self.turn.fetch_add(1, Ordering::Relaxed) % clients.len()].clone()
     }
 
+    /// Returns the number of groups, as far as this node has learned of splits.
+    pub(crate) fn groups(&self) -> u64 {
+        let directory = self.plain[Class::Write as usize][0].known_directory();
+        directory.map_or(self.layout.groups, |directory| directory.groups())
+    }
+
     /// Returns a client whose reads are stale by at most this many milliseconds.
     pub(crate) fn fresh(&self, class: Class, ms: u32) -> Result<LedgerClient, Problem> {
         let step = STALENESS_STEPS.into_iter().rfind(|step| *step <= ms);
@@ -182,6 +187,10 @@ impl Clients {
         DemandError::check_copies(durability, self.front_ends.copies())
             .map_err(|error| IMPOSSIBLE.because(error.to_string()))?;
         let demand = Demand::Durable(durability);
+        if self.front_ends.lacks_nodes_for(durability) {
+            // A node was removed, so the cluster must be asked again whether the demand is possible.
+            lock(&self.demanding).retain(|(_, other, _)| *other != demand);
+        }
         if let Some(client) = find(&lock(&self.demanding), Class::Write, demand) {
             return Ok(client);
         }

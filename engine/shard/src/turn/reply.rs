@@ -197,8 +197,19 @@ impl Replies {
         head: &RequestHead,
         leader: Option<NodeId>,
     ) {
+        self.refuse_as_busy(connection, head, leader, ReplyHead::DEFERRED);
+    }
+
+    /// Refuses a write as "busy", with the `index` that tells the client why.
+    pub(crate) fn refuse_as_busy(
+        &mut self,
+        connection: ConnectionId,
+        head: &RequestHead,
+        leader: Option<NodeId>,
+        index: u64,
+    ) {
         let mut reply = self.head(head, Status::Busy);
-        (reply.leader, reply.index) = (leader.map_or(0, |node| node.0), ReplyHead::DEFERRED);
+        (reply.leader, reply.index) = (leader.map_or(0, |node| node.0), index);
         self.queue_refusal(connection, reply, Status::Busy);
     }
 
@@ -211,7 +222,7 @@ impl Replies {
 
     fn queue_refusal(&mut self, connection: ConnectionId, reply: ReplyHead, status: Status) {
         match status {
-            Status::Busy if !reply.is_deferred() => self.counts.busy += 1,
+            Status::Busy if !reply.is_deferred() && !reply.is_impossible() => self.counts.busy += 1,
             _ => self.counts.refused += 1,
         }
         let head = reply.encode().to_vec();

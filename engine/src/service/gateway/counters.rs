@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use net::founding::ExpectedFounding;
 use serde_json::{Value, json};
 
-use crate::telemetry::front_ends::{FrontEnds, TimedRequest};
+use crate::telemetry::front_ends::{FrontEnds, Members, TimedRequest};
 use crate::telemetry::notices::{Notices, Severity};
 
 /// A number that some threads change and others read.
@@ -99,10 +99,10 @@ impl Counters {
         self.is_withheld.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_copies(&self, copies: Option<u8>) {
+    pub(crate) fn set_members(&self, members: &Members) {
         self.front_ends
             .iter()
-            .for_each(|all| all.set_copies(copies));
+            .for_each(|all| all.set_members(members));
     }
 
     /// Logs details that counters cannot show: see [`Notices::say`].

@@ -117,8 +117,8 @@ impl LedgerClient {
     }
 
     /// Returns a client whose writes are acknowledged only when they have the given durable copies.
-    /// Writes wait while that is impossible, or while the leader runs a version without this
-    /// option.
+    /// Writes wait while a node that they need is down. They fail once the group's members cannot make those copies
+    /// at all, as after the removal of a node.
     ///
     /// It blocks while it queries the cluster for its present nodes. If none answers within ten seconds,
     /// it judges the durability by the nodes that this client knew when it was created.

@@ -3,12 +3,16 @@
 //!
 //! Each node is tried once. After that, the node with the shortest round trip is used for as long
 //! as it answers.
+//!
+//! A write ends as soon as a leader says that its copies are impossible. It counts as refused only if no earlier try
+//! can have been executed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::instruction::operation::CLOSE_TIME;
 use net::demand::Demand;
 use net::request::{ReplyHead, RequestHead, Status};
+use net::tigerbeetle::message::Reason;
 use raft::ids::Time;
 use shard::sessions::{REGISTER, SESSION_OF};
 use shard::shard::orders::CORE;
@@ -40,6 +44,17 @@ pub(super) struct Demands {
     redirected_at: BTreeMap<(u64, usize), Time>,
     /// The id of each group's last redirected read, whose next try goes to the leader.
     redirected: BTreeMap<u64, u64>,
+    /// The number of tries of each write that may have been executed, by sub-request id.
+    open_tries: BTreeMap<u64, u32>,
+    /// Whether a leader has called the copies impossible since the client was last idle.
+    impossible: Option<Impossible>,
+}
+
+/// What is known of the writes whose copies are impossible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Impossible {
+    NotExecuted,
+    MaybeExecuted,
 }
 
 impl Demands {
@@ -53,6 +68,8 @@ impl Demands {
             closing: BTreeSet::new(),
             redirected_at: BTreeMap::new(),
             redirected: BTreeMap::new(),
+            open_tries: BTreeMap::new(),
+            impossible: None,
         }
     }
 
@@ -85,6 +102,7 @@ impl Demands {
             return leader;
         }
         if !self.only_reads() {
+            *self.open_tries.entry(head.id).or_default() += 1;
             head.group = self.demand.encode(head.group);
             return leader;
         }
@@ -109,6 +127,7 @@ impl Demands {
     /// round trip or failure.
     pub(super) fn answered(&mut self, head: &mut ReplyHead, node_index: usize, now: Time) {
         head.group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
+        self.count_answer(head);
         // Ignore the late refusal of a cancelled read, which may already have been sent to another
         // node.
         if self.reads_in_flight.get(&head.id) != Some(&node_index) && head.status != Status::Ok
@@ -134,6 +153,45 @@ impl Demands {
             }
             _ => self.failed(node_index, now),
         }
+    }
+
+    /// Counts the answer to a try of a write. If its copies are impossible, it becomes a refusal that the coordinator
+    /// does not repeat.
+    fn count_answer(&mut self, head: &mut ReplyHead) {
+        let Some(open) = self.open_tries.get_mut(&head.id) else {
+            return;
+        };
+        *open -= u32::from(head.status != Status::Unavailable);
+        let is_settled = *open == 0;
+        if is_settled || head.status == Status::Ok {
+            self.open_tries.remove(&head.id);
+        }
+        if head.is_impossible() {
+            (head.status, head.index) = (Status::UnknownOperation, 0);
+            self.impossible = self.impossible.max(Some(match is_settled {
+                true => Impossible::NotExecuted,
+                false => Impossible::MaybeExecuted,
+            }));
+        }
+    }
+
+    /// Corrects the reason for which the coordinator has ended a request, if that may be its impossible copies.
+    /// `is_untouched` says that the request is known not to have been executed.
+    pub(super) fn correct(&self, reason: &mut Reason, is_untouched: &mut bool) {
+        match self.impossible {
+            Some(Impossible::MaybeExecuted) if *reason == Reason::InvalidOperation => {
+                (*reason, *is_untouched) = (Reason::NoSession, false);
+            }
+            // The dispatcher would otherwise send the request again for ever.
+            Some(_) if *is_untouched => *reason = Reason::InvalidOperation,
+            _ => {}
+        }
+    }
+
+    /// Forgets all writes. Call it when no request is in flight.
+    pub(super) fn rest(&mut self) {
+        self.open_tries.clear();
+        self.impossible = None;
     }
 
     /// Resets the measurements of a node that has joined or moved, so that it is tried again.
@@ -248,4 +306,34 @@ fn a_write_that_has_closed_a_time_keeps_its_option() {
     demands.route(&mut close, 2, Time(1));
     demands.route(&mut write, 2, Time(2));
     assert!(Demand::decode(write.group).is_some());
+}
+
+#[test]
+fn a_write_with_impossible_copies_counts_as_refused_only_if_no_try_may_have_been_executed() {
+    let reason_after = |earlier: Option<Status>| {
+        let mut demands = Demands::new(Demand::Durable(net::demand::Durability::Copies(3)), 3);
+        let [mut first, mut second] = [RequestHead::default(); 2];
+        demands.route(&mut first, 0, Time(1));
+        if let Some(status) = earlier {
+            demands.answered(&mut first.reply(status), 0, Time(2));
+        }
+        demands.route(&mut second, 0, Time(3));
+        let mut reply = ReplyHead {
+            index: ReplyHead::IMPOSSIBLE,
+            ..second.reply(Status::Busy)
+        };
+        demands.answered(&mut reply, 0, Time(4));
+        assert_eq!(reply.status, Status::UnknownOperation);
+        let mut reason = Reason::InvalidOperation;
+        demands.correct(&mut reason, &mut false);
+        reason
+    };
+    assert_eq!(
+        [Some(Status::Busy), Some(Status::Unavailable), None].map(reason_after),
+        [
+            Reason::InvalidOperation,
+            Reason::NoSession,
+            Reason::NoSession
+        ]
+    );
 }

@@ -523,6 +523,28 @@ impl Work {
         }
     }
 
+    /// Gives a message of the coordinator to the dispatcher.
+    fn tell(&mut self, mut message: Message, body: &[u8], now: Time) {
+        let mut is_untouched = false;
+        match &mut message {
+            Message::Reply(reply) => self.route.end_request(reply.client),
+            Message::Eviction(eviction) => {
+                self.route.end_request(eviction.client);
+                is_untouched = self.coordinator.take_untouched(eviction.client);
+                if let Route::Demanding(demands) = &self.route {
+                    demands.correct(&mut eviction.reason, &mut is_untouched);
+                }
+            }
+            _ => {}
+        }
+        self.dispatcher.told(message, body, is_untouched, now);
+        if let Route::Demanding(demands) = &mut self.route
+            && self.dispatcher.is_idle()
+        {
+            demands.rest();
+        }
+    }
+
     fn act(&mut self, now: Time) {
         self.share_news_of_nodes(now);
         let mut touched = Vec::new();
@@ -567,19 +589,7 @@ impl Work {
                     Effect::Say { header, body, .. } => {
                         let announced = Announced::parse(&header)
                             .expect("the coordinator writes what it means");
-                        let is_untouched = match announced.message {
-                            Message::Reply(reply) => {
-                                self.route.end_request(reply.client);
-                                false
-                            }
-                            Message::Eviction(eviction) => {
-                                self.route.end_request(eviction.client);
-                                self.coordinator.take_untouched(eviction.client)
-                            }
-                            _ => false,
-                        };
-                        self.dispatcher
-                            .told(announced.message, &body, is_untouched, now);
+                        self.tell(announced.message, &body, now);
                     }
                     Effect::Close(_) => {}
                 }

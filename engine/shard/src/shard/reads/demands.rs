@@ -5,9 +5,9 @@
 //! That satisfies every option.
 
 use bytes::Bytes;
-use net::demand::{Demand, Freshness};
+use net::demand::{Demand, Durability, Freshness};
 use net::fetch::{FetchHead, PartHead, PartStatus};
-use net::request::{Consistency, RequestHead, Status};
+use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::transport::{ConnectionId, Frame, Transport};
 use raft::effects::Role;
 use raft::ids::{GroupId, Index, NodeId, Time};
@@ -60,8 +60,11 @@ impl Reads {
                     .filter(|peer| peer.live)
                     .map(|peer| peer.node.0);
                 if raft.role() == Role::Leader && !durability.is_met_by(live) {
-                    turn.replies
-                        .refuse(connection, &head, Status::Busy, raft.leader());
+                    let cause = match is_possible(durability, raft.membership()) {
+                        true => 0,
+                        false => ReplyHead::IMPOSSIBLE,
+                    };
+                    (turn.replies).refuse_as_busy(connection, &head, raft.leader(), cause);
                     return None;
                 }
                 if held_replies::lacks_sites(
@@ -148,6 +151,15 @@ impl Reads {
         });
         shared.turn.fresh_reads = all;
     }
+}
+
+/// Returns whether a group's present members can make these copies, or those to which it is changing.
+fn is_possible(durability: Durability, membership: &Membership) -> bool {
+    let wanted = membership
+        .target()
+        .map_or(&[][..], |target| &target.voters[..]);
+    durability.is_met_by(membership.members().iter().map(|member| member.node.0))
+        || durability.is_met_by(wanted.iter().map(|node| node.0))
 }
 
 /// Requests the last log index from the other live voters of a group. Returns the number of
