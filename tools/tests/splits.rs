@@ -14,6 +14,7 @@ use zerocopy::IntoBytes;
 
 use crate::chain_load::{GROUPS, assert_paid, chain, payee_in, while_paying};
 use crate::cluster::{Cluster, EVICTING};
+use crate::http::client::Http;
 use crate::processes::{CHAPTER_ROWS, copy, files_below, results_of, until};
 use crate::shell::Shell;
 
@@ -520,5 +521,109 @@ fn the_benchmark_grows_and_shrinks_a_cluster_and_proves_every_transfer() {
         std::fs::read_to_string(folder.path().join("growth.html"))
             .expect("a page")
             .contains("Latency over time")
+    );
+}
+
+#[test]
+fn a_reader_that_names_no_ledger_follows_all_ledgers_through_splits() {
+    let cluster = Cluster::of(1).started();
+    let (shell, client) = (cluster.remote(), client_of(&cluster));
+    let account = |ledger: u32, side: u128| 10 * u128::from(ledger) + side;
+    let pay = |round: u128| {
+        let transfers = [1, 2, 3].map(|ledger| {
+            let id = 10 * round + u128::from(ledger);
+            Transfer::new(id, ledger, 1).between(account(ledger, 0), account(ledger, 1))
+        });
+        results_of(client.create_transfers(&transfers));
+    };
+    for ledger in 1..=3 {
+        results_of(
+            client.create_accounts(
+                &[0, 1].map(|side| Account::new(account(ledger, side), ledger, 1)),
+            ),
+        );
+    }
+    let ids = |lines: &[Value]| {
+        let mut ids = Vec::from_iter(
+            lines
+                .iter()
+                .filter_map(|line| line["transfer"]["id"].as_u64()),
+        );
+        ids.sort_unstable();
+        ids
+    };
+    let mut resumed = Vec::new();
+    pay(1);
+    read_on(&shell, "--count 2", &mut resumed);
+    let mut follower = shell.command("changes --follow --count 9");
+    let follower = follower
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .expect("it starts");
+    for (round, ledgers) in [(2, "2,3"), (3, "3")] {
+        shell.text(&format!("cluster split --ledgers {ledgers}"));
+        pay(round);
+        read_on(&shell, "", &mut resumed);
+    }
+    let all = [11, 12, 13, 21, 22, 23, 31, 32, 33];
+    assert_eq!(ids(&resumed), all);
+    let parse = |text: &str| {
+        Vec::from_iter(
+            text.lines()
+                .filter_map(|line| serde_json::from_str::<Value>(line).ok()),
+        )
+    };
+    let followed = follower.wait_with_output().expect("it ends").stdout;
+    assert_eq!(ids(&parse(&String::from_utf8_lossy(&followed))), all);
+    assert_eq!(ids(&parse(&shell.text("changes --first 3"))), all[3..]);
+    let last = resumed.iter().find(|line| line["transfer"]["id"] == 31);
+    let after_the_split = last
+        .and_then(|line| line["number"].as_u64())
+        .expect("it was printed")
+        + 1;
+    shell.refused(
+        &format!("changes --first {after_the_split}"),
+        &["was split", "--after"],
+    );
+}
+
+#[test]
+fn the_groups_of_many_splits_assign_disjoint_timestamps() {
+    // With 33 groups each split halves a lane, and the third one that of a group which takes no part in it.
+    let cluster = Cluster::of(1).groups(33).started();
+    let (shell, client) = (cluster.remote(), client_of(&cluster));
+    let ledgers = [33, 66, 99, 132];
+    for ledger in &ledgers[1..] {
+        shell.text(&format!("cluster split --ledgers {ledger}"));
+    }
+    let mut remainders = BTreeSet::new();
+    for ledger in ledgers {
+        let ids = Vec::from_iter((0..4).map(|id| u128::from(10 * ledger + id)));
+        let accounts = Vec::from_iter(ids.iter().map(|id| Account::new(*id, ledger, 1)));
+        results_of(client.create_accounts(&accounts));
+        let transfers = ids
+            .iter()
+            .map(|id| Transfer::new(*id, ledger, 1).between(ids[0], ids[1]));
+        results_of(client.create_transfers(&Vec::from_iter(transfers)));
+        let stored = results_of(client.lookup_transfers(&ids));
+        let own = BTreeSet::from_iter(stored.iter().map(|one| one.timestamp.get() % (4 * 33)));
+        assert_eq!(own.len(), 1, "ledger {ledger}");
+        remainders.extend(own);
+    }
+    assert_eq!(remainders.len(), ledgers.len());
+}
+
+#[test]
+fn a_cursor_that_no_url_can_hold_is_accepted_as_a_header() {
+    // The cursor names groups that the cluster lacks, so a request that gets as far as the stream is a conflict.
+    let cluster = Cluster::of(1).groups(300).with_http().started();
+    let group = |group| format!("{group}_120000-0-5f3c09d1a2b47e66_1798520000000000000-1a2b3c4d");
+    let cursor = Vec::from_iter((0..2_400).map(group)).join(".");
+    assert!(cursor.len() > 128 << 10);
+    let header = format!("Last-Event-ID: {cursor}\r\n");
+    let (status, problem) = Http::of(&cluster, 0).request("GET /v1/changes", &header, "");
+    assert!(
+        status == 409 && problem.to_string().contains("group 300"),
+        "{problem}"
     );
 }

@@ -7,7 +7,7 @@ pub(crate) const CONNECTIONS_MAX: usize = 1024;
 /// The most connections of one thread that are in their TLS handshake, lack a token or are being refused. A further one
 /// replaces the oldest, so that silent connections keep nobody out.
 pub(crate) const ARRIVALS_MAX: usize = 256;
-/// The size limit of a request's first line and headers, which may contain a long cursor.
+/// The size limit of a request's first line and headers. The longest cursor of the cluster's changes comes on top.
 pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
 /// The size limit of a request's body, which fits `ROWS_MAX` events with all their fields.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;

@@ -232,8 +232,12 @@ impl Port {
                 })
             }
         };
+        let groups = match &self.service {
+            Service::Node(handler) => handler.clients.groups(),
+            Service::Test(_) => 1,
+        };
         let mut connection = pin!(
-            http()
+            http(groups)
                 .keep_alive(keeps_alive)
                 .serve_connection(TokioIo::new(socket), service_fn(answer))
         );
@@ -253,12 +257,13 @@ impl Port {
     }
 }
 
-fn http() -> http1::Builder {
+fn http(groups: u64) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIME);
+    let head_bytes = HEAD_BYTES_MAX + engine::changes::Position::text_bytes_max(groups);
     // With vectored writes a reply is not copied, so its memory stays reserved until it is sent.
-    builder.max_buf_size(HEAD_BYTES_MAX).writev(true);
+    builder.max_buf_size(head_bytes).writev(true);
     builder
 }

@@ -1,5 +1,5 @@
 //! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any
-//! position. The module `all` prints those of all groups.
+//! position. The module `all` prints those of several groups, to which it turns when group 0 is split.
 //!
 //! A ledger that was restored from a backup reuses the numbers of its lost changes. To detect this,
 //! every request starts one change early and checks that this change is still the one that was
@@ -7,8 +7,7 @@
 
 mod all;
 
-use std::io::{self, Write};
-
+use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use clap::Args;
@@ -23,6 +22,7 @@ use net::session::SessionError;
 use tables::changes::line;
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::all::Scope;
 use crate::answer::{Answer, is_still_read};
 use crate::catalogue::{cluster, disk, usage};
 use crate::certificates;
@@ -39,13 +39,18 @@ Examples:
 
 Each line has a cursor. To resume after an interruption, pass the cursor of the last \
 line that you have processed to --after. The command fails if the ledger no longer has that \
-change, as after a restore from a backup. Without --all, it prints the numbered changes of one \
-group, in the fields of TigerBeetle's change data capture.";
+change, as after a restore from a backup. Without --all, it prints numbered changes in the fields of \
+TigerBeetle's change data capture, and follows the ledgers that a split moves.";
 
 /// The polling interval of `--follow` when there are no new changes.
 const IDLE: Duration = Duration::from_millis(200);
 /// The pause of `--follow` after a read that has failed.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The first character of a cursor in group 0 and its descendants. No other cursor begins with it.
+const FAMILY_PREFIX: char = 'f';
+/// The most bytes that are read from standard input, which is more than the longest cursor of any cluster.
+const CURSOR_BYTES_MAX: u64 = 128 << 20;
 
 /// Flags of `quorate changes`.
 #[derive(Clone, Debug, Args)]
@@ -63,7 +68,7 @@ pub(crate) struct Arguments {
     details: bool,
 
     /// Print the changes of the group that holds this ledger, including its other ledgers [default:
-    /// group 0]
+    /// group 0, and the groups that are split off it]
     #[arg(long, value_name = "LEDGER")]
     pub(crate) ledger: Option<u32>,
 
@@ -71,7 +76,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) first: u64,
 
-    /// Continue after the line with this cursor, and fail if the ledger no longer has that change
+    /// Continue after the line with this cursor, and fail if the ledger no longer has that change. With -, the cursor is
+    /// read from standard input
     #[arg(long, value_name = "CURSOR", conflicts_with = "first", value_parser = parse_after)]
     after: Option<After>,
 
@@ -88,14 +94,33 @@ pub(crate) struct Arguments {
     pub(crate) timeout: Duration,
 }
 
-/// The cursor of a line that was printed without `--all`, or with it.
+/// The cursor of a line.
 #[derive(Clone, Debug)]
 enum After {
+    /// The line is of a single group.
     InGroup(Cursor),
+    /// The line is of group 0 or of a group that descends from it, and was printed after a split.
+    InFamily(Position),
+    /// The line was printed with `--all`.
     InAll(Position),
 }
 
 fn parse_after(text: &str) -> Result<After, &'static str> {
+    let mut input = String::new();
+    // A cursor of thousands of groups is longer than the kernel allows for an argument.
+    let text = match text {
+        "-" => {
+            let read = io::stdin()
+                .take(CURSOR_BYTES_MAX)
+                .read_to_string(&mut input);
+            read.map_err(|_| "standard input cannot be read as text; pass the cursor there")?;
+            input.trim()
+        }
+        text => text,
+    };
+    if let Some(position) = text.strip_prefix(FAMILY_PREFIX) {
+        return position.parse().map(After::InFamily);
+    }
     let in_group = text.parse().map(After::InGroup);
     in_group.or_else(|_| text.parse().map(After::InAll))
 }
@@ -103,13 +128,21 @@ fn parse_after(text: &str) -> Result<After, &'static str> {
 pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let connect = || arguments.nodes.client(arguments.timeout);
     let mixed = |cause| Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--after"));
+    let count = arguments.count.unwrap_or(u64::MAX);
+    let print = |scope, position| all::print(arguments, connect()?, scope, position, count);
     match arguments.after.clone() {
-        Some(After::InGroup(_)) if arguments.all => mixed("this cursor was printed without --all"),
+        Some(After::InGroup(_) | After::InFamily(_)) if arguments.all => {
+            mixed("this cursor was printed without --all")
+        }
         Some(After::InAll(_)) if arguments.ledger.is_some() => {
             mixed("this cursor is of all groups, and --ledger selects one")
         }
-        Some(After::InAll(position)) => all::print(arguments, connect()?, position),
-        None if arguments.all => all::print(arguments, connect()?, Position::default()),
+        Some(After::InFamily(_)) if arguments.ledger.is_some() => {
+            mixed("this cursor was printed without --ledger")
+        }
+        Some(After::InAll(position)) => print(Scope::All, position),
+        Some(After::InFamily(position)) => print(Scope::FirstFamily, position),
+        None if arguments.all => print(Scope::All, Position::default()),
         Some(After::InGroup(cursor)) => print_group(arguments, connect()?, Some(cursor)),
         None => print_group(arguments, connect()?, None),
     }?;
@@ -152,6 +185,7 @@ fn print_group(
         group: GroupId(0),
         version: None,
         was_assigned: false,
+        split_at: None,
         arguments,
     };
     let mut left = arguments.count.unwrap_or(u64::MAX);
@@ -162,6 +196,13 @@ fn print_group(
         if std::mem::take(&mut feed.was_assigned) {
             (next, cursor) = (0, None);
             continue;
+        }
+        if let Some(split_at) = feed.split_at {
+            if cursor.is_some() || next == 0 {
+                let position = Position::in_first_group(cursor);
+                return all::print(arguments, feed.client, Scope::FirstFamily, position, left);
+            }
+            check_number(next, page.first(), split_at)?;
         }
         let (mut anchor, mut changes) = (None, &page[..]);
         // The read began one number early. If no change has that number, the page already begins
@@ -185,7 +226,7 @@ fn print_group(
         }
         next = changes.last().map_or(next, |last| last.number.get() + 1);
         left -= changes.len() as u64;
-        if changes.is_empty() {
+        if changes.is_empty() && feed.split_at.is_none() {
             if !arguments.follow {
                 break;
             }
@@ -193,6 +234,18 @@ fn print_group(
         }
     }
     Ok(())
+}
+
+/// Refuses to begin at the number `first` if the change before it is later than the first split of group 0. From then
+/// on several groups have a change with each number, so one number cannot say what the reader has seen.
+fn check_number(first: u64, previous: Option<&Change>, split_at: u64) -> Result<(), Failure> {
+    if previous.is_some_and(|one| one.number < first && one.event.timestamp <= split_at) {
+        return Ok(());
+    }
+    let cause = format!(
+        "group 0 was split before change {first}, and each of its parts has numbered its changes on; continue with --after and the last line's cursor, or choose one group with --ledger"
+    );
+    Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--first"))
 }
 
 /// A reader of the changes of one group.
@@ -204,6 +257,8 @@ struct Feed<'a> {
     version: Option<u32>,
     /// True if the ledger has gone to a group that numbers its changes independently.
     was_assigned: bool,
+    /// The time at which group 0 was first split, if the reader has named no ledger.
+    split_at: Option<u64>,
     arguments: &'a Arguments,
 }
 
@@ -255,9 +310,15 @@ impl Feed<'_> {
                 !one.is_split && ledger.is_some_and(|own| one.ledgers.binary_search(&own).is_ok())
             });
             let (groups, version) = (directory.groups(), directory.version_of(group.0));
-            let is_new = known
-                .replace(version)
-                .map_or(groups > 1 && ledger.is_none(), |known| known != version);
+            let is_new = match (known.replace(version), ledger) {
+                (Some(known), Some(_)) => known != version,
+                (None, None) => directory.founding_groups() > 1,
+                _ => false,
+            };
+            let mut splits = directory.splits().filter(|_| ledger.is_none());
+            self.split_at = splits
+                .find(|split| split.parent == 0)
+                .map(|split| split.time);
             if is_new {
                 warn_of_other_groups(*group, groups);
             }

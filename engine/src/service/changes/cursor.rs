@@ -20,9 +20,9 @@ use zerocopy::IntoBytes;
 /// The position immediately after one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    number: u64,
-    distance: u64,
-    hash: u64,
+    pub(super) number: u64,
+    pub(super) distance: u64,
+    pub(super) hash: u64,
 }
 
 impl Cursor {

@@ -7,6 +7,10 @@
 //! Dots separate the groups from which the reader has seen events. Each has its number, the
 //! [`Cursor`] of its last change, and the timestamp and a hash of its last account. The position
 //! before everything is written `start`. An `s` precedes the number of a group that was split off another.
+//!
+//! A position in many groups is [packed] instead, to less than half of that length.
+
+mod packed;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,9 +24,32 @@ use crate::service::changes::cursor::Cursor;
 
 const START: &str = "start";
 
+/// The most groups of a position that is not packed.
+const PLAIN_GROUPS_MAX: usize = 64;
+
 /// The position immediately after one event of a [`Stream`](super::Stream).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position(pub(super) BTreeMap<u64, InGroup>);
+
+impl Position {
+    /// Returns the length that the text of a position in this many groups never exceeds.
+    #[must_use]
+    pub const fn text_bytes_max(groups: u64) -> usize {
+        // A group that is not packed has four numbers of up to 20 digits, two hashes and seven other characters.
+        let plain = PLAIN_GROUPS_MAX * (4 * 20 + 16 + 8 + 7);
+        plain + groups as usize * packed::GROUP_CHARACTERS_MAX
+    }
+
+    /// Returns the position of a reader that has seen the changes of group 0 up to a cursor, and nothing else.
+    #[must_use]
+    pub fn in_first_group(change: Option<Cursor>) -> Self {
+        let seen = InGroup {
+            change,
+            ..InGroup::default()
+        };
+        Self(change.map(|_| (0, seen)).into_iter().collect())
+    }
+}
 
 /// The last change and the last account that the reader has seen of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,6 +87,8 @@ impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return f.write_str(START);
+        } else if self.0.len() > PLAIN_GROUPS_MAX {
+            return f.write_str(&packed::encode(self));
         }
         for (at, (group, seen)) in self.0.iter().enumerate() {
             write!(
@@ -106,11 +135,12 @@ impl FromStr for Position {
                 },
             ))
         };
-        match text {
-            START => Ok(Self::default()),
-            _ => (text.split('.').map(group).collect::<Option<_>>().map(Self))
-                .ok_or("give the whole field \"cursor\" as it was printed, or \"start\""),
-        }
+        let parsed = match text {
+            START => Some(Self::default()),
+            _ if text.starts_with(packed::PREFIX) => packed::decode(text),
+            _ => text.split('.').map(group).collect::<Option<_>>().map(Self),
+        };
+        parsed.ok_or("give the whole field \"cursor\" as it was printed, or \"start\"")
     }
 }
 

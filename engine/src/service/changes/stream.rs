@@ -62,6 +62,15 @@ impl Event {
         }
     }
 
+    /// Returns the [change](Self::change) together with its number in its group.
+    #[must_use]
+    pub const fn numbered_change(&self) -> Option<&Change> {
+        match &self.0 {
+            Happened::Account(_) => None,
+            Happened::Change(change, _) => Some(change),
+        }
+    }
+
     /// Returns the event's timestamp, or 0 for the spent id of a failed transfer.
     #[must_use]
     pub const fn timestamp(&self) -> u64 {
@@ -161,6 +170,8 @@ pub struct Stream {
     /// The number of full pages that were used up since the idle groups were last read.
     full_pages: usize,
     reads_details: bool,
+    /// True if the stream has only the changes of group 0 and of its descendants.
+    is_of_first_family: bool,
 }
 
 impl Stream {
@@ -188,6 +199,7 @@ impl Stream {
             idle: Vec::new(),
             full_pages: 0,
             reads_details: false,
+            is_of_first_family: false,
         }
     }
 
@@ -195,6 +207,14 @@ impl Stream {
     #[must_use]
     pub const fn with_details(mut self) -> Self {
         self.reads_details = true;
+        self
+    }
+
+    /// Limits the stream to the changes of group 0 and of the groups that descend from it by splits. It then has no
+    /// accounts.
+    #[must_use]
+    pub const fn of_first_family(mut self) -> Self {
+        self.is_of_first_family = true;
         self
     }
 
@@ -264,6 +284,7 @@ impl Stream {
         }
         *self = Self {
             reads_details: self.reads_details,
+            is_of_first_family: self.is_of_first_family,
             ..Self::under(directory, std::mem::take(&mut self.position), self.ahead)
         };
         Ok(true)
@@ -273,6 +294,10 @@ impl Stream {
         let rows = (self.ahead / self.pages.len()).clamp(PAGE_MIN, CHANGES_MAX - 1);
         while let Some(&group) = self.due.last() {
             let (id, seen) = (GroupId(group as u64), self.position.0.get(&(group as u64)));
+            if self.is_of_first_family && self.directory.ancestor_at(id.0, 0) != 0 {
+                self.due.pop();
+                continue;
+            }
             let flags = if self.directory.version_of(id.0) > 0 {
                 QueryFilter::CREATED_HERE
             } else {
@@ -283,7 +308,7 @@ impl Stream {
                 id,
                 seen.copied().unwrap_or_default(),
                 rows,
-                flags,
+                (!self.is_of_first_family).then_some(flags),
                 self.reads_details,
             )?;
             if self.reads_details {
@@ -327,13 +352,14 @@ impl Stream {
     }
 }
 
-/// Reads at most `rows` changes of a group and as many accounts, and merges them by time.
+/// Reads at most `rows` changes of a group and as many accounts, and merges them by time. Without
+/// `account_flags` for their filter, it reads no accounts.
 fn read_page(
     source: &mut impl Source,
     group: GroupId,
     seen: InGroup,
     rows: usize,
-    account_flags: u32,
+    account_flags: Option<u32>,
     reads_details: bool,
 ) -> Result<Page, ChangesError> {
     let unknown = ChangesError::UnknownPosition(group);
@@ -346,7 +372,7 @@ fn read_page(
         QueryFilter::new_zeroed(),
         seen.account.map(|account_cursor| account_cursor.timestamp),
     );
-    filter.flags = account_flags.into();
+    filter.flags = account_flags.unwrap_or(0).into();
     filter.timestamp_min = first.unwrap_or(0).into();
     filter.limit = (rows as u32 + u32::from(first.is_some())).into();
     if changes.len() == rows {
@@ -355,7 +381,10 @@ fn read_page(
             .map(|(change, _)| change.event.timestamp.get());
         filter.timestamp_max = times.chain(first).fold(1, u64::max).into();
     }
-    let accounts: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
+    let accounts: Vec<Account> = match account_flags {
+        Some(_) => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
+        None => Vec::new(),
+    };
     let mut accounts = &accounts[..];
     if seen.account.is_some() && accounts.split_off_first().map(AccountCursor::of) != seen.account {
         return Err(unknown);
