@@ -67,6 +67,10 @@ pub enum Flaw {
         "a cluster can have {REASSIGNMENTS_MAX} splits and assignments, with {LEDGERS_MAX} ledgers in all; name fewer ledgers"
     )]
     TooMany,
+    #[error(
+        "the new group could assign fewer than 950 timestamps a second, because the cluster has so many groups; split a group that descends from another one of the formatted groups"
+    )]
+    LaneTooNarrow,
 }
 
 /// The group of each ledger, in one version of the directory and in all earlier ones.
@@ -235,7 +239,11 @@ impl Directory {
             is_split: to.is_none(),
             ..Reassignment::default()
         })?;
-        Ok(next)
+        let newest = next.member(next.groups() - 1);
+        match to.is_none() && newest.step(newest.halvings()) > FOUNDING_GROUPS_MAX {
+            true => Err(Flaw::LaneTooNarrow),
+            false => Ok(next),
+        }
     }
 
     fn push(&mut self, next: Reassignment) -> Result<(), Flaw> {

@@ -48,12 +48,8 @@ impl Lane {
         if is_planted(Mutant::LanesShared) {
             return Self::ALL;
         }
-        let whole = match member.founding_groups {
-            groups @ ..=LANES_MAX => groups,
-            groups => groups.next_multiple_of(LANES_MAX),
-        };
-        let step = (whole * member.first_parts()) << halvings.max(member.halvings());
-        let remainder = (member.founder + whole * member.rank) % step;
+        let step = member.step(halvings.max(member.halvings()));
+        let remainder = (member.founder + member.founder_step() * member.rank) % step;
         Self { remainder, step }
     }
 

@@ -49,6 +49,20 @@ impl Member {
         factor.ilog2() as u8
     }
 
+    /// Returns the nanoseconds between two timestamps of the founder before any split. That is a multiple of those below
+    /// format level 7, so that the lane is a part of the earlier one.
+    pub(crate) const fn founder_step(self) -> u64 {
+        match self.founding_groups {
+            groups @ ..=LANES_MAX => groups,
+            groups => groups.next_multiple_of(LANES_MAX),
+        }
+    }
+
+    /// Returns the nanoseconds between two timestamps of a lane that was halved this often.
+    pub(crate) fn step(self, halvings: u8) -> u64 {
+        (self.founder_step() * self.first_parts()) << halvings
+    }
+
     /// Returns the rank of the donor, unless the member has got one of the first parts.
     fn donor(self) -> Option<u64> {
         let parts = self.first_parts();

@@ -54,3 +54,12 @@ fn every_version_agrees_with_a_table_and_no_damage_gives_a_ledger_an_unknown_gro
         }
     }
 }
+
+#[test]
+fn a_split_that_would_leave_too_few_timestamps_is_refused() {
+    let split = Directory::new(1 << 19)
+        .with(&[1], None)
+        .expect("one halving");
+    assert_eq!(split.with(&[1], None), Err(Flaw::LaneTooNarrow));
+    assert!(split.with(&[2], None).is_ok());
+}
