@@ -570,3 +570,35 @@ impl Totals {
             + self.pendings.bytes()
     }
 }
+
+#[test]
+fn only_the_sums_of_the_remaining_accounts_and_of_their_owners_are_kept() {
+    use rules::calendar::{Calendar, Every};
+    use rules::policy::{Per, Total};
+
+    const AT: u64 = 1_800_000_000_000_000_000;
+    let mut totals = Totals::new(IdHasher::new(0));
+    let tables = [
+        (1, Per::Account, Calendar::new(Every::Day), 0),
+        (2, Per::Owner, Calendar::rolling(86_400), 100),
+    ];
+    for (serial, per, calendar, first_key) in tables {
+        totals.add_table(serial, Total::new(Field::Amount, per, calendar, 99).sum);
+        for id in 1..=10 {
+            totals.change(serial, first_key + id, AT, |_| id);
+        }
+    }
+    let accounts = [3, 8].map(|id| {
+        let mut account = Party::default();
+        (account.id, account.owner) = (id, 100 + id);
+        account
+    });
+    let rows = totals.rows_of(accounts.into_iter());
+    totals.retain(&rows, &[]);
+    for (serial, _, calendar, first_key) in tables {
+        let table = totals.table(serial).expect("it was added");
+        let used = [2, 3, 8, 9].map(|id| table.used(first_key + id, AccountRow(0), AT));
+        assert_eq!(used, [0, 3, 8, 0]);
+        assert_eq!(table.rows.len(), 2 * calendar.periods_summed() as usize);
+    }
+}

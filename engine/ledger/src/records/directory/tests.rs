@@ -2,7 +2,7 @@
 
 use foundation::split_mix::SplitMix64;
 
-use super::{Directory, Listing};
+use super::{Directory, Flaw, Listing};
 
 #[test]
 fn every_version_agrees_with_a_table_and_no_damage_gives_a_ledger_an_unknown_group() {
