@@ -2,8 +2,8 @@
 //!
 //! - A read changes nothing, and never sees a partly executed command.
 //! - Its reply reflects the state at a single instant, however many time slices the read takes. The exceptions are the
-//!   reads of details, of open holds and of the parts of a cut. Each of their results reflects a single instant, but different results may
-//!   reflect different instants.
+//!   reads of details, of open holds and of the parts of a cut, and the checks of ids. Each of their results reflects a
+//!   single instant, but different results may reflect different instants.
 //! - A step takes a time that does not grow with the tables.
 
 pub(crate) mod accounts;
@@ -14,6 +14,7 @@ pub(crate) mod customers;
 pub(crate) mod cut;
 pub(crate) mod details;
 pub(crate) mod holds;
+pub(crate) mod id_check;
 pub(crate) mod payments;
 pub(crate) mod periods;
 pub(crate) mod trail;

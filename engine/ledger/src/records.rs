@@ -14,6 +14,7 @@ pub mod directory;
 pub(crate) mod encryption;
 pub mod erasure;
 pub mod filter;
+pub mod id_check;
 pub mod limits;
 pub mod lost_rows;
 pub mod mark;

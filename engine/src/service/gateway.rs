@@ -68,7 +68,7 @@ pub fn with_sessions(
     group: raft::ids::GroupId,
     ledger: ledger::ledger::Ledger,
 ) -> Sessions<ledger::ledger::Ledger> {
-    Sessions::new(ledger, once::LEDGER_ONCE, group.0 == 0)
+    Sessions::new(ledger, once::LEDGER_ONCE, group.0 == 0).with_claims(&once::LEDGER_CLAIMS)
 }
 
 /// The TLS configuration of a gateway's connections, and the users that need no certificate.

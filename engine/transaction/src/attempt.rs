@@ -7,8 +7,11 @@
 //! Reserve --> ReserveRemote --> HomeGroup --> Decide --> Follow --> Done
 //! Reserve --> Delegate --> ReserveRemote --------------> Follow --> Done     (the shortcut)
 //! Reserve (the others) --> Reserve (the decider) ------> Follow --> Done     (the last agent)
-//! Screen --> Reserve --> CheckIds ----------> Decide --> Follow --> Done     (accounts)
+//! Screen --> Reserve --> CheckIds --> Examine --> Decide --> Follow --> Done (checked ids)
 //! ```
+//!
+//! Only accounts are screened, and only suspicious events are examined. A payment between regions checks its ids
+//! before it goes on as in the first two lines.
 //!
 //! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
 //! the *gate*. On the *shortcut*, the payee's region sends its vote straight to the deciding group.
@@ -18,7 +21,7 @@
 //! [`RESTARTED`], or that a resolver has voided the attempt.
 //! All coordinators of a request therefore agree on whether the chain has ended.
 
-mod account_ids;
+mod id_checks;
 mod intents;
 mod rerouting;
 mod shortcut;
@@ -29,6 +32,7 @@ use ledger::transaction::{Answer, CONCEALED, HELD, State};
 pub(crate) use ledger::transaction::{MOVED, RESTARTED};
 use ledger::transfer::Transfer;
 
+use self::id_checks::IdChecks;
 pub(crate) use self::intents::IntentState;
 pub(crate) use self::sub_requests::SubRequest;
 use crate::mutants::{Mutant, is_planted};
@@ -74,9 +78,11 @@ pub(crate) enum CommitStep {
     Screen,
     /// The groups of the client's region reserve their events.
     Reserve,
-    /// The other groups are queried for the account ids again after reserving. Of two chains that
+    /// The other groups are queried for the ids after reserving. Of two chains that
     /// race for an id, at least one then sees the other.
     CheckIds,
+    /// All groups report what they know about the events that the query has made suspects.
+    Examine,
     /// The home group hands the decision over to the decision cluster before any request goes to a
     /// remote region. This step is used if the payee votes directly (the shortcut).
     Delegate,
@@ -133,6 +139,9 @@ pub(crate) struct CommitAttempt {
     busy: u32,
     held_rounds: u32,
     intents: IntentState,
+    checks: IdChecks,
+    /// The groups that the routing gives the events, if one of them was redirected to its pending transfer.
+    routed_groups: Option<Vec<u64>>,
 }
 
 impl CommitAttempt {
@@ -170,6 +179,8 @@ impl CommitAttempt {
             busy: 0,
             held_rounds: 0,
             intents,
+            checks: IdChecks::default(),
+            routed_groups: None,
         };
         if let Some(decider) = across.and_then(|across| across.decider) {
             attempt.decides(decider);
@@ -205,7 +216,10 @@ impl CommitAttempt {
     fn is_reserving(&self) -> bool {
         matches!(
             self.step,
-            CommitStep::Reserve | CommitStep::CheckIds | CommitStep::ReserveRemote
+            CommitStep::Reserve
+                | CommitStep::CheckIds
+                | CommitStep::Examine
+                | CommitStep::ReserveRemote
         )
     }
 
@@ -261,6 +275,7 @@ impl CommitAttempt {
                 CommitStep::Screen
                 | CommitStep::Reserve
                 | CommitStep::CheckIds
+                | CommitStep::Examine
                 | CommitStep::Done => {}
             }
         }
@@ -342,9 +357,11 @@ impl CommitAttempt {
                 // and has already applied the outcome at the home group.
                 self.outcome_at(self.home_part)
             }),
-            CommitStep::Screen | CommitStep::CheckIds | CommitStep::Follow | CommitStep::Done => {
-                None
-            }
+            CommitStep::Screen
+            | CommitStep::CheckIds
+            | CommitStep::Examine
+            | CommitStep::Follow
+            | CommitStep::Done => None,
         };
         self.enter(next.unwrap_or(self.step));
     }
@@ -388,16 +405,22 @@ impl CommitAttempt {
             self.abort_reason
                 .get_or_insert((remote.map_or(0, Part::first_position), GIVEN_UP));
         }
-        let is_valid = self.abort_reason.is_none() && self.local_parts().all(Part::is_reserved);
-        if is_valid && self.intents.checks_ids {
+        if self.needs_check() {
             self.held_rounds = 0;
             return Some(CommitStep::CheckIds);
-        } else if is_valid && self.across.is_some() {
+        }
+        Some(self.after_validation())
+    }
+
+    /// Returns the step that follows once the result of every local event is known.
+    fn after_validation(&mut self) -> CommitStep {
+        let is_valid = self.abort_reason.is_none() && self.local_parts().all(Part::is_reserved);
+        if is_valid && self.across.is_some() {
             // The counters restart, because remote regions have separate retry limits.
             (self.busy, self.held_rounds) = (0, 0);
-            return Some(self.first_remote_step());
+            return self.first_remote_step();
         }
-        Some(self.after_reserving())
+        self.after_reserving()
     }
 
     /// Returns the first event of a part whose ids another transaction holds, if this attempt must
@@ -525,21 +548,24 @@ impl CommitAttempt {
         // An attempt that restarts to avoid a deadlock lacks the answers of some groups, so its
         // first failed event is unknown.
         let restart = self.abort_reason.filter(|(_, status)| *status == RESTARTED);
-        let first_failed_event =
-            self.first_failed_event()
-                .map(|found| match self.intents.splits_from {
-                    // With an outdated routing, any failure counts as `MOVED`. A post that names no ledger may
-                    // have failed in the ledger's former group because only the new group has the pending
-                    // transfer.
-                    _ if found.1 == MOVED || self.is_outdated() => (0, MOVED),
-                    Some(first) if found.0 >= first => (found.0, SPLIT),
-                    _ if self.intents.is_combined => (0, RESTARTED),
-                    _ => found,
-                });
+        let first_failed_event = self.first_failed_event().map(|one| self.reason_for(one));
         self.reason()
             .or(restart)
             .or(first_failed_event)
             .or(self.abort_reason)
+    }
+
+    /// Returns the reason for aborting the attempt if this is its first failed event.
+    fn reason_for(&self, found: Reason) -> Reason {
+        match self.intents.splits_from {
+            // With an outdated routing, any failure counts as `MOVED`. A post that names no ledger may
+            // have failed in the ledger's former group because only the new group has the pending
+            // transfer.
+            _ if found.1 == MOVED || self.is_outdated() => (0, MOVED),
+            Some(first) if found.0 >= first => (found.0, SPLIT),
+            _ if self.intents.is_combined => (0, RESTARTED),
+            _ => found,
+        }
     }
 
     /// Returns the earliest event that has failed in an intent, with its status.
@@ -617,7 +643,10 @@ impl CommitAttempt {
                     Some((event, RESTARTED | EXPIRED_PENDING)) if event == position => {
                         CreateResult::new(at, GIVEN_UP)
                     }
-                    Some((event, status)) if event == position => CreateResult::new(at, status),
+                    Some((event, status)) if event == position => match self.checks.existing {
+                        0 => CreateResult::new(at, status),
+                        existing => CreateResult::new(existing, status),
+                    },
                     Some(_) => {
                         CreateResult::new(at, CreateTransferStatus::LinkedEventFailed.number())
                     }

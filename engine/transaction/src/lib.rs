@@ -23,6 +23,7 @@
 //! - [`sequence::IntentCoordinator`] gives a request's chains the results that they would have in a
 //!   single group. A chain may take several attempts, each of which is a transaction with its own
 //!   number ([`numbers`]).
+//! - Before a chain is decided, all groups are asked whether they have used its ids ([`id_check`]).
 //! - [`cut::CutSearch`] finds the rows of all groups that make one instant, for a reader.
 //! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
 //! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
@@ -35,6 +36,7 @@ pub mod decisions;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod history_check;
+pub mod id_check;
 pub mod mutants;
 pub mod numbers;
 mod part;

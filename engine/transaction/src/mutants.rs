@@ -82,6 +82,10 @@ pub enum Mutant {
     LastAgentOverrules,
     /// A lookup that has found only some of its ids is not repeated.
     LookupUnconfirmed,
+    /// A transfer's id is checked against the rows of other groups, but not against their claims and intents.
+    RacingTransferUnseen,
+    /// A transfer is executed although another group has used its id.
+    ForeignIdIgnored,
 }
 
 foundation::mutant_switch!(pub);

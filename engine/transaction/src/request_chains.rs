@@ -4,15 +4,18 @@
 //! attempt*. A chain therefore has no allocation of its own, and its transaction number is computed
 //! only if it runs alone.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::slice;
 
+use ledger::pieces::is_piece;
 use ledger::transaction::Context;
 use ledger::transfer::{Transfer, TransferFlags};
 
 use crate::attempt::{CommitAttempt, IntentState};
-use crate::numbers;
+use crate::id_check::{mentions, shared_ids};
 use crate::sequence::Across;
+use crate::{address, numbers};
 
 /// The smallest number of chains for which it pays to first try them all as one transaction.
 const COMBINED_CHAINS_MIN: usize = 8;
@@ -49,7 +52,52 @@ pub struct ChainSpan {
     pub imports: bool,
 }
 
+impl ChainSpan {
+    /// Returns the plain number of one of the chain's groups, unless it is in another region.
+    fn local(&self, group: u64) -> Option<u64> {
+        let home = self.across.map_or(0, |across| across.home);
+        (address::cluster(group) == home).then_some(address::group(group))
+    }
+
+    /// Moves each local event that repeats or resolves the id of an earlier one to that event's group, which alone can
+    /// compare the two.
+    fn gather_repetitions(&self, events: &[Transfer], groups: &mut [u64]) {
+        let (mut earlier, mut first) = (BTreeMap::new(), self.events.start);
+        for at in self.events.clone().filter(|at| !is_piece(&events[*at])) {
+            let run = std::mem::replace(&mut first, at + 1)..at + 1;
+            if self.local(groups[at]).is_some() {
+                let mut ids = mentions(&events[at], self.has_accounts);
+                let group = ids.find_map(|id| earlier.get(&id).copied());
+                if let Some(group) = group {
+                    groups[run].fill(group);
+                }
+                earlier.entry(events[at].id.get()).or_insert(groups[at]);
+            }
+        }
+    }
+}
+
 impl RequestEvents {
+    /// Returns the ids that these chains mention in several local groups, under any routing. Within one chain, it
+    /// brings the events with such an id together.
+    pub(crate) fn disentangle(&mut self, chains: &[ChainSpan]) -> BTreeSet<u128> {
+        let (events, mut all) = (&self.events, BTreeSet::new());
+        let are_accounts = chains.first().is_some_and(|chain| chain.has_accounts);
+        for groups in [&mut self.groups].into_iter().chain(&mut self.later_groups) {
+            let mut local = Vec::new();
+            for chain in chains {
+                let with_group = |at: usize| Some((&events[at], chain.local(groups[at])?));
+                local.extend(chain.events.clone().filter_map(with_group));
+            }
+            let mut shared = shared_ids(local.into_iter(), are_accounts);
+            for chain in chains.iter().filter(|_| !shared.is_empty()) {
+                chain.gather_repetitions(events, groups);
+            }
+            all.append(&mut shared);
+        }
+        all
+    }
+
     fn number(&self, chain: &ChainSpan) -> u128 {
         let ((cluster, client, request), first) = (self.origin, chain.events.start as u16);
         let events = self.events[chain.events.clone()].iter();

@@ -17,12 +17,15 @@
 //!   results of all requests on those accounts uncertain.
 //! - Every choice follows from the groups' records, so several coordinators can run one request.
 
-use ledger::instruction::operation::CHECK_ACCOUNT_IDS;
+mod id_checks;
+
+use std::collections::BTreeSet;
+
 use ledger::status::CreateResult;
 use ledger::transaction::ID_EXISTS;
 use ledger::transfer::Transfer;
 
-use crate::attempt::{Backoff, CommitAttempt, CommitStep};
+use crate::attempt::{CommitAttempt, CommitStep};
 use crate::mutants::{Mutant, is_planted};
 use crate::regions::Regions;
 use crate::request_chains::{ChainSpan, RequestEvents};
@@ -142,10 +145,12 @@ pub struct IntentCoordinator {
     begun: usize,
     /// True if, in new attempts, the payee's region votes straight to the deciding group.
     takes_shortcut: bool,
-    /// The number of groups that are checked for the ids of new accounts, or 0 if ids are not checked.
+    /// The number of groups that are checked for the events' ids, or 0 if ids are not checked.
     groups: u64,
     /// The chains whose ids the round in flight checks.
     checking: Vec<usize>,
+    /// The ids that the request mentions in several groups.
+    shared: BTreeSet<u128>,
     /// True if no other coordinator can be running the same request.
     is_alone: bool,
     /// The number of times that the request was split.
@@ -190,11 +195,12 @@ impl IntentCoordinator {
     /// Acts as [`Self::new`] for chains that are ranges of a request's events.
     #[must_use]
     pub fn of_request(
-        request: RequestEvents,
+        mut request: RequestEvents,
         members: Vec<ChainSpan>,
         after: u64,
         deciders: &[u64],
     ) -> Self {
+        let shared = request.disentangle(&members);
         let combined_attempt = request.combined_attempt(&members);
         let mut round = Round::new(after);
         round.deciders = deciders.to_vec();
@@ -219,6 +225,7 @@ impl IntentCoordinator {
             takes_shortcut: false,
             groups: 0,
             checking: Vec::new(),
+            shared,
             is_alone: false,
             splits: 0,
             postponed: Vec::new(),
@@ -230,19 +237,26 @@ impl IntentCoordinator {
         .after_splits(0)
     }
 
-    /// Makes a chain of accounts fail if any of the cluster's `groups` has one of its ids. `is_alone` says
+    /// Makes a chain fail if any of the cluster's `groups` has one of its ids. `is_alone` says
     /// that no other coordinator can be running the same request.
     #[must_use]
     pub fn unique_among(mut self, groups: u64, is_alone: bool) -> Self {
         (self.groups, self.is_alone) = (groups, is_alone);
-        self.chains.iter_mut().for_each(CommitAttempt::check_ids);
+        (self.chains.iter_mut()).for_each(|chain| chain.check_ids(groups));
         self
+    }
+
+    fn note_shared(&mut self) {
+        if !self.shared.is_empty() && !self.is_combined {
+            (self.chains.iter_mut()).for_each(|chain| chain.note_shared(&self.shared));
+        }
     }
 
     /// Lets the deciding group of a combined attempt vote last and post at once, and lets a failed event
     /// split the request, which has been split this many times before.
     fn after_splits(mut self, splits: usize) -> Self {
         self.splits = splits;
+        self.note_shared();
         if self.is_combined {
             let events_min = split_events_min();
             let is_worth_it = splits < SPLITS_MAX && self.chains[0].ids().count() >= events_min;
@@ -297,8 +311,16 @@ impl IntentCoordinator {
         let due = self.due();
         let steps = due.iter().map(|at| self.chains[*at].step());
         let (step, mut requests) = (steps.min().unwrap_or(CommitStep::Done), Vec::new());
-        if matches!(step, CommitStep::Screen | CommitStep::CheckIds) {
-            return self.check_ids(due, step);
+        if [
+            CommitStep::Screen,
+            CommitStep::CheckIds,
+            CommitStep::Examine,
+        ]
+        .contains(&step)
+        {
+            self.checking = due;
+            self.checking.retain(|at| self.chains[*at].step() == step);
+            return self.check_requests();
         }
         // The groups in which a chain must wait for an earlier chain of the request.
         let mut behind: Vec<u64> = Vec::new();
@@ -363,40 +385,11 @@ impl IntentCoordinator {
         next.earlier = std::mem::take(&mut self.earlier);
         next.earlier.append(&mut self.members);
         next.postponed = std::mem::take(&mut self.postponed);
+        next.shared.append(&mut self.shared);
         if self.groups > 0 {
             next = next.unique_among(self.groups, false);
         }
         *self = next.after_splits(self.splits);
-    }
-
-    /// Returns the requests that query every group for the ids of these chains' accounts.
-    fn check_ids(&mut self, mut due: Vec<usize>, step: CommitStep) -> Vec<Ask> {
-        due.retain(|at| self.chains[*at].step() == step);
-        let ids = due.iter().flat_map(|at| self.chains[*at].ids());
-        let body = Vec::from_iter(ids.flat_map(u128::to_le_bytes));
-        self.checking = due;
-        let request = |group| Ask {
-            group,
-            operation: CHECK_ACCOUNT_IDS,
-            body: body.clone(),
-        };
-        (0..self.groups).map(request).collect()
-    }
-
-    /// Hands each chain its share of the answers to [`Self::check_ids`], and returns the chains' indexes.
-    fn ids_checked<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<Vec<usize>, Garbled> {
-        let mut rest = Vec::from_iter(answers.iter().map(AsRef::as_ref));
-        let (checked, mut wait) = (std::mem::take(&mut self.checking), Backoff::No);
-        for at in &checked {
-            let count = self.chains[*at].ids().count();
-            let own = rest.iter_mut().map(|states| states.split_off(..count));
-            let own = own.collect::<Option<Vec<_>>>().ok_or(Garbled)?;
-            if self.chains[*at].ids_checked(&own) && *at == self.first {
-                wait = Backoff::Exponential;
-            }
-        }
-        self.round.pause(wait);
-        Ok(checked)
     }
 
     /// Returns the indexes of the chains that may take their next step, in ascending order.
@@ -420,12 +413,16 @@ impl IntentCoordinator {
             if chain.is_blocked() || chain.is_unrouted() || chain.routing() > outdated_routing {
                 break;
             }
+            let runs_alone = chain.shares_ids() && !chain.is_done();
+            if runs_alone && at > self.first {
+                break;
+            }
             if chain.is_outdated() && !chain.is_done() {
                 outdated_routing = chain.routing();
             }
             chain.unblock(at == self.first);
             due.push(at);
-            if chain.bars_later_chains() {
+            if runs_alone || chain.bars_later_chains() {
                 break;
             }
         }
@@ -524,12 +521,13 @@ impl IntentCoordinator {
         {
             return Ok(());
         }
-        let mut ended = match self.checking.is_empty() {
-            true => self.round.answered(&mut self.chains, answers)?,
-            false => self.ids_checked(answers)?,
+        let is_check = !self.checking.is_empty();
+        let mut ended = match is_check {
+            true => self.ids_checked(answers)?,
+            false => self.round.answered(&mut self.chains, answers)?,
         };
         // Later chains must not be handed to a decider that may be down.
-        if answers.iter().any(|answer| answer.as_ref().is_empty()) {
+        if !is_check && answers.iter().any(|answer| answer.as_ref().is_empty()) {
             self.leave_shortcut();
         }
         ended.retain(|at| self.chains[*at].is_done());
@@ -589,11 +587,13 @@ impl IntentCoordinator {
     }
 
     /// Continues after the ledger directory was read again. Call it between two rounds of messages to the groups. It
-    /// may also be called during a round that only checks whether account ids are free, and that round is then
+    /// may also be called during a round that only checks whether ids are free, and that round is then
     /// abandoned. `groups` is the current number of groups, and `is_settled` says that no further change of the
     /// directory is in progress.
     pub fn reroute(&mut self, later_groups: Vec<Vec<u64>>, groups: u64, is_settled: bool) {
         self.request.later_groups = later_groups;
+        self.shared.extend(self.request.disentangle(&self.members));
+        self.note_shared();
         if self.groups > 0 {
             self.groups = groups;
         }
@@ -635,9 +635,10 @@ impl IntentCoordinator {
     fn end_combined_attempt(&mut self) {
         self.chains = self.request.attempts(&self.members);
         if self.groups > 0 {
-            self.chains.iter_mut().for_each(CommitAttempt::check_ids);
+            (self.chains.iter_mut()).for_each(|chain| chain.check_ids(self.groups));
         }
         (self.is_combined, self.window) = (false, self.members.len());
+        self.note_shared();
         (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
     }
 
@@ -661,7 +662,7 @@ impl IntentCoordinator {
         true
     }
 
-    /// Returns the notifications that report outcomes to remote regions, renew local intents, or
+    /// Returns the notifications that report outcomes to remote regions, renew local intents, revoke claims, or
     /// request a reservation from a decision cluster. Send them after each call of `asks`, without
     /// waiting for the answers.
     pub fn take_news(&mut self) -> Vec<Ask> {

@@ -229,7 +229,7 @@ impl Account {
 }
 
 /// Checks the rules that come before the search for an account with the same id.
-fn unusable(event: &Account) -> Option<CreateAccountStatus> {
+pub(crate) fn unusable(event: &Account) -> Option<CreateAccountStatus> {
     use CreateAccountStatus as S;
     [
         (event.reserved.get() != 0, S::ReservedField),
@@ -268,7 +268,11 @@ fn malformed(event: &Account) -> Option<CreateAccountStatus> {
 ///
 /// The comparison uses the account's current flags. An account that a transfer has closed therefore
 /// differs from the event that created it.
-fn compare(books: &Books, event: &Account, existing: &AccountState) -> CreateAccountStatus {
+pub(crate) fn compare(
+    books: &Books,
+    event: &Account,
+    existing: &AccountState,
+) -> CreateAccountStatus {
     use CreateAccountStatus as S;
     if imported::account_flags_as_stored(books, event.flags(), existing.flags) != existing.flags {
         S::ExistsWithDifferentFlags

@@ -324,7 +324,7 @@ impl TransferCreation<'_> {
             Some(Known::Spent) if is_planted(Mutant::FailedIdForgotten) => {}
             Some(Known::Spent) => return Err(S::IdAlreadyFailed),
             Some(Known::Transfer(_)) if is_planted(Mutant::DuplicateAccepted) => {}
-            Some(Known::Transfer(row)) => return Err(self.compare(event, row)),
+            Some(Known::Transfer(row)) => return Err(self.books.compare(event, row)),
         }
         if self.books.transfers.full() {
             return Err(S::TransfersFull);
@@ -469,22 +469,39 @@ impl TransferCreation<'_> {
         self.digest.moved(stored, debit, credit);
     }
 
+    /// Returns the timestamp for the result of a refused event. It is the existing transfer's
+    /// timestamp if the status is `Exists`, and `at` otherwise.
+    #[cold]
+    fn reported(&self, event: &Transfer, status: CreateTransferStatus, at: u64) -> u64 {
+        if status != CreateTransferStatus::Exists {
+            return at;
+        }
+        let row = self.books.transfers.find_transfer(self.own_id(event));
+        self.books
+            .transfers
+            .row(row.expect("a transfer that exists is found"))
+            .timestamp
+            .get()
+    }
+}
+
+impl Books {
     /// Compares an event with the existing transfer of the same id, and returns `Exists` or the
     /// first difference.
     #[cold]
-    fn compare(&self, event: &Transfer, row: TransferRow) -> CreateTransferStatus {
+    pub(crate) fn compare(&self, event: &Transfer, row: TransferRow) -> CreateTransferStatus {
         use CreateTransferStatus as S;
-        let existing = &self.books.transfers.row(row);
+        let existing = &self.transfers.row(row);
         // The event's chain may have been executed as a cross-group transaction, and then retried as an
         // ordinary chain by a node with a different map of regions. The flags, the pending id and the
         // timeout are then not compared.
         let is_plain = !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
             && event.pending_id.get() == 0
             && event.timeout.get() == 0;
-        if is_plain && self.books.features.safe_retries && self.books.is_of_transaction(existing) {
+        if is_plain && self.features.safe_retries && self.is_of_transaction(existing) {
             return new_transfer::compare(event, existing);
         }
-        let event = &imported::transfer_as_stored(self.books, event, existing);
+        let event = &imported::transfer_as_stored(self, event, existing);
         // The flags, the pending id and the timeout are compared first, because they determine the
         // meaning of the other fields.
         if event.flags != existing.flags {
@@ -499,28 +516,13 @@ impl TransferCreation<'_> {
         if !event.flags().has(TransferFlags::RESOLVING) {
             return new_transfer::compare(event, existing);
         }
-        let transfers = &self.books.transfers;
+        let transfers = &self.transfers;
         let pending = transfers.find_transfer(existing.pending_id.get());
         // The pending transfer is missing only if it is in old history and the leader failed to put its
         // row into the log ahead of this entry. Fall back to `existing`, because a panic here would
         // stop every replica at this entry.
         let pending = pending.map_or(*existing, |row| transfers.row(row));
         resolution::compare(event, existing, &pending)
-    }
-
-    /// Returns the timestamp for the result of a refused event. It is the existing transfer's
-    /// timestamp if the status is `Exists`, and `at` otherwise.
-    #[cold]
-    fn reported(&self, event: &Transfer, status: CreateTransferStatus, at: u64) -> u64 {
-        if status != CreateTransferStatus::Exists {
-            return at;
-        }
-        let row = self.books.transfers.find_transfer(self.own_id(event));
-        self.books
-            .transfers
-            .row(row.expect("a transfer that exists is found"))
-            .timestamp
-            .get()
     }
 }
 

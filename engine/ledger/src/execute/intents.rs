@@ -305,9 +305,11 @@ impl Transacting<'_> {
         if action == TELL || !self.may_end(number, action) {
             return head.answer(now);
         }
+        let is_checked = self.books.features.unique_transfer_ids;
         let intent = self.books.transactions.intents.get_mut(number);
         let intent = intent.expect("the caller has found it");
-        let decision = (head.decision()).unwrap_or_else(|| head.decide(request, &intent.events));
+        let decision =
+            (head.decision()).unwrap_or_else(|| head.decide(request, &intent.events, is_checked));
         // Deferring the rows to a later request keeps them in the order of the client's batch. A void
         // that uses up no id adds no visible row, so it is never deferred.
         if (request.has(Resolve::DEFERS) || self.is_queued) && decision != Decision::Void {
@@ -460,8 +462,8 @@ impl IntentHead {
     }
 
     /// Records the decision that follows from a request to post, void or withdraw. `held` are the
-    /// events that the intent holds.
-    fn decide(&mut self, request: &Resolve, held: &[Transfer]) -> Decision {
+    /// events that the intent holds. `is_checked` says that coordinators look for them in the other groups.
+    fn decide(&mut self, request: &Resolve, held: &[Transfer], is_checked: bool) -> Decision {
         let is_blamed =
             || request.fingerprint() == hash_of(held) || is_planted(Mutant::EveryObjectionSpends);
         let is_own_cause = request.status == CONCEALED && self.objects() && is_blamed();
@@ -470,7 +472,12 @@ impl IntentHead {
         } else {
             request.status
         };
-        let spends = self.objects() && !held.is_empty() && status == self.objection[1];
+        // The debit account that this group lacks may be in another group, and the credit account in none.
+        let is_sharpened = is_checked
+            && self.objection[1] == CreateTransferStatus::DebitAccountNotFound.number()
+            && status == CreateTransferStatus::CreditAccountNotFound.number();
+        let spends =
+            self.objects() && !held.is_empty() && (status == self.objection[1] || is_sharpened);
         // If the fingerprints differ, the deciding group has posted a different chain under this
         // transaction number.
         let is_other = differ(request.fingerprint(), self.context.fingerprint.get());

@@ -110,7 +110,7 @@ pub(super) fn malformed(
 
 /// Checks that the event is consistent with the pending transfer, and returns the amount that it
 /// posts or voids.
-fn matches(
+pub(crate) fn matches(
     event: &Transfer,
     flags: TransferFlags,
     pending: &Transfer,

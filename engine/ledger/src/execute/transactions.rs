@@ -8,15 +8,18 @@
 //! Either way the group keeps a record under the transaction's number. A repeated or late request
 //! finds that record, and gets the current state.
 
+use std::collections::BTreeSet;
+
 use crate::chapter::sieve::Sifted;
 use crate::execute::intents::OBJECTION_ROWS;
 use crate::execute::undo_log::UndoLog;
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::pieces;
 use crate::records::row::{Ending, Record};
 use crate::records::status::CreateTransferStatus;
-use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, id};
+use crate::records::transaction::{Answer, HAS_SIBLINGS, Part, Reserve, Resolve, State, id};
 use crate::records::transaction::{Context, DELEGATE, MOVED, NUMBER_TAKEN, QUEUED, TELL, WITHDRAW};
-use crate::records::transfer::Transfer;
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::lane::Timestamps;
@@ -45,10 +48,14 @@ impl Transacting<'_> {
         self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
         let record = self.books.find_record(head.number.get(), self.sifted);
         let are_accounts = head.context().has(Context::ACCOUNTS);
-        let has_moved = match are_accounts {
-            true => self.books.lacks_any(own.iter().map(|one| one.ledger.get())),
-            false => self.books.has_moved(own),
-        };
+        let has_moved = self
+            .books
+            .any_of_own(own, are_accounts, |events| match are_accounts {
+                true => self
+                    .books
+                    .lacks_any(events.iter().map(|one| one.ledger.get())),
+                false => self.books.has_moved(events),
+            });
         let paying_remote = self
             .books
             .ownership
@@ -66,8 +73,9 @@ impl Transacting<'_> {
         {
             return self.decide_at_once(head, own);
         }
-        let has_moved = has_moved || self.books.is_draining(own, are_accounts);
-        let answer = self.with_sites(head.number.get(), |this| match record {
+        let is_draining = |events: &[Transfer]| self.books.is_draining(events, are_accounts);
+        let has_moved = has_moved || self.books.any_of_own(own, are_accounts, is_draining);
+        let mut answer = self.with_sites(head.number.get(), |this| match record {
             Some(record) => this.reserve_again(head, own, &record),
             None if has_intent && has_moved => this.intend_moved(head, own),
             None if this.is_queued => Answer::new(State::Busy, this.at.first).because(0, QUEUED),
@@ -83,6 +91,13 @@ impl Transacting<'_> {
         let may_restart = answer.state == State::Void as u32 || answer.status == MOVED;
         self.is_queued |= answer.state == State::Busy as u32
             || may_restart && self.books.features.ordered_restarts;
+        if answer.state == State::Reserved as u32
+            && head.context().has(Context::AT_HOME)
+            && self.books.ownership.own.is_some()
+            && self.books.features.unique_transfer_ids
+        {
+            answer.skipped.set(HAS_SIBLINGS);
+        }
         answer
     }
 
@@ -180,6 +195,28 @@ impl Transacting<'_> {
 }
 
 impl Books {
+    /// Returns whether `is_foreign` holds for a group's events of a chain, without those that must fail wherever they
+    /// are executed. A coordinator sends an event to the group of an earlier one if it repeats or resolves that
+    /// event's id in another ledger, because only that group can tell its status.
+    #[inline]
+    fn any_of_own(
+        &self,
+        own: &[Transfer],
+        are_accounts: bool,
+        is_foreign: impl Fn(&[Transfer]) -> bool,
+    ) -> bool {
+        let mut earlier = BTreeSet::new();
+        let is_viable_and_foreign = |run: &[Transfer]| {
+            let event = &run[run.len() - 1];
+            let resolves_earlier = !are_accounts
+                && event.flags().has(TransferFlags::RESOLVING)
+                && earlier.contains(&event.pending_id.get());
+            earlier.insert(event.id.get()) && !resolves_earlier && is_foreign(run)
+        };
+        is_foreign(own)
+            && (!self.features.unique_transfer_ids || pieces::runs(own).any(is_viable_and_foreign))
+    }
+
     /// Returns the record of a transaction, which for an open intent has no outcome yet.
     pub(crate) fn record_of(&self, number: u128) -> Option<Record> {
         self.find_record(number, Sifted::Maybe)

@@ -14,7 +14,7 @@ use crate::records::directory::Step;
 use crate::tables::active_rules::Permit;
 
 /// The operations that neither show nor change any ledger's rows on behalf of a client.
-const IMPERSONAL: [u8; 13] = [
+const IMPERSONAL: [u8; 15] = [
     operation::PULSE,
     operation::CLOSE_TIME,
     operation::MARK_MOMENT,
@@ -28,6 +28,8 @@ const IMPERSONAL: [u8; 13] = [
     operation::GET_DIRECTORY,
     operation::PROPOSE_REASSIGNMENT,
     operation::REASSIGN,
+    operation::SET_UNIQUE_IDS,
+    operation::GET_UNIQUE_IDS,
 ];
 
 /// Returns whether a caller may send a read. The reads that cannot leave out the rows of some ledgers
@@ -46,6 +48,10 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
         | Read::FindTransfers(_)
         | Read::FindUsedIds(_)
         | Read::CheckAccountIds(_)
+        | Read::CheckTransferIds(_)
+        | Read::ExamineTransfers(_)
+        | Read::ExamineAccounts(_)
+        | Read::GetUniqueIds(())
         | Read::GetChangeEvents(_)
         | Read::GetChanges(_)
         | Read::GetBalancesAt(_)
@@ -118,6 +124,9 @@ impl Ledger {
                 Write::ProposeReassignment((step, next)) | Write::Reassign((step, next)),
             ) if !self.is_for_this_group(*step, next) => Err(Refusal::MalformedBody),
             Request::Write(Write::AdoptRules(_)) if self.group == 0 => Err(Refusal::MalformedBody),
+            Request::Write(Write::SetUniqueIds(_)) if self.group != 0 => {
+                Err(Refusal::MalformedBody)
+            }
             _ => Ok(()),
         }
     }

@@ -11,7 +11,9 @@ use crate::ledger::Ledger;
 use crate::records::credit_limit::CreditLimit;
 use crate::records::directory::{Directory, Listing, Step};
 
+use crate::records::id_check::UniqueIds;
 use crate::records::transfer::Transfer;
+use crate::tables::ownership::OwnLedgers;
 
 const _: () = assert!(matches!(
     raft::ownership::OPERATIONS_OF_SPLIT,
@@ -51,6 +53,13 @@ impl Ledger {
             Step::ShareLess | Step::NarrowLane => self.group,
         };
         (group, next.founding_groups()) == (self.group, self.founding_groups)
+    }
+
+    /// Applies `set_unique_ids`. Any body but a setting leaves the setting as it is.
+    pub(super) fn set_unique_ids(&mut self, body: &[u8], reply: &mut Vec<u8>) {
+        let setting = UniqueIds::decode(body).filter(|_| self.books.features.unique_transfer_ids);
+        self.books.unique_ids = setting.unwrap_or(self.books.unique_ids);
+        reply.push(self.books.unique_ids as u8);
     }
 
     /// Returns the reply to `get_directory`.
@@ -118,6 +127,16 @@ impl Ownership for Ledger {
             }
             _ => false,
         }
+    }
+
+    fn needs_claim(&self, operation: u8, events: &[u8]) -> bool {
+        // Only group 0 gets requests from coordinators that have not heard of the first split.
+        let was_alone = |own: &OwnLedgers| (own.group, own.directory.founding_groups()) == (0, 1);
+        operation == operation::CREATE_TRANSFERS
+            && self.books.features.unique_transfer_ids
+            && self.books.ownership.own.as_deref().is_some_and(was_alone)
+            && (self.books.unique_ids)
+                .covers(<[Transfer]>::ref_from_bytes(events).unwrap_or_default())
     }
 
     fn child_at(&self, index: Index) -> Option<u64> {

@@ -19,8 +19,8 @@ use crate::ledger::Ledger;
 use crate::ledger::callers::may_read;
 use crate::operations::{Body, Operation};
 use crate::query::{
-    accounts, audit, changes, credit_limits, customers, cut, details, holds, known, payments,
-    periods, trail, transactions, transfers,
+    accounts, audit, changes, credit_limits, customers, cut, details, holds, id_check, known,
+    payments, periods, trail, transactions, transfers,
 };
 use crate::records::customers::{MARKED_PAGE_ROWS, Marked, TotalUsage};
 use crate::records::mutants::{Mutant, is_planted};
@@ -169,6 +169,10 @@ impl Ledger {
             Read::TracePayment(id) => payments::trace(books, id.get()),
             Read::FindUsedIds(_) => transfers::used_ids(books, permit),
             Read::CheckAccountIds(_) => accounts::check_ids(),
+            Read::CheckTransferIds(_) => id_check::check(permit),
+            Read::ExamineTransfers(_) => id_check::examine_transfers(permit),
+            Read::ExamineAccounts(_) => id_check::examine_accounts(permit),
+            Read::GetUniqueIds(()) => known(vec![books.unique_ids as u8]),
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),
             Read::GetMarks(()) => known(self.barrier_status().as_bytes().to_vec()),

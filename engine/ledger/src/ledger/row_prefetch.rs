@@ -121,6 +121,7 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         | Write::MarkMoment(_)
         | Write::RaiseLimits(_)
         | Write::AcceptLoss(_)
+        | Write::SetUniqueIds(_)
         | Write::ProposeReassignment(_)
         | Write::Reassign(_)
         | Write::PutRules(_)

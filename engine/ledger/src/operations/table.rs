@@ -14,7 +14,7 @@
 //! a write with `once` go to the groups of their ledgers, an array of a read goes to all groups,
 //! and a filter goes to the groups that can match it.
 //!
-//! - Numbers below 192 are TigerBeetle's operations, with plain arrays as bodies.
+//! - Numbers below 176 are TigerBeetle's operations, with plain arrays as bodies.
 //! - `shard::operations` lists the numbers that shards handle themselves. The gateway checks at
 //!   compile time that no number of the two lists is used twice.
 
@@ -69,6 +69,8 @@ macro_rules! operation_table {
                 /// Replaces the attachments of accounts, defines ledgers and writes notes.
                 192 PUT_ATTACHMENTS PutAttachments [AttachmentEvent; EVENTS_MAX] => (CreateResult) {}
                     by [Client] once [193 194];
+                /// Tells group 0 which transfers' ids are checked against all groups, and returns the setting.
+                185 SET_UNIQUE_IDS SetUniqueIds [u8; SETTING_BYTES] => (u8) {} by [Operator];
             }
             reads {
                 /// Returns the changes within a time range, in TigerBeetle's format.
@@ -157,6 +159,16 @@ macro_rules! operation_table {
                 /// Returns one byte for each of the given account ids: 0 if the id is free,
                 /// [`crate::transaction::ID_INTENDED`] or [`crate::transaction::ID_EXISTS`].
                 238 CHECK_ACCOUNT_IDS CheckAccountIds [U128; EVENTS_MAX] => (u8) {} by [Client];
+                /// Returns those ids, accounts and holds of a write that a closer look needs; see
+                /// [`crate::id_check`].
+                183 CHECK_TRANSFER_IDS CheckTransferIds [U128; QUESTION_MAX] => (U128) {} by [Client];
+                /// Returns what the group knows of each transfer's id, accounts and pending transfer.
+                184 EXAMINE_TRANSFERS ExamineTransfers [Transfer; EVENTS_MAX] => (Finding) {}
+                    by [Client];
+                /// Returns what the group knows of each account's id.
+                187 EXAMINE_ACCOUNTS ExamineAccounts [Account; EVENTS_MAX] => (Finding) {} by [Client];
+                /// Returns which transfers' ids are checked against all groups. Only group 0 has the setting.
+                186 GET_UNIQUE_IDS GetUniqueIds () => (u8) {} by [Client Auditor Operator];
                 /// Returns a page of the accounts or the owners that have a mark; see
                 /// [`crate::customers`].
                 239 GET_MARKED GetMarked {WhoHas} => (u8) {} by [Client Auditor];

@@ -27,6 +27,7 @@ use crate::persist::snapshot::{
 };
 use crate::records::account::Account;
 use crate::records::directory::ENCODED_BYTES_MAX;
+use crate::records::id_check::UniqueIds;
 use crate::records::limits::EVENT_ROWS_MAX;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
@@ -236,6 +237,9 @@ impl Restore {
             Section::DistantDates => books.account_details.restore_distant_dates(elements),
             Section::Erasures => books.account_details.restore_erasures(elements),
             Section::Definitions => self.definitions.extend_from_slice(elements),
+            Section::UniqueIds => {
+                books.unique_ids = UniqueIds::decode(elements).ok_or(malformed)?
+            }
             Section::Rows => return self.take_rows(books, each),
         }
         Ok(())

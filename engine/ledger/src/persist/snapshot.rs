@@ -25,6 +25,7 @@
 //! definitions     the names, currencies and scales of ledgers; from version 7 on
 //! distant dates   256 bytes for each account that has had a distant value date; from version 7 on
 //! erasures        32 bytes for each account whose attachment was erased; from version 8 on
+//! unique ids      1 byte, unless all ids are checked against all groups; from version 8 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -52,6 +53,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
 use crate::records::erasure::Erasure;
+use crate::records::id_check::UniqueIds;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
 use crate::tables::account_details::{AccountEntry, DistantDates};
@@ -139,11 +141,12 @@ pub(crate) enum Section {
     Definitions = 27,
     DistantDates = 28,
     Erasures = 29,
+    UniqueIds = 30,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 29] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -171,6 +174,7 @@ impl Section {
         Self::Definitions,
         Self::DistantDates,
         Self::Erasures,
+        Self::UniqueIds,
         Self::Rows,
         Self::End,
     ];
@@ -194,6 +198,7 @@ impl Section {
             Self::AccountDetails => size_of::<AccountEntry>(),
             Self::DistantDates => size_of::<DistantDates>(),
             Self::Erasures => size_of::<Erasure>(),
+            Self::UniqueIds => size_of::<UniqueIds>(),
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
             Self::FormerAccounts => size_of::<FormerAccount>(),
@@ -336,6 +341,7 @@ pub(crate) struct Snapshot {
     rules: IntoIter<u8>,
     ownership: IntoIter<u8>,
     definitions: IntoIter<u8>,
+    unique_ids: core::option::IntoIter<u8>,
     /// The accounts that splits have moved to other groups, and the positions of those that are still
     /// to be written.
     former_accounts: (Arc<Vec<FormerAccount>>, core::ops::RangeFrom<usize>),
@@ -402,6 +408,9 @@ impl Snapshot {
             rules: SavedRules::encode(books).into_iter(),
             ownership: books.ownership.encode().into_iter(),
             definitions: books.definitions.encode().into_iter(),
+            unique_ids: Some(books.unique_ids as u8)
+                .filter(|setting| *setting != 0)
+                .into_iter(),
             former_accounts: (Arc::clone(books.former_accounts.rows()), 0..),
             digest,
             chain,
@@ -480,6 +489,7 @@ impl Snapshot {
                 take(&mut rows.map_while(|row| all.get(row).copied()), count, out)
             }
             Section::Definitions => take(&mut self.definitions, count, out),
+            Section::UniqueIds => take(&mut self.unique_ids, count, out),
             Section::AccountDetails => books.account_details.entries.take_frozen(count, out),
             Section::DistantDates => books.account_details.distant_dates.take_frozen(count, out),
             Section::Erasures => books.account_details.erasures.take_frozen(count, out),

@@ -371,8 +371,8 @@ pub struct Answer {
     /// The status of the event that failed.
     pub status: U32,
     /// If the transaction was posted, the number of timestamps that this group skips between two
-    /// consecutive events, because they belong to other groups. Otherwise it is zero, or the value that
-    /// [`Self::is_deferred`] tests.
+    /// consecutive events, because they belong to other groups. Otherwise it is zero, [`HAS_SIBLINGS`]
+    /// or the value that [`Self::is_deferred`] tests.
     pub skipped: U32,
     /// If the transaction was posted, the timestamp of the group's first event. Otherwise it is the
     /// time of the void or of this answer. If an intent was voided because its event failed with
@@ -499,6 +499,10 @@ pub struct OpenTransaction {
 const _: () = assert!(size_of::<Reserve>() == 64 && size_of::<Resolve>() == 48);
 const _: () = assert!(size_of::<Answer>() == 32 && size_of::<OpenFilter>() == 32);
 const _: () = assert!(size_of::<OpenTransaction>() == 32);
+
+/// The value of [`Answer::skipped`] with which a group that has taken part in a split reports an intent. A
+/// coordinator that knows of only one group thus learns that it has to check the ids in the others.
+pub const HAS_SIBLINGS: u32 = 1;
 
 /// The value of [`Resolve::posts`] that only returns the state and changes nothing.
 pub const TELL: u32 = 2;

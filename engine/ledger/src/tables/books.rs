@@ -19,6 +19,7 @@ use crate::chapter::find_blocks::{BLOCK, FindBlocks, Key};
 use crate::memory::account_state::AccountState;
 use crate::memory::id_index::IdHasher;
 use crate::records::account::AccountFlags;
+use crate::records::id_check::UniqueIds;
 use crate::records::limits::{EXPIRIES_MAX, Limits};
 use crate::records::pieces;
 use crate::records::row::TransferRow;
@@ -57,6 +58,8 @@ pub(crate) struct Books {
     pub(crate) partners: Partners,
     pub(crate) rules: ActiveRules,
     pub(crate) ownership: OwnershipTable,
+    /// The operator's choice of the transfers whose ids are checked against all groups. It counts only in group 0.
+    pub(crate) unique_ids: UniqueIds,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
     /// The features of the group's format level.
@@ -79,6 +82,7 @@ impl Books {
             partners: Partners::default(),
             rules: ActiveRules::new(hasher),
             ownership: OwnershipTable::default(),
+            unique_ids: UniqueIds::All,
             blocks: FindBlocks::default(),
             features: Features::default(),
         }

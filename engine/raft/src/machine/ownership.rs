@@ -28,6 +28,11 @@ pub trait Ownership {
     /// true for events that only a cross-group transaction can execute correctly.
     fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool;
 
+    /// Returns whether a session may have these events executed only after it has claimed their ids.
+    fn needs_claim(&self, _operation: u8, _events: &[u8]) -> bool {
+        false
+    }
+
     /// Returns the new group that the entry at this index has split off, provided that the state
     /// machine applied that entry and did not get its effect from a snapshot. The state after the entry
     /// is the new group's first state.

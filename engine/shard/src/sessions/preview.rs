@@ -13,7 +13,7 @@ impl<M: StateMachine> Sessions<M> {
     pub fn preview(&self, requester: Asker, command: Command<'_>, mut each: impl FnMut(u8, &[u8])) {
         let (caller, operation, payload) = self.split(command.operation, command.payload);
         let Some((once, payload, origin)) = self.once(operation, payload) else {
-            if command.operation != REGISTER {
+            if command.operation != REGISTER && !self.is_revocation(command.operation) {
                 each(command.operation, command.payload);
             }
             return;
@@ -27,7 +27,8 @@ impl<M: StateMachine> Sessions<M> {
         if self.table.is_new(&request_id)
             && (caller.is_some() || !self.inner.needs_caller(once.inner))
             && !self.is_anothers(caller, requester)
-            && !self.has_moved(once, payload)
+            && !self.is_claim(once)
+            && !self.has_moved(once, requester, payload)
             && !self.has_to_wait(once, origin, requester, payload)
             && self.held_events(once, requester, payload).is_none()
             && let Ok(batches) = Batches::parse(payload, once.event_bytes)

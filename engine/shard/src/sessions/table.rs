@@ -15,11 +15,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use raft::state_machine::Asker;
 use rustc_hash::FxHashMap;
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
+use zerocopy::FromBytes;
 
 use crate::limits::{SESSION_FLOORS_MAX, SESSION_REPLY_MAX};
-use crate::sessions::Outcome;
+use crate::sessions::{CLAIMED, Outcome, Verdict, number};
 
 /// The result of looking up a request in the session table.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,7 +59,8 @@ pub(crate) struct Entry {
     /// determines the order of eviction.
     pub(crate) used_at: u64,
     /// The reply to the last request, including its `Verdict`. It is empty while the first request
-    /// is being executed.
+    /// is being executed. While the request has only [claimed](super::claims) its ids, those take the place of its
+    /// results.
     pub(crate) reply: Vec<u8>,
     digest: u128,
 }
@@ -109,11 +112,34 @@ impl Table {
         self.entries.len()
     }
 
-    /// Returns a client's session number, the number of its last request, and its client identity.
+    /// Returns a client's session number, the number of its last request, and its client identity. A request
+    /// that has only claimed its ids does not count.
     #[must_use]
     pub(crate) fn session_of(&self, client: u128) -> Option<[u32; 3]> {
         let entry = &self.entries[self.position_of(client)?];
-        Some([entry.session, entry.request, entry.origin])
+        let request = (entry.request).saturating_sub(entry.claim().is_some().into());
+        Some([entry.session, request, entry.origin])
+    }
+
+    /// Returns the ids that this request has claimed, if its claim stands.
+    pub(crate) fn claim_of(&self, requester: Asker) -> Option<&[u8]> {
+        let entry = &self.entries[self.position_of(requester.client)?];
+        (entry.claim()).filter(|_| number(entry.session, entry.request) == requester.number)
+    }
+
+    /// Returns the ids of each claim that stands.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = &[u8]> {
+        self.entries.iter().filter_map(Entry::claim)
+    }
+
+    /// Replaces each claim by the reply, if any, that `reply_for` returns for its session's number and its ids.
+    pub(crate) fn replace_claims(&mut self, reply_for: impl Fn(u32, &[u8]) -> Option<Vec<u8>>) {
+        for position in 0..self.entries.len() {
+            let (client, entry) = (self.clients[position], &self.entries[position]);
+            if let Some(reply) = entry.claim().and_then(|ids| reply_for(entry.session, ids)) {
+                self.change(position, client, |entry| entry.reply = reply);
+            }
+        }
     }
 
     /// Registers a session for a client with this identity. `index` is the log index of the
@@ -173,6 +199,7 @@ impl Table {
         let entry = &self.entries[position];
         match request.cmp(&entry.request) {
             std::cmp::Ordering::Less => Found::Refused(Outcome::Past),
+            std::cmp::Ordering::Equal if entry.claim().is_some() => Found::New(session),
             std::cmp::Ordering::Equal => Found::Repeated(&entry.reply),
             std::cmp::Ordering::Greater => Found::New(session),
         }
@@ -417,6 +444,11 @@ impl Entry {
             reply,
             digest: 0,
         }
+    }
+
+    fn claim(&self) -> Option<&[u8]> {
+        let (ids, verdict) = Verdict::ref_from_suffix(&self.reply).ok()?;
+        (verdict.outcome == CLAIMED).then_some(ids)
     }
 
     fn compute_digest(&self, client: u128) -> u128 {

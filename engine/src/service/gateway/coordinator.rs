@@ -2,8 +2,8 @@
 //! their answers into one reply.
 //!
 //! ```text
-//!  request --> check the session --> look up omitted ledgers --> sub-requests --> answers --> reply
-//!              (a read, group 0)     (a read, all groups)
+//!  request --> check the session --> look up omitted ledgers --> check the ids --> sub-requests --> reply
+//!              (a read, group 0)     (a read, all groups)        (a claim, and a read of all groups)
 //! ```
 //!
 //! ```text
@@ -38,6 +38,7 @@ mod crossing;
 mod evictions;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
+mod id_checks;
 mod instants;
 mod joining;
 mod lookups;

@@ -3,10 +3,12 @@
 //!
 //! Each variant takes a multi-batch body, and is executed once per session and request number.
 
-use ledger::instruction::operation::CREATE_ACCOUNTS;
+use ledger::id_check::{CLAIM_IDS, CLAIM_IDS_TOLD, REVOKE_CLAIMS};
+use ledger::instruction::operation::{CHECK_TRANSFER_IDS, CREATE_ACCOUNTS, GET_UNIQUE_IDS};
 use ledger::operations::{Body, OPERATIONS};
 use shard::operations::RESERVED;
 use shard::sessions::Once;
+use shard::sessions::claims::Claims;
 
 /// `create_accounts`, once per request number.
 pub const CREATE_ACCOUNTS_ONCE: u8 = once(CREATE_ACCOUNTS).expect("it has a row").operation;
@@ -15,6 +17,19 @@ pub const CREATE_ACCOUNTS_ONCE: u8 = once(CREATE_ACCOUNTS).expect("it has a row"
 pub const CREATE_ACCOUNTS_TOLD: u8 = once(CREATE_ACCOUNTS).expect("it has a row").told;
 /// The exactly-once operations with which a ledger's sessions are configured.
 pub const LEDGER_ONCE: &[Once] = COLLECTED.0.split_at(COLLECTED.1).0;
+
+/// The operations by which a ledger's sessions claim the ids of transfers.
+pub(crate) static LEDGER_CLAIMS: Claims = Claims {
+    claim: Once {
+        operation: CLAIM_IDS,
+        told: CLAIM_IDS_TOLD,
+        inner: CHECK_TRANSFER_IDS,
+        event_bytes: size_of::<u128>(),
+        result_bytes: size_of::<u128>(),
+    },
+    revoke: REVOKE_CLAIMS,
+    setting: GET_UNIQUE_IDS,
+};
 
 /// An array that begins with the exactly-once operations, and their count. Building it checks at
 /// compile time that no operation number has two meanings.
@@ -32,6 +47,9 @@ const COLLECTED: ([Once; OPERATIONS.len()], usize) = {
     };
     let (mut all, mut count) = ([unused; OPERATIONS.len()], 0);
     let (mut taken, mut at) = ([false; 256], 0);
+    reserve_number(&mut taken, CLAIM_IDS);
+    reserve_number(&mut taken, CLAIM_IDS_TOLD);
+    reserve_number(&mut taken, REVOKE_CLAIMS);
     while at < RESERVED.len() {
         reserve_number(&mut taken, RESERVED[at]);
         at += 1;

@@ -7,12 +7,15 @@
 //! - Chains that span groups run as transactions (see `crossing`), after each group has executed its
 //!   ordinary part of the request. All later events of those groups run as transactions too, to keep
 //!   the order.
+//! - Transfers that mention the same id in different groups run as transactions too, because the later one
+//!   depends on the earlier one.
 //! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.
 
 mod crossing;
 mod join;
 mod ledgers;
 
+use std::collections::BTreeSet;
 use std::iter::repeat_n;
 use std::ops::Range;
 
@@ -27,6 +30,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
 use rustc_hash::FxHashMap;
 use transaction::address;
+use transaction::id_check::{mentions, shared_ids};
 use transaction::mutants::{Mutant, is_planted};
 use transaction::request_chains::ChainSpan;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -79,6 +83,11 @@ trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned
     /// or `None` if the chain may run as one.
     fn refusal(_events: &[Self], groups: &[u64]) -> Refusal {
         crossing::leaving(groups)
+    }
+
+    /// Returns the indexes of the events whose results may depend on an event in another local group.
+    fn entangled(_events: &[Self], _groups: &[u64]) -> BTreeSet<usize> {
+        BTreeSet::new()
     }
 }
 
@@ -142,6 +151,16 @@ impl Event for Transfer {
     fn refusal(events: &[Self], groups: &[u64]) -> Refusal {
         crossing::refusal(events, groups)
     }
+
+    fn entangled(events: &[Self], groups: &[u64]) -> BTreeSet<usize> {
+        let local = || (0..events.len()).filter(|at| !is_remote(groups[*at]));
+        let shared = shared_ids(local().map(|at| (&events[at], groups[at])), false);
+        let is_shared = |at: &usize| mentions(&events[*at], false).any(|id| shared.contains(&id));
+        match shared.is_empty() {
+            true => BTreeSet::new(),
+            false => local().filter(is_shared).collect(),
+        }
+    }
 }
 
 const fn is_remote(group: u64) -> bool {
@@ -174,6 +193,14 @@ pub(crate) struct Part {
     pub group: u64,
     /// The group's events, encoded as a multi-batch body.
     pub body: Bytes,
+}
+
+impl Part {
+    /// Returns the events of a part of `create_transfers`.
+    pub(crate) fn transfers(&self) -> &[Transfer] {
+        let batches = Batches::parse(&self.body, size_of::<Transfer>());
+        view(batches.expect("it was closed").elements())
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -347,8 +374,27 @@ fn spread<T: Event>(
     {
         return Spread::in_one_part(only, body, counts, of);
     }
+    let spreading = split_chains(events, &of, &counts, ledgers, has_parts);
+    spreading.close(size_of::<T>(), counts, body.clone(), of)
+}
+
+/// Decides for each chain whether it joins its group's part, runs as a transaction or is refused. `of` has the group
+/// of each event, and `counts` the size of each batch.
+fn split_chains<T: Event>(
+    events: &[T],
+    of: &[u64],
+    counts: &[u16],
+    ledgers: Ledgers<'_>,
+    has_parts: bool,
+) -> Spreading {
     let mut spreading = Spreading::default();
     spreading.sources.reserve(events.len());
+    let entangled = match has_parts {
+        true => T::entangled(events, of),
+        false => BTreeSet::new(),
+    };
+    let entangled_groups = BTreeSet::from_iter(entangled.iter().map(|at| of[*at]));
+    let entangled_groups = Vec::from_iter(entangled_groups);
     let (mut start, hands_back) = (0, ledgers.chains == Chains::HandedBack);
     for (batch, &count) in counts.iter().enumerate() {
         let end = start + usize::from(count);
@@ -363,6 +409,9 @@ fn spread<T: Event>(
         for chain in chains(&events[start..end]) {
             let chain = start + chain.start..start + chain.end;
             let (own, groups) = (&events[chain.clone()], &of[chain.clone()]);
+            if entangled.range(chain.clone()).next().is_some() {
+                spreading.note_crossed(&entangled_groups);
+            }
             let only = groups[0];
             let must_wait = !has_parts
                 || ledgers.moved.contains(&only)
@@ -389,7 +438,7 @@ fn spread<T: Event>(
         }
         start = end;
     }
-    spreading.close(size_of::<T>(), counts, body.clone(), of)
+    spreading
 }
 
 /// Returns the index ranges of a batch's chains. A chain is a run of linked events plus the event

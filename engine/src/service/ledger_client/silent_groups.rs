@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ledger::directory::Directory;
+use ledger::id_check::UniqueIds;
 use ledger::instruction::operation::{CREATE_TRANSFERS, LOOKUP_ACCOUNTS};
+use ledger::transfer::Transfer;
+use zerocopy::FromBytes;
 
 use crate::service::gateway::route::ledgers_of_write;
 use crate::service::ledger_client::Pending;
@@ -18,7 +21,7 @@ use crate::service::ledger_client::call::QueuedCall;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Needed {
     Group(u64),
-    /// A post or a void without a ledger is looked up in every group.
+    /// The id of a transfer is checked in every group, and a post or a void without a ledger is looked up there.
     AllGroups,
 }
 
@@ -26,6 +29,7 @@ enum Needed {
 pub(super) struct SilentGroups {
     /// The assignment of ledgers to groups, if the client knows of several groups.
     pub(super) directory: Option<Arc<Directory>>,
+    pub(super) unique_ids: UniqueIds,
     probes: BTreeMap<Needed, Pending<u8>>,
     pub(super) parked: VecDeque<QueuedCall>,
 }
@@ -36,6 +40,10 @@ impl SilentGroups {
         let Some(directory) = &self.directory else {
             return BTreeMap::new();
         };
+        let transfers = <[Transfer]>::ref_from_bytes(&call.elements).unwrap_or_default();
+        if call.operation == CREATE_TRANSFERS && self.unique_ids.covers(transfers) {
+            return BTreeMap::from([(Needed::AllGroups, 0)]);
+        }
         let needed = |ledger| match ledger {
             0 => (call.operation == CREATE_TRANSFERS).then_some((Needed::AllGroups, 0)),
             u32::MAX => None,

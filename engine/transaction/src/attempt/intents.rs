@@ -4,6 +4,7 @@
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
 
+use crate::attempt::id_checks::redirection;
 use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, MOVED, RESTARTED, Reason, SPLIT};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
@@ -18,7 +19,7 @@ const TRIPS_MAX: u32 = 64;
 /// another region. It is well above a round trip between continents.
 const BACKOFF_NS_MAX: u64 = 1_000_000_000;
 
-/// The longest pause before the next attempt of a chain that has lost a race for an account's id.
+/// The longest pause before the next attempt of a chain that has lost a race for an id.
 /// It is a few commits long.
 const RACE_BACKOFF_NS_MAX: u64 = 50_000_000;
 
@@ -31,8 +32,13 @@ const IN_QUEUE_BACKOFF_NS: u64 = 50_000_000;
 pub(crate) struct IntentState {
     /// The flags of [`Context`] that describe the chain's events.
     pub(crate) flags: u16,
-    /// True if the events are accounts whose ids must be new to all groups.
+    /// True if the events' ids must be new to all groups.
     pub(crate) checks_ids: bool,
+    /// True if the coordinator knows that the cluster has several groups.
+    pub(crate) knows_siblings: bool,
+    /// True if the request mentions one of the chain's ids in several groups. The chain then runs alone, because its
+    /// check must see the outcome of every earlier chain and no later one.
+    pub(crate) shares_ids: bool,
     /// True if the events are those of all chains of the request.
     pub(crate) is_combined: bool,
     /// True if the deciding group is asked only after all others have answered, so that it can post
@@ -139,8 +145,17 @@ impl CommitAttempt {
             contended: self.parts.iter().position(contended).or(intents.contended),
             ..intents
         };
-        let (events, groups) = (self.events.clone(), self.groups());
-        Some(Self::new(number, events, &groups, self.across, intents))
+        let (groups, routed_groups) = self.next_groups(status);
+        let is_same = groups == self.groups();
+        let intents = IntentState {
+            is_unrouted: intents.is_unrouted && self.routed_groups.is_none(),
+            contended: intents.contended.filter(|_| is_same),
+            ..intents
+        };
+        Some(Self {
+            routed_groups,
+            ..Self::new(number, self.events.clone(), &groups, self.across, intents)
+        })
     }
 
     /// Returns the group of each event that is sent to a group.
@@ -179,7 +194,6 @@ impl CommitAttempt {
             .filter(|part| part.is_held && part.is_remote);
         let is_held = held.clone().next().is_some();
         let is_queued = is_held && held.all(|part| part.is_queued);
-        let has_raced = self.intents.checks_ids && self.held_rounds > 0;
         let longest = match is_held && !is_planted(Mutant::RegionsRestartTogether) {
             // The chain must retry before it loses its position in the account's wait queue.
             true if is_queued => {
@@ -187,7 +201,7 @@ impl CommitAttempt {
                 ((1 + trips) * IN_QUEUE_BACKOFF_NS).min(BACKOFF_NS_MAX * 2 / 3)
             }
             true => BACKOFF_NS_MAX,
-            false if has_raced => RACE_BACKOFF_NS_MAX,
+            false if self.checks.has_raced => RACE_BACKOFF_NS_MAX,
             false => return 0,
         };
         (self.number >> 32) as u64 % longest
@@ -217,9 +231,10 @@ impl CommitAttempt {
     }
 
     /// Returns the other parts if the part with this index is the last agent, which votes last and
-    /// decides.
+    /// decides. A chain that checks its ids has none, because every group must show those ids before the check.
     pub(super) fn before_last_agent(&self, at: usize) -> Option<impl Iterator<Item = &Part>> {
-        let is_last_agent = at == self.decider && self.intents.has_last_agent;
+        let is_last_agent =
+            at == self.decider && self.intents.has_last_agent && !self.intents.checks_ids;
         let others = self.parts.iter().enumerate();
         is_last_agent.then(|| others.filter_map(move |(other, part)| (other != at).then_some(part)))
     }
@@ -262,7 +277,10 @@ impl CommitAttempt {
     /// it may repeat a chain that was already posted.
     fn restarts_at(&self, status: u32) -> bool {
         let persists = self.persists() || self.parts[self.home_part].was_abandoned();
-        status == MOVED || status == RESTARTED || status == GIVEN_UP && persists
+        redirection(status).is_some()
+            || status == MOVED
+            || status == RESTARTED
+            || status == GIVEN_UP && persists
     }
 
     fn is_restarting(&self) -> bool {

@@ -4,10 +4,16 @@
 //! of it that the request names. An attempt uses different groups than the previous attempt if, and
 //! only if, the record of the chain's first local group says [`MOVED`]. So all coordinators divide the
 //! events of each attempt alike, whichever newer versions they know.
+//!
+//! The only exception is a post or a void without a ledger, whose request names its pending transfer in several
+//! groups. If it fails in the wrong one, the record *redirects* it to the right one.
 
+use ledger::pieces::is_piece;
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::MOVED;
 
+use crate::address;
+use crate::attempt::id_checks::redirection;
 use crate::attempt::{CommitAttempt, CommitStep, IntentState};
 
 impl CommitAttempt {
@@ -29,9 +35,32 @@ impl CommitAttempt {
         self.intents.routing
     }
 
+    /// Returns the groups of the next attempt after a void with this status, and those of the routing if they differ.
+    /// If a ledger has moved, the chain returns to the routing and is redirected again.
+    pub(super) fn next_groups(&self, status: u32) -> (Vec<u64>, Option<Vec<u64>>) {
+        let (mut groups, routed) = (self.groups(), self.routed_groups.clone());
+        let failed = self.parts[self.home_part].answer;
+        let failed = failed.map_or(0, |answer| answer.event.get() as usize);
+        match redirection(status) {
+            Some(group) if failed < groups.len() && self.events[failed].ledger == 0 => {
+                let routed = routed.unwrap_or_else(|| groups.clone());
+                let before = self.events[..failed].iter().rev();
+                let first = failed - before.take_while(|event| is_piece(event)).count();
+                let cluster = address::cluster(groups[failed]);
+                groups[first..=failed].fill(address::of(cluster.into(), group));
+                (groups, Some(routed))
+            }
+            _ if status == MOVED => (routed.unwrap_or(groups), None),
+            _ => (groups, routed),
+        }
+    }
+
     /// If the attempt waits for new groups, reassigns its events by the first later routing (assignment
     /// of events to groups) that differs from its own. `newest` is the index of the last known routing.
     pub(crate) fn route(&mut self, groups_in: impl Fn(usize) -> Vec<u64>, newest: usize) {
+        if self.routed_groups.is_some() {
+            return;
+        }
         let (intents, groups) = (self.intents, self.groups());
         if intents.is_unrouted
             && let Some(routing) =
@@ -56,8 +85,7 @@ impl CommitAttempt {
     }
 
     /// Fails a chain that its groups refuse even under the newest version of the directory. That
-    /// happens only if a post or a void names no ledger, and the same request also uses its id outside
-    /// the group of its pending transfer.
+    /// happens only if the chain uses an id in two ledgers.
     pub(crate) fn fail_unrouted(&mut self) {
         let position = self.events.iter().position(|event| event.ledger == 0);
         let status = CreateTransferStatus::ExistsWithDifferentLedger.number();

@@ -60,7 +60,10 @@ impl CommitAttempt {
                 CommitStep::Follow => {
                     (part.is_followed() && !part.has_ended()).then(|| resolve(self.outcome()))
                 }
-                CommitStep::Screen | CommitStep::CheckIds | CommitStep::Done => None,
+                CommitStep::Screen
+                | CommitStep::CheckIds
+                | CommitStep::Examine
+                | CommitStep::Done => None,
             }
         };
         self.parts

@@ -53,7 +53,7 @@ impl TransferCreation<'_> {
             return Ok(());
         }
         let (given, stored) = (pieces::decode(own), self.books.transfers.details_of(row));
-        match self.compare(owner, row) {
+        match self.books.compare(owner, row) {
             S::Exists if given.1 != stored.1 => Err(OTHER_ATTACHMENT),
             S::Exists if given.0.value_date != stored.0.value_date => Err(OTHER_VALUE_DATE),
             _ => Ok(()),

@@ -1,6 +1,7 @@
 //! Handles the answers to sub-requests: each ends its sub-request, or causes a retry.
 
 use bytes::Bytes;
+use ledger::id_check;
 use net::demand::Demand;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
@@ -152,6 +153,9 @@ impl Coordinator {
     fn refused(&mut self, part_id: u64, status: Status, now: Time, out: &mut Vec<Effect>) {
         let refused = &self.sub_requests.all[&part_id];
         let (id, part) = (refused.in_flight, refused.part);
+        // Until its level has risen, a group takes no part in the check of ids.
+        let is_skipped =
+            status == Status::UnknownOperation && id_check::is_check(refused.operation);
         let Some(request) = self.requests.all.get_mut(&id) else {
             return;
         };
@@ -161,6 +165,10 @@ impl Coordinator {
             _ => Reason::InvalidOperation,
         };
         let step = match &request.phase {
+            _ if is_skipped => {
+                self.sub_requests.remove(part_id);
+                return self.keep_answer(id, part, Bytes::new(), now, out);
+            }
             Phase::Spread(_) => {
                 request.refused.get_or_insert((reason, 0)).1 += 1;
                 self.sub_requests.remove(part_id);

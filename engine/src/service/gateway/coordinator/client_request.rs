@@ -214,17 +214,24 @@ impl ClientRequest {
         self.rerouting.directory = Some(Arc::clone(&routing.directory));
         let (operation, ledgers) = (self.request.operation, self.ledgers(routing));
         let plan = plan::parts(operation, self.shape(), &self.body, ledgers, self.origin);
-        self.follow(plan)
+        self.follow(plan, routing)
     }
 
     /// Enters a planned phase. If the request has suspended transactions, the planned writes are left
     /// out, because they were already executed.
-    pub(super) fn follow(&self, plan: (Phase, Vec<PlannedRequest>)) -> RequestStep {
+    pub(super) fn follow(
+        &self,
+        plan: (Phase, Vec<PlannedRequest>),
+        routing: &Routing,
+    ) -> RequestStep {
         let (phase, mut planned) = plan;
         if self.rerouting.suspended.is_some() && phase.is_write() {
             planned.clear();
         }
-        RequestStep::Enter(phase, planned)
+        match phase {
+            Phase::Spread(spread) => self.begin_write(spread, planned, routing),
+            phase => RequestStep::Enter(phase, planned),
+        }
     }
 
     /// Checks the trailer in which a group's answer says whether the session was valid. Returns the
@@ -247,9 +254,12 @@ impl ClientRequest {
             return Ok(body);
         }
         if !self.phase.judges() {
-            // Ignore the index of the session check, so that a repeated request gets the same reply
-            // whether or not its session is cached.
-            if !matches!(self.phase, Phase::Session | Phase::Directory(_)) {
+            // Ignore the indexes of the checks of the session and of the ids, so that a repeated request
+            // gets the same reply.
+            if !matches!(
+                self.phase,
+                Phase::Session | Phase::Directory(_) | Phase::Ids(_)
+            ) {
                 self.index = self.index.max(head.index);
             }
             return Ok(body);
@@ -258,6 +268,7 @@ impl ClientRequest {
             return Err(RequestStep::Evict(Reason::InvalidBody));
         };
         match outcome {
+            Outcome::Done if matches!(self.phase, Phase::Ids(_)) => return Ok(body),
             Outcome::Done => {}
             Outcome::NoSession => return Err(RequestStep::Evict(Reason::NoSession)),
             Outcome::Superseded => return Err(RequestStep::Evict(Reason::SessionTooLow)),

@@ -219,7 +219,7 @@ fn coordinator_of(
     let routes = remote.map(RemoteRegions::routes).unwrap_or_default();
     let coordinator =
         IntentCoordinator::of_request(events, chains, in_flight.time, &deciders).by_routes(&routes);
-    match in_flight.checks_ids() {
+    match in_flight.checks_ids() || routing.unique_ids.covers(spread.events()) {
         true => {
             coordinator.unique_among(in_flight.directory(routing).groups(), routing.own.is_none())
         }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::limits::EVENTS_MAX;
+use ledger::pieces::is_piece;
 use ledger::transfer::Transfer;
 use net::tigerbeetle::batches::Batches;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -185,35 +186,41 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
 /// Returns the index and the group of each post or void that names no ledger. `used` has the groups
 /// that have used the events' own ids, and `stored` gives the group of a pending transfer.
 ///
-/// All events with one id go to one group. Ledgers that the request itself names take precedence
-/// over stored rows, because a retry finds the rows of the first attempt and must still be split in
-/// the same way.
+/// A retry finds the rows of the first attempt, and must still be split in the same way. So a stored row counts only
+/// if the request cannot have made it, or if the event was sent to that row's group in the first attempt.
 fn assign_groups(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
     used: &FxHashMap<u128, u64>,
     stored: impl Fn(u128) -> Option<u64>,
 ) -> Vec<(usize, u64)> {
-    let mut groups: FxHashMap<u128, u64> = FxHashMap::default();
-    for event in all(batches).iter().filter(|event| event.ledger != 0) {
-        let group = || ledgers.group_of(event.ledger.get());
-        groups.entry(event.id.get()).or_insert_with(group);
+    // The groups of the request's events with each id. An event that names no ledger has `None`.
+    let mut named: FxHashMap<u128, Vec<Option<u64>>> = FxHashMap::default();
+    for event in all(batches).iter().filter(|event| !is_piece(event)) {
+        let group = (event.ledger != 0).then(|| ledgers.group_of(event.ledger.get()));
+        named.entry(event.id.get()).or_default().push(group);
     }
-    for (id, group) in used {
-        groups
-            .entry(*id)
-            .or_insert(ledgers.directory.ancestor_at(*group, ledgers.version));
-    }
-    // The second pass assigns groups to the events whose `pending_id` names a later event.
-    for (_, event) in without_ledger(batches).chain(without_ledger(batches)) {
-        let pending = event.pending_id.get();
-        if let Some(group) = stored(pending).or(groups.get(&pending).copied()) {
-            groups.entry(event.id.get()).or_insert(group);
-        }
-    }
-    let group_of = |event: &Transfer| groups.get(&event.id.get()).copied().unwrap_or(0);
+    let used = |id| {
+        Some(
+            ledgers
+                .directory
+                .ancestor_at(*used.get(&id)?, ledgers.version),
+        )
+    };
+    let group_of = |event: &Transfer| {
+        let (id, pending) = (event.id.get(), event.pending_id.get());
+        let Some(groups) = named.get(&pending) else {
+            let own = used(id).filter(|_| named.get(&id).is_some_and(|all| all.len() == 1));
+            return own.or_else(|| stored(pending)).or_else(|| used(pending));
+        };
+        let is_older = |group: &u64| !groups.contains(&Some(*group)) && !groups.contains(&None);
+        let first = groups.iter().flatten().next().copied();
+        stored(pending).filter(is_older).or(first)
+    };
     let events = without_ledger(batches);
-    events.map(|(at, event)| (at, group_of(event))).collect()
+    events
+        .map(|(at, event)| (at, group_of(event).unwrap_or(0)))
+        .collect()
 }
 
 #[test]

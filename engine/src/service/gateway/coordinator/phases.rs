@@ -152,19 +152,22 @@ impl Coordinator {
         let Some(request) = self.requests.all.get_mut(&id) else {
             return;
         };
+        let routing = &mut self.sub_requests.routing;
+        if matches!(request.phase, Phase::Session) {
+            routing.note_unique_ids(&body);
+        }
+        let is_only_copy = routing.own.is_none() && ended.tries == ended.refusals + 1;
         match request.judge(part, head, body, &mut self.sessions.affinities) {
             Ok(answer) => self.keep_answer(id, part, answer, now, out),
-            Err(step) => {
-                // A group executes nothing for a session that it has forgotten. If it has refused all other
-                // copies too, a ledger client can safely repeat the write in a new session.
-                if matches!(step, RequestStep::Evict(Reason::NoSession))
-                    && matches!(request.phase, Phase::Whole)
-                    && ended.tries == ended.refusals + 1
-                {
-                    request.writes -= 1;
-                }
-                self.take_step(id, step, now, out);
+            // A group executes nothing for a session that it has forgotten. If the other groups refuse
+            // their parts too, a ledger client can safely repeat the write in a new session.
+            Err(RequestStep::Evict(Reason::NoSession))
+                if is_only_copy && request.phase.shows_session() =>
+            {
+                request.refused.get_or_insert((Reason::NoSession, 0)).1 += 1;
+                self.keep_answer(id, part, Bytes::new(), now, out);
             }
+            Err(step) => self.take_step(id, step, now, out),
         }
     }
 
@@ -190,6 +193,7 @@ impl Coordinator {
     fn phase_done(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) {
         let (request, routing) = (self.requests.get_mut(id), &self.sub_requests.routing);
         let (answers, may_join) = (request.answers(), request.is_without_session());
+        request.discount_refused_write(&answers);
         if let Some((reason, parts)) = request.refused {
             // If other groups have executed their parts, the client must treat the outcome as unknown.
             // `NoSession` is the only eviction reason with that meaning.
@@ -222,8 +226,9 @@ impl Coordinator {
             }
             Phase::Lookups(lookups) => {
                 let next = lookups.next(&request.body, request.ledgers(routing), &answers);
-                request.after_lookups(next)
+                request.after_lookups(next, routing)
             }
+            Phase::Ids(_) => request.ids_checked(&answers, routing),
             Phase::Whole => request.created(Some(answers[0].clone()), routing),
             Phase::Spread(_) | Phase::Cross(_) => {
                 request.cross(answers, routing, &mut self.notes, &mut news)
@@ -256,15 +261,25 @@ impl Coordinator {
 }
 
 impl ClientRequest {
-    fn after_lookups(&mut self, next: Option<Next>) -> RequestStep {
+    /// Takes the current phase out of the count of writes if every group has refused its part for good.
+    fn discount_refused_write(&mut self, answers: &[Bytes]) {
+        let moved = answers.iter().filter(|one| sessions::has_moved(one));
+        let refused = self.refused.map_or(0, |(_, parts)| parts) + moved.count();
+        if self.phase.shows_session() && refused == answers.len() {
+            self.writes -= 1;
+        }
+    }
+
+    fn after_lookups(&mut self, next: Option<Next>, routing: &Routing) -> RequestStep {
         match next {
             None => RequestStep::Evict(Reason::InvalidBody),
             Some(Next::Round(lookups, planned)) => {
                 RequestStep::Enter(Phase::Lookups(lookups), planned)
             }
-            Some(Next::Spread(spread)) => {
-                self.follow(plan::spread(self.request.operation, spread, self.origin))
-            }
+            Some(Next::Spread(spread)) => self.follow(
+                plan::spread(self.request.operation, spread, self.origin),
+                routing,
+            ),
         }
     }
 

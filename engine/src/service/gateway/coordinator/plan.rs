@@ -17,6 +17,7 @@ use shard::sessions;
 
 use crate::service::gateway::coordinator::closing::{self, Closing};
 use crate::service::gateway::coordinator::crossing::Crossings;
+use crate::service::gateway::coordinator::id_checks::IdCheck;
 use crate::service::gateway::coordinator::instants::{self, Cutting};
 use crate::service::gateway::coordinator::lookups::Lookups;
 use crate::service::gateway::limits::PARTS_MAX;
@@ -36,6 +37,8 @@ pub(super) enum Phase {
     Directory(u64),
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
+    /// The ids of the request's transfers are being checked against all groups.
+    Ids(Box<IdCheck>),
     /// The cluster's only group is executing the complete write.
     Whole,
     /// Each group concerned is executing its part of the write.
@@ -64,7 +67,7 @@ impl Phase {
     pub(super) const fn stage(&self) -> &'static str {
         match self {
             Self::Session | Self::Register => "session",
-            Self::Directory(_) | Self::Lookups(_) => "lookups",
+            Self::Directory(_) | Self::Lookups(_) | Self::Ids(_) => "lookups",
             Self::Whole | Self::Spread(_) | Self::Read(_) => "groups",
             Self::Cross(_) => "transactions",
             Self::ReadLease | Self::Close(_) | Self::Cut(_) => "preparation",
@@ -89,17 +92,18 @@ impl Phase {
     }
 
     /// Returns true if this phase's reads depend on the directory, and name the version that they expect.
-    pub(super) const fn names_version(&self) -> bool {
+    pub(super) fn names_version(&self) -> bool {
         matches!(
             self,
             Self::Lookups(_) | Self::Cross(_) | Self::Read(_) | Self::Cut(_)
-        )
+        ) || matches!(self, Self::Ids(check) if !check.is_in_session())
     }
 
     /// Returns true if this phase's answers end with a session trailer, which says whether the
     /// session was valid.
     pub(super) fn judges(&self) -> bool {
         matches!(self, Self::Register | Self::Whole | Self::Spread(_))
+            || matches!(self, Self::Ids(check) if check.is_in_session())
     }
 }
 

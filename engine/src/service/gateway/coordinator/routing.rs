@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use ledger::directory::Directory;
+use ledger::id_check::UniqueIds;
 use net::demand::{Demand, Freshness};
 use net::request::{Consistency, ReplyHead, Status};
 use raft::ids::Time;
@@ -35,6 +36,8 @@ pub(crate) struct Routing {
     /// The newest version of the directory (the assignment of ledgers to groups) that a request has
     /// needed.
     pub(crate) directory: Arc<Directory>,
+    /// The transfers whose ids are checked against all groups, as group 0 has last reported with a session.
+    pub(crate) unique_ids: UniqueIds,
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     pub(super) own: Option<usize>,
     pub(crate) roster: Roster,
@@ -54,6 +57,7 @@ impl Routing {
         Self {
             roster: Roster::new(&layout, own),
             directory: Directory::new(layout.groups).into(),
+            unique_ids: UniqueIds::All,
             layout,
             own,
             remote: None,
@@ -78,6 +82,13 @@ impl Routing {
     /// Returns whether a request can reach more than one group, here or in other regions.
     pub(super) fn has_several_groups(&self) -> bool {
         self.directory.groups() > 1 || self.remote.is_some()
+    }
+
+    /// Takes the setting from the description of a session, in which it follows four numbers unless it is the default.
+    pub(super) fn note_unique_ids(&mut self, session: &[u8]) {
+        if let Some(setting) = session.get(4 * size_of::<u32>()..) {
+            self.unique_ids = UniqueIds::decode(setting).unwrap_or_default();
+        }
     }
 
     pub(super) fn note_leader(&mut self, head: &ReplyHead) {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ledger::id_check::REVOKE_CLAIMS;
 use ledger::instruction::operation;
 use ledger::transaction::{Resolve, TELL, number};
 use net::request::{Consistency, RequestHead};
@@ -216,6 +217,7 @@ impl SubRequests {
         out: &mut Vec<Effect>,
     ) {
         for planned in news {
+            let may_join = may_join && planned.operation != REVOKE_CLAIMS;
             self.send_unawaited(planned, (0, 0), may_join, now, out);
         }
     }

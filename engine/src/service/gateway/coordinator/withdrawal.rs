@@ -6,7 +6,7 @@
 //! - If a group's part of the request has to wait (is *held*), the part is *withdrawn*: it is returned
 //!   unexecuted, and the client sends its calls again separately.
 //! - A ledger client's own coordinator also withdraws a whole request that has to wait before its first
-//!   write, for a lookup in the object store.
+//!   write, for a lookup or a check of its ids in the object store.
 //! - The coordinator does not start a chain over several groups. The client sends the chains of each call
 //!   again in a request without a session. That is safe because transactions are idempotent, and thousands of
 //!   such requests can be in flight at once.
@@ -77,7 +77,8 @@ impl ClientRequest {
     /// Returns results that hand the whole request back to the client, if it has written nothing yet and
     /// `status` means that it must wait. A gateway never does that, because another may have executed the request.
     pub(super) fn withdrawn_whole(&self, status: Status, routing: &Routing) -> Option<Bytes> {
-        let waits = matches!(self.phase, Phase::Lookups(_)) && status == Status::Busy;
+        let waits =
+            matches!(self.phase, Phase::Lookups(_) | Phase::Ids(_)) && status == Status::Busy;
         let is_only_copy = routing.own.is_none() && self.writes == 0;
         (waits && is_only_copy && self.request.parent == OF_LEDGER_CLIENT)
             .then(|| self.hand_back(&self.body))

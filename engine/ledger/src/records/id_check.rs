@@ -1,0 +1,145 @@
+//! The wire format of the check that keeps a transfer's id unique in a cluster with several groups.
+//!
+//! A write first announces its ids in its own group, by a *claim* of its session or by an intent. It then
+//! asks the other groups about them, and is executed only afterwards. Of two writes that race for an id, at least
+//! one therefore sees the other.
+//!
+//! ```text
+//! operation                  request                                reply
+//! claim (180, 181)           one batch of ascending ids             a session's verdict
+//! revoke claims (182)        as for check_transfer_ids              nothing
+//! check_transfer_ids (183)   two counts, ids,   accounts, holds     the suspicious ones among them
+//! examine_transfers (184)    transfers                              a Finding for each
+//! examine_accounts (187)     accounts                               a Finding for each
+//! ```
+
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::records::limits::EVENTS_MAX;
+use crate::records::pieces::is_piece;
+use crate::records::transfer::Transfer;
+
+/// The operation by which a session claims the ids of its next request.
+pub const CLAIM_IDS: u8 = 180;
+/// Acts as [`CLAIM_IDS`], with the session's client identity after the body.
+pub const CLAIM_IDS_TOLD: u8 = 181;
+/// The operation that ends every claim on one of the given ids.
+pub const REVOKE_CLAIMS: u8 = 182;
+
+/// The most elements of a [`question`].
+pub const QUESTION_MAX: usize = 1 + 3 * EVENTS_MAX;
+
+/// The size of the body of `set_unique_ids`.
+pub const SETTING_BYTES: usize = 1;
+
+/// Returns whether an operation belongs to the check. None of them changes a row of the ledger.
+#[must_use]
+pub const fn is_check(operation: u8) -> bool {
+    matches!(operation, CLAIM_IDS..=184 | 187)
+}
+
+/// The transfers whose ids are checked against all groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(u8)]
+#[non_exhaustive]
+pub enum UniqueIds {
+    /// All transfers.
+    #[default]
+    All = 0,
+    /// Only those of requests with details, which include every transfer that is created with a name.
+    Names = 1,
+}
+
+impl UniqueIds {
+    /// Returns the setting that is encoded as these bytes.
+    #[must_use]
+    pub const fn decode(bytes: &[u8]) -> Option<Self> {
+        match bytes {
+            [0] => Some(Self::All),
+            [1] => Some(Self::Names),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the ids of a write with these events must be checked.
+    #[must_use]
+    pub fn covers(self, events: &[Transfer]) -> bool {
+        match self {
+            Self::All => !events.is_empty(),
+            Self::Names => events.iter().any(is_piece),
+        }
+    }
+}
+
+/// What one group knows about an event that may belong to another group.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+pub struct Finding {
+    /// The timestamp of the record that has the event's id, if `id_status` is `exists`.
+    pub timestamp: U64,
+    /// The status that the event gets here because its id is used. It is
+    /// [`HELD`](crate::transaction::HELD) if an intent has the id, and 0 if the id is free.
+    pub id_status: U32,
+    /// The result of comparing a post or a void with its pending transfer, or 0 if none of the group's ledgers has
+    /// that transfer. It is `created` if they match.
+    pub pending_status: U32,
+    /// The ledgers of the debit account and of the credit account, each 0 if the group lacks that account.
+    pub ledgers: [U32; 2],
+}
+
+/// Returns the body of `check_transfer_ids`. A group answers with those of the `ids` that it has used or holds in an
+/// intent, those of the `accounts` that it lacks, and those of the `holds` that are not open in it. The `ids` must
+/// ascend.
+#[must_use]
+pub fn question(ids: &[u128], accounts: &[u128], holds: &[u128]) -> Vec<u8> {
+    let counts = ids.len() as u128 | (accounts.len() as u128) << 32;
+    let mut body = Vec::with_capacity(16 * (1 + ids.len() + accounts.len() + holds.len()));
+    for element in [&[counts], ids, accounts, holds].into_iter().flatten() {
+        body.extend_from_slice(&element.to_le_bytes());
+    }
+    body
+}
+
+/// Returns the ids, the accounts and the holds of a [`question`]. Counts that exceed the body are cut to it.
+#[must_use]
+pub fn lists_of(question: &[u8]) -> [&[U128]; 3] {
+    let elements = <[U128]>::ref_from_bytes(question).unwrap_or_default();
+    let Some((counts, rest)) = elements.split_first() else {
+        return [&[]; 3];
+    };
+    let count = |shift: u32| (counts.get() >> shift) as u32 as usize;
+    let (ids, rest) = rest.split_at(count(0).min(rest.len()));
+    let (accounts, holds) = rest.split_at(count(32).min(rest.len()));
+    [ids, accounts, holds]
+}
+
+#[test]
+fn every_body_splits_into_three_lists_and_a_question_into_its_own() {
+    use crate::records::transaction::hash_of;
+    let body = question(&[1, 2], &[3], &[4, 5, 6]);
+    let lists = lists_of(&body).map(|list| Vec::from_iter(list.iter().map(|id| id.get())));
+    assert_eq!(lists, [vec![1, 2], vec![3], vec![4, 5, 6]]);
+    for seed in 0..2_000 {
+        let random = hash_of(&[Transfer::new(seed, 1, 1)]);
+        let mut body = body[..random as usize % (body.len() + 1)].to_vec();
+        if let Some(byte) = body.get_mut((random >> 8) as usize % 8) {
+            *byte = (random >> 16) as u8;
+        }
+        let elements: usize = lists_of(&body).iter().map(|list| list.len()).sum();
+        let whole = usize::from(body.len().is_multiple_of(16)) * (body.len() / 16);
+        assert_eq!(elements, whole.saturating_sub(1), "seed {seed}");
+    }
+}

@@ -1,0 +1,166 @@
+//! Lets a request claim its ids before it is executed, so that writes to other groups can see that it is coming.
+//!
+//! A claim is stored in the session table, in the place of the request's reply. It ends in one of three ways: the
+//! request is executed, the session goes on to a later request, or the claim is *revoked*. The table then remembers
+//! that the group refuses the request, which runs as cross-group transactions instead.
+//!
+//! - A request that has made a claim is executed only while that claim stands. A revoked claim cannot be made
+//!   again, so no copy of the request, however late, is executed without one.
+//! - A claim needs no timeout, because nobody waits for it: a competitor revokes it.
+//! - The ids of a claim and of a check ascend. A sender that breaks this rule only loses its own protection.
+
+use net::tigerbeetle::batches::Batches;
+use raft::levels::Features;
+use raft::state_machine::{Asker, Command, StateMachine};
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U128;
+
+use crate::limits::SESSION_REPLY_MAX;
+use crate::sessions::table::{Asked, Found};
+use crate::sessions::{CLAIMED, MOVED, Once, Outcome, Sessions, Verdict, judge, write_verdict};
+
+/// The reply to a check that has met a claim. Every other reply has whole ids.
+pub(super) const IS_CLAIMED: &[u8] = &[1];
+
+/// The numbers of the operations that concern claims.
+#[derive(Clone, Copy, Debug)]
+pub struct Claims {
+    /// Claims the ids in its batch for the request with the same number. Without ids, it revokes that request's claim.
+    /// Its `inner` operation is the *check*, a read that is answered with one byte if one of its ids is claimed.
+    /// A check's body is 16 bytes, whose first four count the ids, and then the ids.
+    pub claim: Once,
+    /// Revokes the claims that a check with the same body would meet.
+    pub revoke: u8,
+    /// The read of the inner state machine whose one byte, unless it is zero, ends the description of a session.
+    pub setting: u8,
+}
+
+impl<M: StateMachine> Sessions<M> {
+    /// Lets requests claim their ids with these operations.
+    #[must_use]
+    pub fn with_claims(self, claims: &'static Claims) -> Self {
+        Self {
+            claims: Some(claims),
+            ..self
+        }
+    }
+
+    /// Returns the operations of claims, if the group's level has them.
+    pub(super) fn claims(&self) -> Option<&'static Claims> {
+        self.claims
+            .filter(|_| Features::of(self.inner.level()).unique_transfer_ids)
+    }
+
+    pub(super) fn is_claim(&self, once: Once) -> bool {
+        self.claims.is_some_and(|claims| claims.claim == once)
+    }
+
+    pub(super) fn is_revocation(&self, operation: u8) -> bool {
+        self.claims.is_some_and(|claims| claims.revoke == operation) && self.claims().is_some()
+    }
+
+    /// Applies a claim. Its reply says only whether the session is valid. If the request was executed or refused
+    /// before, its sender learns that from the request itself.
+    pub(super) fn claim(
+        &mut self,
+        request: &Asked,
+        requester: Asker,
+        command: Command<'_>,
+        reply: &mut Vec<u8>,
+    ) {
+        let batches = Batches::parse(command.payload, size_of::<U128>());
+        let ids = batches.as_ref().map_or(&[][..], Batches::elements);
+        // Two coordinators that have split a request differently have each checked only their own ids.
+        let differs = (self.table.claim_of(requester)).is_some_and(|earlier| earlier != ids);
+        let has_room = ids.len() + size_of::<Verdict>() <= SESSION_REPLY_MAX;
+        let (mut kept, state) = match ids.is_empty() || differs || !has_room || request.request == 0
+        {
+            true => (Vec::new(), MOVED),
+            false => (ids.to_vec(), CLAIMED),
+        };
+        let outcome = match self.table.find(request, command.index.0) {
+            Found::New(session) => {
+                write_verdict(&mut kept, command, session, state);
+                (self.table).keep(request.client, request.request, command.index.0, &kept);
+                Outcome::Done
+            }
+            Found::Repeated(_) => Outcome::Done,
+            Found::Refused(outcome) => outcome,
+        };
+        judge(reply, command, request.session, outcome);
+    }
+
+    pub(super) fn revoke(&mut self, command: Command<'_>) {
+        let asked = ids_of(command.payload);
+        self.table.replace_claims(|session, claimed| {
+            let mut refusal = Vec::new();
+            write_verdict(&mut refusal, command, session, MOVED);
+            intersect(asked, claimed).then_some(refusal)
+        });
+    }
+
+    /// Returns whether a request is a check, and one of its ids is claimed. A claim turns into a row and never the
+    /// other way round, so the inner state machine's part of the check must not come before this one.
+    pub(super) fn meets_claim(&self, operation: u8, payload: &[u8]) -> bool {
+        let (_, operation, payload) = self.split(operation, payload);
+        self.claims.is_some_and(|claims| {
+            let meets = |claimed| intersect(ids_of(payload), claimed);
+            operation == claims.claim.inner && self.table.claims().any(meets)
+        })
+    }
+
+    pub(super) fn append_setting(&self, reply: &mut Vec<u8>) {
+        if let Some(claims) = self.claims {
+            let mut setting = Vec::new();
+            self.inner.query(claims.setting, &[], &mut setting);
+            reply.extend(setting.into_iter().filter(|byte| *byte != 0));
+        }
+    }
+}
+
+/// Returns whether this is the body of a check or of a revocation.
+pub(super) fn fits(payload: &[u8]) -> bool {
+    !payload.is_empty() && payload.len().is_multiple_of(size_of::<U128>())
+}
+
+fn ids_of(check: &[u8]) -> &[U128] {
+    let elements = <[U128]>::ref_from_bytes(check).unwrap_or_default();
+    elements.split_first().map_or(&[], |(counts, rest)| {
+        &rest[..rest.len().min(counts.get() as u32 as usize)]
+    })
+}
+
+/// Returns whether two ascending lists share an id. It gallops through each in turn, so ids that rise with time
+/// cost only a few comparisons.
+fn intersect(asked: &[U128], claimed: &[u8]) -> bool {
+    let claimed = <[U128]>::ref_from_bytes(claimed).unwrap_or_default();
+    let (mut one, mut other) = (asked, claimed);
+    while let Some(id) = one.first().map(|id| id.get()) {
+        let mut step = 1;
+        while other.get(step).is_some_and(|later| later.get() < id) {
+            step *= 2;
+        }
+        let lower = other[..step.min(other.len())].partition_point(|later| later.get() < id);
+        other = &other[lower..];
+        if other.first().is_some_and(|first| first.get() == id) {
+            return true;
+        }
+        (one, other) = (other, &one[1..]);
+    }
+    false
+}
+
+#[test]
+fn two_lists_intersect_if_and_only_if_they_share_an_id() {
+    use zerocopy::IntoBytes;
+    let list = |members: u32| {
+        let ids = (0..9_u32).filter(|id| members >> id & 1 == 1);
+        Vec::from_iter(ids.map(|id| U128::new(id.into())))
+    };
+    let lists = Vec::from_iter((0..1 << 9).map(list));
+    for (one, asked) in lists.iter().enumerate() {
+        for (other, claimed) in lists.iter().enumerate() {
+            assert_eq!(intersect(asked, claimed.as_bytes()), one & other != 0);
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Gives a chain the result that depends on the groups in which it has no intent, and so keeps ids unique in the
+//! cluster.
+//!
+//! A chain first reserves its events as intents (prepared parts of the two-phase commit), and then
+//! queries all other groups for its ids. Of two chains that race for an id, at least one thus sees the
+//! other's intent or row. If each sees the other's intent, the chain in the higher-numbered group
+//! gives way. Only the events that this query makes *suspects* are then examined in full.
+
+use std::collections::BTreeSet;
+
+use ledger::account::{Account, AccountFlags};
+use ledger::pieces::is_piece;
+use ledger::status::{CreateAccountStatus, CreateTransferStatus};
+use ledger::transaction::{Context, HAS_SIBLINGS, ID_EXISTS, ID_INTENDED};
+use ledger::transfer::Transfer;
+
+use crate::address;
+use crate::attempt::{CommitAttempt, CommitStep, HELD_ROUNDS_MAX, MOVED, RESTARTED, Reason};
+use crate::id_check::{Conflict, Findings, mentions};
+use crate::mutants::{Mutant, is_planted};
+use crate::part::Part;
+
+/// The status of an account whose id is in a group that cannot compare it yet, because of its level.
+const TAKEN: u32 = CreateAccountStatus::ExistsWithDifferentLedger.number();
+
+/// The highest byte of the status of a void after which the failed event goes to another group. The other bytes have
+/// that group's number. Clients never see such a status.
+const REDIRECTED: u32 = 2 << 24;
+
+/// The beginnings of the names of the statuses that an event gets before its id is looked up, or because its own group has that id.
+const BEFORE_OTHER_GROUPS: [&str; 11] = [
+    "linked_event_chain_open",
+    "imported_event_expected",
+    "imported_event_not_expected",
+    "timestamp_must_be_zero",
+    "imported_event_timestamp_out_of_range",
+    "imported_event_timestamp_must_not_advance",
+    "reserved_f",
+    "id_must_not_be_zero",
+    "id_must_not_be_int_max",
+    "id_already_failed",
+    "exists",
+];
+
+/// The position of an event in its chain, and the plain number of its group.
+type Place = (usize, u64);
+
+/// The progress of an attempt's checks.
+#[derive(Default)]
+pub(super) struct IdChecks {
+    suspects: Vec<Place>,
+    /// True if the suspect is examined before anything is reserved.
+    is_screening: bool,
+    /// True once the attempt has waited for a rival, or given way to it.
+    pub(super) has_raced: bool,
+    /// The timestamp of the record in another group that the failed event repeats, or 0.
+    pub(super) existing: u64,
+}
+
+/// Returns the group to which a void with this status sends the failed event.
+pub(super) fn redirection(status: u32) -> Option<u64> {
+    (status >> 24 == REDIRECTED >> 24).then(|| u64::from(status - REDIRECTED))
+}
+
+impl CommitAttempt {
+    /// Makes the chain check its ids before it is decided. The coordinator knows of this many groups.
+    pub(crate) fn check_ids(&mut self, groups: u64) {
+        self.intents.checks_ids = true;
+        self.intents.knows_siblings = groups > 1 || self.has_accounts();
+        if self.has_accounts() {
+            self.step = CommitStep::Screen;
+        }
+    }
+
+    pub(crate) const fn has_accounts(&self) -> bool {
+        self.intents.flags & Context::ACCOUNTS != 0
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u128> {
+        self.events.iter().map(|event| event.id.get())
+    }
+
+    /// Records whether the chain mentions one of these ids, which its request mentions in several groups.
+    pub(crate) fn note_shared(&mut self, shared: &BTreeSet<u128>) {
+        let has_accounts = self.has_accounts();
+        let is_shared = |event| mentions(event, has_accounts).any(|id| shared.contains(&id));
+        let shares_ids = self.events.iter().any(is_shared);
+        self.intents.shares_ids = shares_ids;
+    }
+
+    pub(crate) const fn shares_ids(&self) -> bool {
+        self.intents.shares_ids
+    }
+
+    /// Returns whether the other groups must be asked, now that the local groups have answered.
+    pub(super) fn needs_check(&self) -> bool {
+        let has_siblings = |part: &Part| part.answer.is_some_and(|one| one.skipped == HAS_SIBLINGS);
+        let is_final =
+            |reason: Reason| Some(reason) == self.first_failed_event() && reason.1 != MOVED;
+        self.intents.checks_ids
+            && (self.intents.knows_siblings || self.local_parts().any(has_siblings))
+            && self.local_parts().all(Part::is_reserved)
+            && self.abort_reason.is_none_or(is_final)
+            && !self.open_to_conflicts().is_empty()
+    }
+
+    /// Returns the local events whose results another group could change, in order. These end with the failed one.
+    fn open_to_conflicts(&self) -> Vec<Place> {
+        let end = match self.abort_reason {
+            Some((failed, status)) if self.is_beyond_doubt(status) => failed,
+            Some((failed, _)) => self.owner_from(failed) + 1,
+            None => self.events.len(),
+        };
+        let mut places = Vec::new();
+        for part in self.local_parts() {
+            let own = part.positions.iter().copied();
+            let own = own.filter(|at| *at < end && !is_piece(&self.events[*at]));
+            places.extend(own.map(|at| (at, address::group(part.group))));
+        }
+        places.sort_unstable();
+        places
+    }
+
+    fn is_beyond_doubt(&self, status: u32) -> bool {
+        let name = match self.has_accounts() {
+            true => CreateAccountStatus::from_number(status).map(CreateAccountStatus::name),
+            false => CreateTransferStatus::from_number(status).map(CreateTransferStatus::name),
+        };
+        name.is_some_and(|name| BEFORE_OTHER_GROUPS.iter().any(|one| name.starts_with(one)))
+    }
+
+    /// Returns the position of the event to which the piece of details at this position belongs. Any other event
+    /// belongs to itself.
+    fn owner_from(&self, position: usize) -> usize {
+        let pieces = self.events[position..]
+            .iter()
+            .take_while(|one| is_piece(one));
+        (position + pieces.count()).min(self.events.len() - 1)
+    }
+
+    /// Returns whether the event at this position has failed for lack of an account or of its pending transfer.
+    fn lacks_reference(&self, position: usize) -> bool {
+        use CreateTransferStatus as S;
+        let lacks = [
+            S::DebitAccountNotFound,
+            S::CreditAccountNotFound,
+            S::PendingTransferNotFound,
+        ];
+        let is_reason = |status: S| self.abort_reason == Some((position, status.number()));
+        !self.has_accounts() && lacks.into_iter().any(is_reason)
+    }
+
+    /// Returns the transfers' ids for which the other groups are asked, each with its own group.
+    pub(crate) fn checked_ids(&self) -> impl Iterator<Item = (u128, u64)> {
+        let places = self.open_to_conflicts().into_iter();
+        places.map(|(at, group)| (self.events[at].id.get(), group))
+    }
+
+    /// Takes the ids that the groups have reported for [`Self::checked_ids`].
+    pub(crate) fn transfer_ids_checked(&mut self, suspicious: &BTreeSet<u128>) {
+        let mut suspects = self.open_to_conflicts();
+        suspects.retain(|(at, _)| {
+            suspicious.contains(&self.events[*at].id.get()) || self.lacks_reference(*at)
+        });
+        match suspects.is_empty() {
+            true => _ = self.conclude(None),
+            false => (self.checks.suspects, self.step) = (suspects, CommitStep::Examine),
+        }
+    }
+
+    /// Takes what each group has answered about the [`Self::ids`] of accounts. Returns true if the chain has to repeat
+    /// the query.
+    pub(crate) fn account_ids_checked(&mut self, answers: &[&[u8]]) -> bool {
+        let elsewhere = |(at, own): Place, wanted: u8| {
+            let has = |states: &&[u8], state: u8| states[at] == state;
+            let is_own = (answers.get(own as usize)).is_some_and(|states| has(states, ID_EXISTS));
+            let mut all = (0..).zip(answers).filter(|(group, _)| *group != own);
+            all.find(|(_, states)| !is_own && has(states, wanted))
+                .map(|(group, _)| group)
+        };
+        let is_screening = self.step == CommitStep::Screen;
+        let places = match is_screening {
+            true => Vec::from_iter(self.screened()),
+            false => self.open_to_conflicts(),
+        };
+        let taken = (places.iter()).find(|place| elsewhere(**place, ID_EXISTS).is_some());
+        if let Some(taken) = taken {
+            (self.checks.suspects, self.checks.is_screening) = (vec![*taken], is_screening);
+            self.step = CommitStep::Examine;
+            return false;
+        } else if is_screening {
+            self.step = CommitStep::Reserve;
+            return false;
+        }
+        let rival =
+            |place: &Place| Some((*place, Conflict::Rival(elsewhere(*place, ID_INTENDED)?)));
+        let is_seen = self.abort_reason.is_none() && !is_planted(Mutant::RacingAccountUnseen);
+        self.conclude(places.iter().find_map(rival).filter(|_| is_seen))
+    }
+
+    /// Returns the chain's first account, if the chain may fail at once because another group has that id. No attempt
+    /// can then have posted the chain, or ever will, so it needs no record.
+    fn screened(&self) -> Option<Place> {
+        let first = self.owner_from(0);
+        let account: &Account = zerocopy::transmute_ref!(&self.events[first]);
+        let is_usual = account.timestamp == 0 && !account.flags().has(AccountFlags::IMPORTED);
+        let group = address::group(self.parts[self.home_part].group);
+        (is_usual && !self.imports() && !self.is_outdated()).then_some((first, group))
+    }
+
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = &Transfer> {
+        (self.checks.suspects.iter()).map(|(at, _)| &self.events[*at])
+    }
+
+    /// Takes the groups' findings about each of the [`Self::suspects`]. Returns true if the chain has to check its ids
+    /// again.
+    pub(crate) fn examined(&mut self, findings: impl Iterator<Item = Findings>) -> bool {
+        let (mut first, mut rival) = (None, None);
+        for (place, findings) in std::mem::take(&mut self.checks.suspects)
+            .into_iter()
+            .zip(findings)
+        {
+            let ((at, own), is_failed) = (place, self.abort_reason.is_some());
+            let references = || {
+                let conflict = findings.about_references(own, &self.events[at]);
+                // A pending transfer that another client has just created counts as later than this event.
+                let is_misrouted = |one: &Conflict| {
+                    !matches!(one, Conflict::PendingIn(_)) || self.intents.shares_ids
+                };
+                conflict.filter(|one| self.lacks_reference(at) && is_misrouted(one))
+            };
+            let taken = self.has_accounts().then_some(Conflict::fails(TAKEN));
+            match findings.about_id(own).or(taken).or_else(references) {
+                // A chain that fails at a later event does not use this id, and counts as earlier than its rival.
+                Some(Conflict::Rival(_)) if is_failed && !self.is_failed_at(at) => {}
+                Some(conflict @ Conflict::Rival(_)) => rival = rival.or(Some((place, conflict))),
+                Some(conflict) => first = first.or(Some((place, conflict))),
+                None => {}
+            }
+        }
+        self.conclude(first.or(rival))
+    }
+
+    fn is_failed_at(&self, position: usize) -> bool {
+        (self.abort_reason).is_some_and(|(failed, _)| self.owner_from(failed) == position)
+    }
+
+    /// Takes the step that follows from the first conflict. Returns true if the chain waits for a rival.
+    fn conclude(&mut self, conflict: Option<(Place, Conflict)>) -> bool {
+        if let Some(((at, own), conflict)) = conflict {
+            self.abort_reason = Some(match conflict {
+                Conflict::Fails { status, existing } => {
+                    self.checks.existing = existing;
+                    match self.checks.is_screening {
+                        true => (at, status),
+                        false => self.reason_for((at, status)),
+                    }
+                }
+                Conflict::PendingIn(group) => (at, REDIRECTED | group as u32),
+                Conflict::Rival(_) if self.intents.is_combined => (0, RESTARTED),
+                Conflict::Rival(group) if self.yields_to_rival(group < own) => (at, RESTARTED),
+                Conflict::Rival(_) => {
+                    self.step = CommitStep::CheckIds;
+                    return true;
+                }
+            });
+        }
+        match self.checks.is_screening {
+            true => self.step = CommitStep::Done,
+            false => {
+                let step = self.after_validation();
+                self.enter(step);
+            }
+        }
+        false
+    }
+
+    /// Counts a round in which another chain had an intent for one of the ids, and returns whether this
+    /// attempt must end. Only the first open chain of a request gives way, because a later one may be
+    /// competing with an earlier chain of the same request.
+    fn yields_to_rival(&mut self, is_rival_lower: bool) -> bool {
+        let intents = &mut self.intents;
+        self.held_rounds += u32::from(intents.is_first);
+        self.checks.has_raced |= intents.is_first;
+        let yields = intents.is_first && (is_rival_lower || self.held_rounds > HELD_ROUNDS_MAX);
+        intents.is_blocked = !yields;
+        yields
+    }
+}

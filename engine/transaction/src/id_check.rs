@@ -1,0 +1,171 @@
+//! Interprets what the groups know about the events of a write to another group; see [`ledger::id_check`].
+//!
+//! A group validates an event with its own tables. One group for all ledgers would give another status in three
+//! cases: another group has used the event's id, has one of its accounts, or has its pending transfer. The event
+//! then fails, so a *conflict* never has to be executed anywhere.
+
+use std::collections::BTreeSet;
+
+use ledger::id_check::{Finding, question};
+use ledger::instruction::operation::CHECK_TRANSFER_IDS;
+use ledger::status::CreateTransferStatus as S;
+use ledger::transaction::HELD;
+use ledger::transfer::{Transfer, TransferFlags};
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U128;
+
+use crate::Ask;
+use crate::mutants::{Mutant, is_planted};
+
+/// The reason why an event's own group cannot judge it alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Conflict {
+    /// The event fails.
+    Fails {
+        /// The status that one group would give.
+        status: u32,
+        /// The timestamp of the existing record, if the status is `exists`.
+        existing: u64,
+    },
+    /// An intent in this group has the event's id.
+    Rival(u64),
+    /// The event is a post or a void without a ledger, and this group has its pending transfer.
+    PendingIn(u64),
+}
+
+impl Conflict {
+    pub(crate) const fn fails(status: u32) -> Self {
+        Self::Fails {
+            status,
+            existing: 0,
+        }
+    }
+}
+
+/// Returns the ids that an event mentions: its own, and that of the pending transfer which it resolves.
+pub fn mentions(event: &Transfer, is_account: bool) -> impl Iterator<Item = u128> + use<> {
+    let resolves = !is_account && event.flags().has(TransferFlags::RESOLVING);
+    let pending = resolves.then(|| event.pending_id.get());
+    let all = [event.id.get()].into_iter().chain(pending);
+    all.filter(|id| is_valid(*id))
+}
+
+const fn is_valid(id: u128) -> bool {
+    id != 0 && id != u128::MAX
+}
+
+/// Returns the ids that are mentioned in more than one group, given each event with its group. The result of such an
+/// event may depend on an earlier event in another group.
+pub fn shared_ids<'a>(
+    events: impl Iterator<Item = (&'a Transfer, u64)>,
+    are_accounts: bool,
+) -> BTreeSet<u128> {
+    let of_event = |(event, group)| mentions(event, are_accounts).map(move |id| (id, group));
+    let mut all: Vec<(u128, u64)> = events.flat_map(of_event).collect();
+    all.sort_unstable();
+    let differ = |pair: &&[(u128, u64)]| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1;
+    all.windows(2)
+        .filter(differ)
+        .map(|pair| pair[0].0)
+        .collect()
+}
+
+/// Returns the request that asks a group about the ids of the other groups, and about its own `accounts` and `holds`.
+/// `ids` ascends, and has the group of each id.
+#[must_use]
+pub fn ask(group: u64, ids: &[(u128, u64)], accounts: &[u128], holds: &[u128]) -> Ask {
+    let foreign = ids
+        .iter()
+        .filter(|(id, own)| *own != group && is_valid(*id));
+    Ask {
+        group,
+        operation: CHECK_TRANSFER_IDS,
+        body: question(&Vec::from_iter(foreign.map(|(id, _)| *id)), accounts, holds),
+    }
+}
+
+/// Returns whether the answer to [`ask`] says that a session has claimed one of the ids.
+#[must_use]
+pub fn is_claimed(answer: &[u8]) -> bool {
+    !answer.len().is_multiple_of(size_of::<U128>()) && !is_planted(Mutant::RacingTransferUnseen)
+}
+
+/// Returns all ids, accounts and holds that the answers to [`ask`] name.
+pub fn suspicious<B: AsRef<[u8]>>(answers: &[B]) -> BTreeSet<u128> {
+    let lists = answers
+        .iter()
+        .map(|answer| <[U128]>::ref_from_bytes(answer.as_ref()));
+    let named = lists.flatten().flatten().map(|id| id.get());
+    named
+        .filter(|_| !is_planted(Mutant::ForeignIdIgnored))
+        .collect()
+}
+
+/// The findings of all groups about one event, in the order of the groups.
+pub struct Findings(Vec<Finding>);
+
+impl Findings {
+    /// Takes the findings about the event with this index from the groups' answers. A group whose level lacks the
+    /// operation has an empty answer, and finds nothing.
+    pub fn of<B: AsRef<[u8]>>(answers: &[B], nth: usize) -> Self {
+        let finding = |answer: &B| {
+            let all = <[Finding]>::ref_from_bytes(answer.as_ref()).unwrap_or_default();
+            all.get(nth).copied().unwrap_or_default()
+        };
+        Self(answers.iter().map(finding).collect())
+    }
+
+    fn own(&self, group: u64) -> Finding {
+        self.0.get(group as usize).copied().unwrap_or_default()
+    }
+
+    fn others(&self, own: u64) -> impl Iterator<Item = (u64, &Finding)> {
+        (0..).zip(&self.0).filter(move |(group, _)| *group != own)
+    }
+
+    /// Returns the conflict about the id of an event in the group `own`. If that group has used the id itself, its
+    /// answer stands, so a duplicate from an earlier version can still be repeated in its ledger.
+    #[must_use]
+    pub fn about_id(&self, own: u64) -> Option<Conflict> {
+        let is_used = |finding: &Finding| ![0, HELD].contains(&finding.id_status.get());
+        if is_used(&self.own(own)) {
+            return None;
+        }
+        let used = self.others(own).find(|(_, finding)| is_used(finding));
+        let fails = used.map(|(_, finding)| Conflict::Fails {
+            status: finding.id_status.get(),
+            existing: finding.timestamp.get(),
+        });
+        let rival = self.others(own).find(|(_, one)| one.id_status == HELD);
+        let rival = rival.filter(|_| !is_planted(Mutant::RacingTransferUnseen));
+        fails.or(rival.map(|(group, _)| Conflict::Rival(group)))
+    }
+
+    /// Returns the conflict about the accounts or the pending transfer of a transfer in the group `own`.
+    #[must_use]
+    pub fn about_references(&self, own: u64, event: &Transfer) -> Option<Conflict> {
+        let here = self.own(own);
+        if event.flags().has(TransferFlags::RESOLVING) {
+            let mut others = self.others(own).filter(|_| here.pending_status == 0);
+            let (group, found) = others.find(|(_, one)| one.pending_status != 0)?;
+            return match found.pending_status.get() {
+                _ if event.ledger == 0 => Some(Conflict::PendingIn(group)),
+                status => (status != S::Created.number()).then_some(Conflict::fails(status)),
+            };
+        }
+        let ledger = |side: usize| {
+            let mut all = [&here].into_iter().chain(&self.0);
+            all.find_map(|one| Some(one.ledgers[side].get()).filter(|ledger| *ledger != 0))
+        };
+        let status = match (ledger(0)?, ledger(1)) {
+            _ if here.ledgers.iter().all(|ledger| *ledger != 0) => return None,
+            (_, None) if here.ledgers[0] != 0 => return None,
+            (_, None) => S::CreditAccountNotFound,
+            (debit, Some(credit)) if debit != credit => S::AccountsMustHaveTheSameLedger,
+            (debit, _) if event.ledger != debit => S::TransferMustHaveTheSameLedgerAsAccounts,
+            _ => return None,
+        };
+        Some(Conflict::fails(status.number()))
+    }
+}
