@@ -1,13 +1,14 @@
 //! Gives the same random requests to one group and to several, through the coordinator of the gateway.
 //!
-//! The requests avoid the differences in docs/ledger.md: an id and an account belong to one
-//! ledger, a post of an unknown pending transfer is not sent again with a ledger, and rows are in
-//! the same order only within a ledger. `QUORATE_EVENTS` sets the number of transfers.
+//! The requests repeat ids in other ledgers, and name the accounts and the pending transfers of other ledgers. Only
+//! the timestamps may differ, and with them the order of rows in different ledgers. `QUORATE_EVENTS` sets the number of
+//! transfers.
 
 mod cluster;
 mod details;
 #[path = "../transaction/tests/sequences/events.rs"]
 mod events;
+mod ids;
 #[expect(dead_code, reason = "the tests of the ledger use the rest")]
 #[path = "../ledger/tests/reference.rs"]
 mod reference;
@@ -17,7 +18,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::mem::offset_of;
 
-use engine::{Account, AccountFlags, CreateResult, StateMachine, Transfer, TransferFlags as F};
+use engine::{Account, AccountFlags, CreateResult, CreateTransferStatus as S};
+use engine::{StateMachine, Transfer, TransferFlags as F};
 use ledger::account::AccountBalance;
 use ledger::filter::{AccountFilter, QueryFilter};
 use ledger::instruction::operation as op;
@@ -40,6 +42,8 @@ struct Pair {
     /// The ids of all accounts and transfers that were sent.
     accounts: Vec<u128>,
     transfers: Vec<u128>,
+    /// The ledger that each spent id's transfer has named.
+    spent: BTreeMap<u128, u32>,
     /// The number of transfers with each status.
     statuses: BTreeMap<u32, usize>,
 }
@@ -81,12 +85,18 @@ impl Pair {
         one
     }
 
-    /// Sends chains of accounts, some of which exist or are invalid.
+    /// Sends chains of accounts, some of which are invalid, or exist in the same ledger or in another.
     fn create_accounts(&mut self) {
         let mut accounts = Vec::new();
         for _ in 0..=self.random.below(30) {
             let id = u128::from(1_000 + self.random.below(400));
-            let mut account = Account::new(id, ledger_of(id), 1);
+            let id = match self.random.below(8) {
+                0 => self.accounts[self.accounts.len() - 1 - self.random.below(6) as usize],
+                _ => id,
+            };
+            let ledger = ledger_of(id + u128::from(self.random.below(3) == 0));
+            let mut account = Account::new(id, ledger, 1);
+            account.user_data_32.set((self.random.below(8) == 0).into());
             account.flags.set(match self.random.below(20) {
                 0 => 1 << self.random.below(8),
                 1..=9 => AccountFlags::LINKED.0,
@@ -98,23 +108,30 @@ impl Pair {
         self.create(op::CREATE_ACCOUNTS, &accounts);
     }
 
-    /// Returns a request in which some posts and voids name no ledger.
+    /// Returns a request in which half of the posts and voids name no ledger, and some events mix up the ledgers.
     fn request(&mut self) -> Vec<Transfer> {
         let mut events = self.random.request();
-        let pendings = Vec::from_iter(events.iter().map(|one| one.pending_id.get()));
-        let stored: Vec<Transfer> = self.one.call(op::LOOKUP_TRANSFERS, &[&pendings]);
-        let mut known = Vec::from_iter(stored.iter().map(|one| one.id));
-        let named = events.iter().filter(|one| !one.flags().has(F::RESOLVING));
-        known.extend(named.map(|one| one.id));
-        for event in &mut events {
-            if event.flags().has(F::RESOLVING) && self.random.below(2) == 0 {
+        let rarity = [8_u64, 30, 300][self.random.below(3) as usize];
+        let recent = self.transfers.iter().rev().take(40).copied();
+        let ids = Vec::from_iter(recent.chain(events.iter().map(|one| one.id.get())));
+        for at in 0..events.len() {
+            let near = events[at.saturating_sub(1 + self.random.below(3) as usize)].id;
+            let any = ids[self.random.below(ids.len() as u64) as usize].into();
+            let other = [near, any][self.random.below(2) as usize];
+            let (event, shift) = (&mut events[at], 1 + self.random.below(LEDGERS - 1));
+            let resolves = event.flags().has(F::RESOLVING);
+            if resolves && self.random.below(2) == 0 {
                 event.ledger.set(0);
-                // A post or void of an unknown transfer fails in group 0, so give it an id of that
-                // group's ledger.
-                if !known.contains(&event.pending_id) {
-                    event.id.set(event.id.get() | u128::from(LEDGERS - 1));
-                    event.pending_id.set(1 << 50);
-                }
+            }
+            match self.random.below(rarity * if resolves { 2 } else { 5 }) {
+                0 | 1 => event.id = other,
+                2 => event.ledger.set(ledger_of(
+                    (u64::from(event.ledger.get()) + shift - 1).into(),
+                )),
+                3 | 4 if resolves => event.pending_id = other,
+                3 => event.debit_account_id += u128::from(shift),
+                4 => event.credit_account_id += u128::from(shift),
+                _ => {}
             }
         }
         events
@@ -167,9 +184,13 @@ impl Pair {
         }
         let mut rows = [self.one.changes(), self.several.changes()];
         for rows in &mut rows {
-            rows.sort_by_key(|one| match one.attachment_change() {
-                Some(_) => one.ledger.get(),
-                None => ledger_of(one.transfer_id.get()),
+            // A spent id has no timestamp and no ledger, so it keeps its place only if its transfer has named one.
+            rows.sort_by_key(|one| {
+                let id = one.transfer_id.get();
+                match self.spent.get(&id).copied().unwrap_or(one.ledger.get()) {
+                    0 => (0, id),
+                    ledger => (ledger, 0),
+                }
             });
         }
         self.same("change", &rows[0], &rows[1]);
@@ -195,6 +216,7 @@ impl Pair {
             several,
             accounts: accounts.iter().map(|one| one.id.get()).collect(),
             transfers: Vec::new(),
+            spent: BTreeMap::new(),
             statuses,
         };
         pair.create(op::CREATE_ACCOUNTS, &accounts);
@@ -203,7 +225,13 @@ impl Pair {
             if events.is_empty() || pair.random.below(8) > 0 {
                 events = pair.request();
             }
-            for status in pair.create(op::CREATE_TRANSFERS, &events) {
+            for (event, status) in events
+                .iter()
+                .zip(pair.create(op::CREATE_TRANSFERS, &events))
+            {
+                if S::from_number(status).is_some_and(S::spends_id) {
+                    pair.spent.insert(event.id.get(), event.ledger.get());
+                }
                 *pair.statuses.entry(status).or_default() += 1;
             }
             let ids = Vec::from_iter(events.iter().map(|one| one.id.get()));
@@ -260,6 +288,15 @@ fn compare_with_one_group(make: fn(u64) -> Cluster) -> u64 {
     }
     assert!(statuses[&u32::MAX] > events / 4, "{statuses:?}");
     assert!(statuses.len() >= 20, "{statuses:?}");
+    for status in [
+        S::IdAlreadyFailed,
+        S::ExistsWithDifferentDebitAccountId,
+        S::AccountsMustHaveTheSameLedger,
+        S::TransferMustHaveTheSameLedgerAsAccounts,
+        S::PendingTransferNotFound,
+    ] {
+        assert!(statuses.contains_key(&status.number()), "{status:?}");
+    }
     groups / seed
 }
 

@@ -258,10 +258,10 @@ impl Bank {
 }
 
 /// The reads that the next test leaves out. Its ledger has no rules or splits, so the reads about them
-/// would find nothing. `trace_payment` and `check_account_ids` show the newest states, and need not
+/// would find nothing. `trace_payment` and the checks of ids show the newest states, and need not
 /// reflect a single instant. `lookup_details` and `get_open_holds` show each result as it is when they reach it.
 /// `get_cut` shows an instant that its request names.
-const LEFT_OUT: [u8; 12] = [
+const LEFT_OUT: [u8; 16] = [
     op::GET_CUT,
     op::LOOKUP_DETAILS,
     op::GET_OPEN_HOLDS,
@@ -274,6 +274,10 @@ const LEFT_OUT: [u8; 12] = [
     op::GET_TOTALS,
     op::TRACE_PAYMENT,
     op::CHECK_ACCOUNT_IDS,
+    op::CHECK_TRANSFER_IDS,
+    op::EXAMINE_TRANSFERS,
+    op::EXAMINE_ACCOUNTS,
+    op::GET_UNIQUE_IDS,
 ];
 
 #[test]

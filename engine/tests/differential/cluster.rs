@@ -17,6 +17,7 @@ use net::tigerbeetle::message::{Announced, Envelope, Message, Request};
 use net::tigerbeetle::operation::{REGISTER, REGISTER_BYTES};
 use raft::ids::Time;
 use raft::ownership::is_misrouted;
+use raft::state_machine::Refusal;
 use shard::sessions::SESSION_OF;
 use shard::sessions::Sessions;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
@@ -31,6 +32,16 @@ pub(super) const LIMITS: Limits = Limits {
     unshelved_max: 100_000,
 };
 
+/// The state of a request after one step.
+pub(super) enum Progress {
+    Running,
+    /// The coordinator has nothing more to do, although it has not replied.
+    Stuck,
+    /// The request has ended with this commit number and this body.
+    Replied(u64, Bytes),
+}
+
+/// The groups, and one client with a gateway of its own.
 pub(super) struct Cluster {
     pub(super) groups: Vec<Sessions<Ledger>>,
     /// The wall-clock time of the groups.
@@ -38,6 +49,9 @@ pub(super) struct Cluster {
     coordinator: Coordinator,
     now: Time,
     index: u64,
+    /// The number of sub-requests that the groups have answered.
+    pub(super) messages: usize,
+    client: u128,
     session: u64,
     number: u32,
     /// The `context` field of the last reply, and the value that the current request sends back as its
@@ -61,20 +75,34 @@ impl Cluster {
             transfers_max,
             ..LIMITS
         };
+        Self::of(groups, limits, raft::levels::LEVEL_MAX)
+    }
+
+    pub(super) fn at_level(groups: u64, level: u8) -> Self {
+        Self::of(groups, LIMITS, level)
+    }
+
+    fn of(groups: u64, limits: Limits, level: u8) -> Self {
         let group = |group| {
             let ledger = Ledger::new(limits).expect("sound limits");
             let mut machine = with_sessions(GroupId(group), ledger);
             machine.assign_group(group, groups);
-            machine.raise(raft::levels::LEVEL_MAX);
+            machine.raise(level);
             machine
         };
         let node = NodeAddress {
             id: 1,
             address: ([127, 0, 0, 1], 4_000).into(),
         };
-        let layout = Layout::new(1, vec![node], 1, groups);
-        let mut cluster = Self {
-            groups: (0..groups).map(group).collect(),
+        let mut cluster = Self::without_groups(Layout::new(1, vec![node], 1, groups), 7);
+        cluster.groups = (0..groups).map(group).collect();
+        cluster.register();
+        cluster
+    }
+
+    fn without_groups(layout: Layout, client: u128) -> Self {
+        Self {
+            groups: Vec::new(),
             wall: 1_000_000_000_000,
             coordinator: Coordinator::new(layout.clone(), 0, Arc::default()),
             layout,
@@ -83,12 +111,49 @@ impl Cluster {
             splitter: None,
             now: Time(1),
             index: 0,
+            messages: 0,
+            client,
             session: 0,
             number: 0,
+        }
+    }
+
+    fn register(&mut self) {
+        let effects = self.request(REGISTER, vec![0; REGISTER_BYTES]);
+        self.session = self.finish(effects).expect("a session").0;
+    }
+
+    /// Registers a further client, which has groups only while they are [lent](Self::lend) to it.
+    pub(super) fn another_client(&mut self, client: u128) -> Self {
+        let mut other = Self::without_groups(self.layout.clone(), client);
+        self.lend(&mut other, Self::register);
+        other
+    }
+
+    pub(super) fn lend<T>(&mut self, other: &mut Self, work: impl FnOnce(&mut Self) -> T) -> T {
+        std::mem::swap(&mut self.groups, &mut other.groups);
+        (other.index, other.wall) = (self.index, self.wall);
+        let result = work(other);
+        std::mem::swap(&mut self.groups, &mut other.groups);
+        (self.index, self.wall) = (other.index, other.wall);
+        result
+    }
+
+    /// Replaces the gateway by one that knows nothing yet.
+    pub(super) fn restart_coordinator(&mut self) {
+        self.coordinator = Coordinator::new(self.layout.clone(), 0, Arc::default());
+    }
+
+    /// Applies a command to one group, without a session.
+    pub(super) fn apply(&mut self, group: usize, operation: u8, payload: &[u8]) {
+        self.index += 1;
+        let command = Command {
+            index: Index(self.index),
+            time: self.wall,
+            operation,
+            payload,
         };
-        let registered = cluster.send(REGISTER, vec![0; REGISTER_BYTES]);
-        cluster.session = registered.expect("a session").0;
-        cluster
+        self.groups[group].apply(command, &mut Vec::new());
     }
 
     /// Replaces the coordinator by a ledger client's, which relies on beginning each request only once.
@@ -116,19 +181,27 @@ impl Cluster {
         T: IntoBytes + Immutable,
         R: FromBytes,
     {
-        let mut body = Vec::new();
-        (batches.iter()).for_each(|batch| body.extend_from_slice(batch.as_bytes()));
-        let counts = Vec::from_iter(batches.iter().map(|batch| batch.len() as u16));
-        batches::close(&mut body, 0, &counts, size_of::<T>());
-        let (_, reply) = self.send(operation, body)?;
-        let results = Batches::parse(&reply, size_of::<R>()).expect("batches of results");
-        let results = results.elements().chunks_exact(size_of::<R>());
-        let read = |bytes| R::read_from_bytes(bytes).expect("a result");
-        Some(results.map(read).collect())
+        let effects = self.request(operation, body_of(batches));
+        Some(Self::results(&self.finish(effects)?.1))
     }
 
-    /// Runs a request, and returns the commit number and the body of its reply.
-    fn send(&mut self, operation: u8, body: Vec<u8>) -> Option<(u64, Bytes)> {
+    /// Begins a new request, and returns the effects with which [`Self::step`] continues it.
+    pub(super) fn begin<T>(&mut self, operation: u8, batches: &[&[T]]) -> Vec<Effect>
+    where
+        T: IntoBytes + Immutable,
+    {
+        (self.number, self.parent) = (self.number + 1, self.context);
+        self.request(operation, body_of(batches))
+    }
+
+    pub(super) fn results<R: FromBytes>(reply: &[u8]) -> Vec<R> {
+        let results = Batches::parse(reply, size_of::<R>()).expect("batches of results");
+        let results = results.elements().chunks_exact(size_of::<R>());
+        let read = |bytes| R::read_from_bytes(bytes).expect("a result");
+        results.map(read).collect()
+    }
+
+    fn request(&mut self, operation: u8, body: Vec<u8>) -> Vec<Effect> {
         let envelope = Envelope {
             cluster: 1,
             view: 0,
@@ -137,7 +210,7 @@ impl Cluster {
         };
         let request = Request {
             parent: self.parent,
-            client: 7,
+            client: self.client,
             session: self.session,
             timestamp: 0,
             number: self.number,
@@ -154,32 +227,49 @@ impl Cluster {
         // Sometimes start a new coordinator, because a repeated request may reach a gateway that knows
         // of no split yet.
         if self.splitter.is_some() && self.index.is_multiple_of(5) {
-            self.coordinator = Coordinator::new(self.layout.clone(), 0, Arc::default());
+            self.restart_coordinator();
         }
         (self.coordinator).request(from, envelope, request, body.into(), self.now, &mut out);
+        out
+    }
+
+    /// Runs a request to its end, and returns the commit number and the body of its reply.
+    fn finish(&mut self, mut out: Vec<Effect>) -> Option<(u64, Bytes)> {
         for _ in 0..20_000 {
-            self.advance_split();
-            // The groups answer in varying order.
-            let at = (self.index * 7 / 3) as usize % out.len().max(1);
-            match (!out.is_empty()).then(|| out.swap_remove(at)) {
-                Some(Effect::Ask { head, body, .. }) => self.answer(&head, &body, &mut out),
-                Some(Effect::Say { header, body, .. }) => {
-                    return match Announced::parse(&header).expect("a header").message {
-                        Message::Reply(reply) => {
-                            self.context = reply.context;
-                            Some((reply.commit, body))
-                        }
-                        other => panic!("{other:?}"),
-                    };
-                }
-                Some(Effect::Close(_)) => panic!("the connection is closed"),
-                None => {
-                    self.now = self.now.max(self.coordinator.next_due()?);
-                    self.coordinator.tick(false, self.now, &mut out);
-                }
+            match self.step(&mut out) {
+                Progress::Running => {}
+                Progress::Stuck => return None,
+                Progress::Replied(commit, body) => return Some((commit, body)),
             }
         }
         None
+    }
+
+    /// Carries out one of the effects, or lets the coordinator's time pass.
+    pub(super) fn step(&mut self, out: &mut Vec<Effect>) -> Progress {
+        self.advance_split();
+        // The groups answer in varying order.
+        let at = (self.index * 7 / 3) as usize % out.len().max(1);
+        match (!out.is_empty()).then(|| out.swap_remove(at)) {
+            Some(Effect::Ask { head, body, .. }) => self.answer(&head, &body, out),
+            Some(Effect::Say { header, body, .. }) => {
+                let message = Announced::parse(&header).expect("a header").message;
+                let Message::Reply(reply) = message else {
+                    panic!("{message:?}");
+                };
+                self.context = reply.context;
+                return Progress::Replied(reply.commit, body);
+            }
+            Some(Effect::Close(_)) => panic!("the connection is closed"),
+            None => {
+                let Some(due) = self.coordinator.next_due() else {
+                    return Progress::Stuck;
+                };
+                self.now = self.now.max(due);
+                self.coordinator.tick(false, self.now, out);
+            }
+        }
+        Progress::Running
     }
 
     fn advance_split(&mut self) {
@@ -191,6 +281,7 @@ impl Cluster {
 
     fn answer(&mut self, head: &RequestHead, payload: &[u8], out: &mut Vec<Effect>) {
         (self.index, self.wall) = (self.index + 1, self.wall + 50_000);
+        self.messages += 1;
         let (group, operation) = (&mut self.groups[head.group as usize], head.operation);
         let sender = Asker {
             client: head.client,
@@ -211,6 +302,9 @@ impl Cluster {
             }
             Ok(Admission::Read) => group.query(operation, payload, &mut body),
             Ok(_) => group.apply_for(sender, command, &mut body),
+            Err(Refusal::UnknownOperation) if group.level() < raft::levels::LEVEL_MAX => {
+                reply.status = Status::UnknownOperation
+            }
             Err(refusal) => panic!("operation {operation} is refused: {refusal:?}"),
         }
         (reply.leader, reply.index) = (1, self.index);
@@ -241,4 +335,12 @@ impl Cluster {
         }
         all
     }
+}
+
+fn body_of<T: IntoBytes + Immutable>(batches: &[&[T]]) -> Vec<u8> {
+    let mut body = Vec::new();
+    (batches.iter()).for_each(|batch| body.extend_from_slice(batch.as_bytes()));
+    let counts = Vec::from_iter(batches.iter().map(|batch| batch.len() as u16));
+    batches::close(&mut body, 0, &counts, size_of::<T>());
+    body
 }

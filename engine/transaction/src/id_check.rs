@@ -61,8 +61,15 @@ pub fn shared_ids<'a>(
     events: impl Iterator<Item = (&'a Transfer, u64)>,
     are_accounts: bool,
 ) -> BTreeSet<u128> {
-    let of_event = |(event, group)| mentions(event, are_accounts).map(move |id| (id, group));
-    let mut all: Vec<(u128, u64)> = events.flat_map(of_event).collect();
+    let mut all = Vec::new();
+    for (event, group) in events {
+        // The group of an event without a ledger says nothing about where its id is.
+        let place = |id: u128| match event.ledger == 0 && event.id == id {
+            true => !group,
+            false => group,
+        };
+        all.extend(mentions(event, are_accounts).map(|id| (id, place(id))));
+    }
     all.sort_unstable();
     let differ = |pair: &&[(u128, u64)]| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1;
     all.windows(2)

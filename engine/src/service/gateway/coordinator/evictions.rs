@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use ledger::Ledger;
+use ledger::id_check::UniqueIds;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use net::request::Status;
+use net::request::{RequestHead, Status};
 use net::tigerbeetle::message::{Envelope, Request};
 use net::tigerbeetle::operation::CREATE_TRANSFERS;
 use net::tigerbeetle::{Release, batches};
@@ -21,15 +22,18 @@ use crate::service::gateway::{limits, with_sessions};
 
 const CLIENT: u128 = 7;
 
-/// Sends a write whose session is cached, and lets a group without that session answer it after this many
-/// tries were lost. Returns whether the write counts as not executed.
-fn is_untouched(lost_tries: usize) -> bool {
-    let layout = Layout::single_node(1, ([127, 0, 0, 1], 4_000).into(), 1);
+/// Sends a write with a part for each group in a cached session, and lets groups without that session answer it after
+/// this many tries were lost. Returns whether the write counts as not executed.
+fn is_untouched(groups: u32, unique_ids: UniqueIds, lost_tries: u32) -> bool {
+    let mut layout = Layout::single_node(1, ([127, 0, 0, 1], 4_000).into(), 1);
+    layout.groups = groups.into();
     let mut coordinator = Coordinator::of_client(layout, Arc::default());
+    coordinator.routing().unique_ids = unique_ids;
     let (mut now, mut out) = (Time(1), Vec::new());
     coordinator.admit_reader(CLIENT, now);
-    let mut body = Transfer::new(1, 1, 1).as_bytes().to_vec();
-    batches::close(&mut body, 0, &[1], size_of::<Transfer>());
+    let events = Vec::from_iter((1..=groups).map(|at| Transfer::new(at.into(), at, 1)));
+    let mut body = events.as_bytes().to_vec();
+    batches::close(&mut body, 0, &[groups as u16], size_of::<Transfer>());
     let from = ClientConnectionId {
         place: 0,
         turn: 0,
@@ -52,15 +56,24 @@ fn is_untouched(lost_tries: usize) -> bool {
         checksum: 0,
     };
     coordinator.request(from, envelope, request, body.into(), now, &mut out);
-    while out.len() <= lost_tries {
+    while out.len() <= (lost_tries * groups) as usize {
         now = now.plus(limits::PATIENCE_NS);
         coordinator.sweep(now);
         coordinator.tick(false, now, &mut out);
     }
-    let Some(Effect::Ask { head, body, .. }) = out.pop() else {
-        panic!("the write is sent");
-    };
+    for effect in out.split_off(out.len() - groups as usize) {
+        let Effect::Ask { head, body, .. } = effect else {
+            panic!("the write is sent");
+        };
+        let reply = refusal(&head, &body).into();
+        coordinator.answer(0, &head.reply(Status::Ok), reply, now, &mut out);
+    }
+    assert!(coordinator.requests.is_empty(), "the session has ended");
+    coordinator.take_untouched(CLIENT)
+}
 
+/// Returns the answer of a group that knows no session.
+fn refusal(head: &RequestHead, body: &[u8]) -> Vec<u8> {
     let limits = Limits {
         accounts_max: 10,
         transfers_max: 10,
@@ -76,16 +89,26 @@ fn is_untouched(lost_tries: usize) -> bool {
         index: Index(1),
         time: 1,
         operation: head.operation,
-        payload: &body,
+        payload: body,
     };
     let mut reply = Vec::new();
     group.apply_for(sender, command, &mut reply);
-    coordinator.answer(0, &head.reply(Status::Ok), reply.into(), now, &mut out);
-    assert!(coordinator.requests.is_empty(), "the session has ended");
-    coordinator.take_untouched(CLIENT)
+    reply
 }
 
 #[test]
 fn a_write_in_a_forgotten_session_is_repeated_only_if_no_other_copy_may_have_been_executed() {
-    assert_eq!([0, 1].map(is_untouched), [true, false]);
+    for (groups, unique_ids) in [(1, UniqueIds::All), (2, UniqueIds::Names)] {
+        let untouched = [0, 1].map(|lost| is_untouched(groups, unique_ids, lost));
+        assert_eq!(untouched, [true, false], "{groups} groups");
+    }
+}
+
+#[test]
+fn a_write_whose_claim_is_refused_is_always_repeated() {
+    assert!(
+        [0, 1]
+            .into_iter()
+            .all(|lost| is_untouched(2, UniqueIds::All, lost))
+    );
 }

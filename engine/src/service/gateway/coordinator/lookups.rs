@@ -15,7 +15,7 @@ use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::limits::EVENTS_MAX;
 use ledger::pieces::is_piece;
-use ledger::transfer::Transfer;
+use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::Batches;
 use rustc_hash::{FxHashMap, FxHashSet};
 use transaction::address;
@@ -43,8 +43,8 @@ enum Round {
     /// The first round searches everything but the old history.
     Local,
     /// The second round searches the whole history for the transfers that the first did not find. The map holds
-    /// the ledger of each transfer that the first round found, by transfer id.
-    Whole(FxHashMap<u128, u32>),
+    /// each transfer that the first round found, by its id.
+    Whole(FxHashMap<u128, Transfer>),
 }
 
 /// After a round of lookups, the gateway either runs another round or distributes the request to its groups.
@@ -128,11 +128,12 @@ impl Lookups {
     ) -> Option<Next> {
         let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
         let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
-        let (mut pendings, mut used) = (FxHashMap::default(), FxHashMap::default());
+        let (mut pendings, mut used) =
+            (FxHashMap::<u128, Transfer>::default(), FxHashMap::default());
         // If several groups have the id, use the lowest group, as a lookup does.
         for answer in transfers {
             for one in <[Transfer]>::ref_from_bytes(answer).ok()? {
-                pendings.entry(one.id.get()).or_insert(one.ledger.get());
+                pendings.entry(one.id.get()).or_insert(*one);
             }
         }
         for (group, answer) in (0..ledgers.directory.groups()).cycle().zip(ids) {
@@ -161,12 +162,11 @@ impl Lookups {
         let nowhere =
             unmapped.filter(|(_, one)| !local.contains(&(one.debit_account_id, one.ledger)));
         let nowhere = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
-        let ledger_of = |pending| pendings.get(&pending).copied();
+        let ledger_of = |pending: u128| pendings.get(&pending).map(|one| one.ledger.get());
         Some(Next::Spread(ledgers.in_all_versions(|ledgers| {
             let mut assigned = nowhere.clone();
             if self.id_answers > 0 {
-                let stored = |pending| ledger_of(pending).map(|one| ledgers.group_of(one));
-                assigned.extend(assign_groups(&batches, ledgers, &used, stored));
+                assigned.extend(assign_groups(&batches, ledgers, &used, &pendings));
             }
             route::transfers_among(body, &batches, ledgers, &assigned, ledger_of)
         })))
@@ -184,7 +184,7 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
 }
 
 /// Returns the index and the group of each post or void that names no ledger. `used` has the groups
-/// that have used the events' own ids, and `stored` gives the group of a pending transfer.
+/// that have used the events' own ids, and `pendings` the transfers that they name.
 ///
 /// A retry finds the rows of the first attempt, and must still be split in the same way. So a stored row counts only
 /// if the request cannot have made it, or if the event was sent to that row's group in the first attempt.
@@ -192,7 +192,7 @@ fn assign_groups(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
     used: &FxHashMap<u128, u64>,
-    stored: impl Fn(u128) -> Option<u64>,
+    pendings: &FxHashMap<u128, Transfer>,
 ) -> Vec<(usize, u64)> {
     // The groups of the request's events with each id. An event that names no ledger has `None`.
     let mut named: FxHashMap<u128, Vec<Option<u64>>> = FxHashMap::default();
@@ -209,13 +209,17 @@ fn assign_groups(
     };
     let group_of = |event: &Transfer| {
         let (id, pending) = (event.id.get(), event.pending_id.get());
+        let found = pendings.get(&pending);
+        let stored = found.map(|one| ledgers.group_of(one.ledger.get()));
         let Some(groups) = named.get(&pending) else {
             let own = used(id).filter(|_| named.get(&id).is_some_and(|all| all.len() == 1));
-            return own.or_else(|| stored(pending)).or_else(|| used(pending));
+            return own.or(stored).or_else(|| used(pending));
         };
-        let is_older = |group: &u64| !groups.contains(&Some(*group)) && !groups.contains(&None);
+        let is_hold = found.is_some_and(|one| one.flags().has(TransferFlags::PENDING));
+        let is_older =
+            |group: &u64| !groups.contains(&Some(*group)) && (is_hold || !groups.contains(&None));
         let first = groups.iter().flatten().next().copied();
-        stored(pending).filter(is_older).or(first)
+        stored.filter(is_older).or(first)
     };
     let events = without_ledger(batches);
     events
