@@ -216,6 +216,8 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "stack-last-agent-overrules-a-refusal": Chains(X::LastAgentOverrules), 0;
         "stack-lets-chains-overtake": Chains(X::ChainsOvertake), 0;
         "stack-posts-out-of-order": Chains(X::PostsOutOfOrder), 0;
+        "stack-misses-a-racing-transfer": Chains(X::RacingTransferUnseen), 0;
+        "stack-ignores-the-ids-of-other-groups": Chains(X::ForeignIdIgnored), 0;
     }
     ["--world payments --with details"] {
         "stack-drops-details": Books(B::DetailsDropped), 0;

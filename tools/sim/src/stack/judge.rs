@@ -592,6 +592,7 @@ impl World {
             payment.judge_details(self, number)?;
         }
         self.judge_contested_accounts()?;
+        self.judge_contested_transfers()?;
         if stack.payments.restored.is_empty() && !self.plan.has_backup() {
             self.judge_timestamps()?;
         }

@@ -6,7 +6,7 @@
 //!   within [`BYSTANDER_NS`], whatever the other callers send, repeat or wait for.
 //! - All calls are valid, so the only correct HTTP status for a call that returns no results is 504,
 //!   "outcome unknown".
-//! - The callers race to create accounts with the same ids in the ledgers of different groups.
+//! - The callers race to create accounts and transfers with the same ids in the ledgers of different groups.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +28,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::chance::Chance;
 use crate::stack::bank::ledger;
 use crate::stack::mail::{Letter, Mail};
-use crate::stack::payer::RESEND_NS;
+use crate::stack::payer::{RESEND_NS, contests};
 use crate::stack::{Actor, MILLISECOND, SECOND, Stack};
 use crate::trace::{What, Who};
 use crate::verdict::{Broken, Scope};
@@ -46,7 +46,7 @@ const STRAY_NS: u64 = 100 * MILLISECOND;
 /// The HTTP status that leaves the outcome of a write open.
 const OUTCOME_UNKNOWN: u16 = 504;
 
-/// The account ids for which the callers race. No payment uses them.
+/// The account ids for which the callers race. No payment uses them. The ids of the contested transfers follow them.
 const CONTESTED: Range<u128> = 1 << 100..(1 << 100) + 20;
 
 /// The client of one region. It runs on the machine of the region's first payer.
@@ -98,7 +98,7 @@ impl LedgerClient {
         }
     }
 
-    /// Lets two callers create the next contested account, each in a random group.
+    /// Lets two callers create the next contested account and transfer, each in a random group.
     fn race(&mut self, world: &World, cluster: usize) {
         let groups = world.plan.asked.topology.clusters[cluster].groups;
         let Some(id) = (groups > 1).then(|| self.contested.next()).flatten() else {
@@ -109,6 +109,16 @@ impl LedgerClient {
             drop(
                 self.dispatcher
                     .call(CREATE_ACCOUNTS, account.as_bytes().to_vec()),
+            );
+            let transfer = contests::transfer(
+                world,
+                cluster,
+                id + CONTESTED.end - CONTESTED.start,
+                &mut self.chance,
+            );
+            drop(
+                self.dispatcher
+                    .call(CREATE_TRANSFERS, transfer.as_bytes().to_vec()),
             );
         }
     }

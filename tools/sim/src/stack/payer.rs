@@ -5,6 +5,9 @@
 //!   payments from a new one.
 //! - It repeats earlier payments, and payments that another client is sending at the same time.
 //! - Between its payments it looks up recent ones, including those that are under way.
+//! - It races with other clients for the ids of [`contests`].
+
+pub(super) mod contests;
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -48,6 +51,8 @@ pub(super) struct Payer {
     sent: Option<(Request, Bytes)>,
     /// The payments of the request that was sent, or that is to be sent next.
     pub(super) payments: Vec<usize>,
+    /// The id for which another payer wants to race with this one.
+    contested: Option<u128>,
     pub(super) next_at: u64,
 }
 
@@ -68,6 +73,7 @@ impl Payer {
             has_accounts: false,
             sent: None,
             payments: Vec::new(),
+            contested: None,
             next_at: 0,
         }
     }
@@ -203,6 +209,9 @@ impl Stack {
             return true;
         }
         if payer.payments.is_empty() {
+            if self.contest(world, number) {
+                return true;
+            }
             self.choose_payments(world, number);
         }
         let payer = &mut self.payers[number];
@@ -290,6 +299,8 @@ impl Stack {
                         let found = <[Transfer]>::ref_from_bytes(found.elements()).expect("rows");
                         self.payments.looked_up(number, found, world.now)?;
                     }
+                    // A contested transfer is judged by the ledgers alone.
+                    _ if payer.payments.is_empty() => {}
                     _ => {
                         let results = Batches::parse(body, size_of::<CreateResult>())
                             .expect("a list of batches");

@@ -207,7 +207,9 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
         }
         Chains(X::ObjectionVotesYes | X::LedgerMayMove) => ((2, 1, 1, Faults::None), &[]),
         Chains(X::FirstPortPreferred | X::WithdrawnUnfenced) => ((2, 1, 0, Faults::None), &[]),
-        Chains(X::RacingAccountUnseen) => ((1, 2, 0, Faults::None), &[]),
+        Chains(X::RacingAccountUnseen | X::RacingTransferUnseen | X::ForeignIdIgnored) => {
+            ((1, 2, 0, Faults::None), &[])
+        }
         Chains(X::UnknownOutcomeDenied) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
         Chains(X::SilentDeciderKept | X::ChainsKeepSession) => ((2, 1, 2, Faults::None), &[]),
         // This bug needs two regions. Within one cluster, a chain that fails this way is retried,

@@ -26,6 +26,7 @@ use super::balances::{Balances, Journal};
 use crate::faults::Kind;
 
 use crate::stack::bank::{Bank, is_counter_entry, payment_of};
+use crate::stack::payer::contests::is_contested;
 use crate::traits::Trait;
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
@@ -178,7 +179,8 @@ impl Payments {
                 let id = journal.rows[after - 1].id;
                 return Err(broken(scope, id, "it has overdrawn an account"));
             }
-            let is_booked = |id: u128| world.plan.has_backup() && is_counter_entry(id);
+            let is_booked =
+                |id: u128| is_contested(id) || world.plan.has_backup() && is_counter_entry(id);
             if let Some(id) = journal.foreign.iter().find(|id| !is_booked(**id)) {
                 return Err(broken(scope, *id, "it is a change that nobody asked for"));
             }

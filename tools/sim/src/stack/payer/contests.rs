@@ -1,0 +1,97 @@
+//! Lets clients race to use one transfer id in the ledgers of different groups, and checks that at most one wins.
+//!
+//! Such a *contested* transfer moves nothing, so it disturbs no payment. Half of them name a missing account, and
+//! spend their ids in place of booking them.
+
+use std::collections::BTreeMap;
+
+use ledger::transfer::Transfer;
+use net::tigerbeetle::operation::CREATE_TRANSFERS;
+use zerocopy::IntoBytes;
+
+use super::{Payer, batch};
+use crate::chance::Chance;
+use crate::ledger_reads::changes;
+use crate::stack::bank::{account_id, ledger};
+use crate::stack::{MILLISECOND, Stack};
+use crate::traits::Trait;
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+/// The lowest contested id.
+const FIRST: u128 = 1 << 100;
+
+/// The time for which the payers contest one id. A later one therefore also meets ids that were settled long ago.
+const ID_NS: u64 = 500 * MILLISECOND;
+
+pub(in crate::stack) const fn is_contested(id: u128) -> bool {
+    id >> 100 == 1
+}
+
+/// Draws a transfer with this id in a random group of a cluster.
+pub(in crate::stack) fn transfer(
+    world: &World,
+    cluster: usize,
+    id: u128,
+    chance: &mut Chance,
+) -> Transfer {
+    let groups = world.plan.asked.topology.clusters[cluster].groups;
+    let group = chance.below(groups);
+    // The judge of the rules expects a payment behind every booking.
+    let debit = match world.plan.has(Trait::Rules) || chance.permille(500) {
+        true => id,
+        false => account_id(group, 0),
+    };
+    Transfer::new(id, ledger(Scope { cluster, group }, groups), 3)
+        .between(debit, account_id(group, 1))
+}
+
+impl Stack {
+    /// Sometimes makes a payer's next request a contested transfer, and lets an idle payer send the same id at about
+    /// the same time. Returns whether it has made a request.
+    pub(super) fn contest(&mut self, world: &World, number: usize) -> bool {
+        let payer = &mut self.payers[number];
+        let (cluster, invited) = (payer.cluster, payer.contested.take());
+        let has_groups = world.plan.asked.topology.clusters[cluster].groups > 1;
+        if invited.is_none() && !(has_groups && payer.chance.permille(80)) {
+            return false;
+        }
+        let id = invited.unwrap_or(FIRST + 1_000 + u128::from(world.now / ID_NS));
+        let event = transfer(world, cluster, id, &mut payer.chance);
+        payer.begin(
+            CREATE_TRANSFERS,
+            batch(event.as_bytes(), size_of::<Transfer>()),
+        );
+        let delay_ns = payer.chance.magnitude(1_000, 2 * MILLISECOND);
+        let is_idle = |other: &&mut Payer| other.cluster == cluster && other.sent.is_none();
+        if let Some(rival) = self
+            .payers
+            .iter_mut()
+            .find(is_idle)
+            .filter(|_| invited.is_none())
+        {
+            (rival.contested, rival.next_at) = (Some(id), world.now + delay_ns);
+            self.mail.wake(rival.actor(), rival.next_at);
+        }
+        true
+    }
+}
+
+impl World {
+    /// Checks that no two groups of a cluster have booked or spent the same contested id.
+    pub(in crate::stack) fn judge_contested_transfers(&self) -> Result<(), Broken> {
+        let mut users = BTreeMap::new();
+        for scope in self.scopes().filter(|scope| self.holder(*scope) == *scope) {
+            let all = self.newest(scope, |it| changes(it, 0)).unwrap_or_default();
+            let ids = all.iter().map(|one| one.event.transfer_id.get());
+            for id in ids.filter(|id| is_contested(*id)) {
+                if let Some(other) = users.insert((scope.cluster, id), scope) {
+                    return Err(Broken::Panicked(format!(
+                        "transfer ids are unique: {other} and {scope} have both used {id:#x}"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}
