@@ -38,6 +38,7 @@ pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod trace;
 pub(crate) mod transactions;
+mod unique_ids;
 pub(crate) mod upgrade;
 
 use crate::answer::Answer;

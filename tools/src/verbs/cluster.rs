@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{limits, members, reassign, rebalance, upgrade};
+use super::{limits, members, reassign, rebalance, unique_ids, upgrade};
 use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -35,6 +35,8 @@ enum Action {
     Upgrade(upgrade::Arguments),
     /// Show how full each group's tables are, and raise their limits
     Limits(limits::Arguments),
+    /// Show or choose which transfers' ids are checked against all groups
+    UniqueIds(unique_ids::Arguments),
 }
 
 impl Arguments {
@@ -57,6 +59,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Action::Upgrade(arguments) => upgrade::run(arguments, output),
         Action::Split(arguments) => reassign::split(arguments, output),
         Action::Assign(arguments) => reassign::assign(arguments, output),
+        Action::UniqueIds(arguments) => unique_ids::run(arguments, output),
         Action::Limits(arguments) => {
             crate::client::despite_splits(|| limits::run(arguments, output))
         }

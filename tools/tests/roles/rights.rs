@@ -41,6 +41,19 @@ narrow = { read = [4], pay = [4], open = [4], credit = [4], mark = [4], unmark =
 [[rule]]\nname = 'sum'\nwhen = { ledgers = [2] }\ntotal = { most = 900_000_000_000_000, per = 'owner', last = '30 days' }
 [[rule]]\nname = 'frozen'\nwhen = { debit_marks = ['frozen'] }\nrefuse = true\n";
 
+/// The reads that every client may send, because they show no row.
+const WITHOUT_ROWS: [u8; 9] = [
+    GET_LIMITS,
+    GET_DIRECTORY,
+    GET_RESIDENCY,
+    FIND_USED_IDS,
+    CHECK_ACCOUNT_IDS,
+    CHECK_TRANSFER_IDS,
+    EXAMINE_TRANSFERS,
+    EXAMINE_ACCOUNTS,
+    GET_UNIQUE_IDS,
+];
+
 fn definition(name: &str) -> engine::LedgerDefinition {
     engine::LedgerDefinition::new(2, name, "EUR", 2).expect("it is valid")
 }
@@ -253,17 +266,7 @@ fn no_operation_at_a_core_reaches_a_forbidden_ledger() {
             row.name
         );
         assert!(
-            row.writes
-                || has_rows
-                || [
-                    GET_LIMITS,
-                    GET_DIRECTORY,
-                    GET_RESIDENCY,
-                    FIND_USED_IDS,
-                    CHECK_ACCOUNT_IDS
-                ]
-                .contains(&row.number)
-                || reply.is_err(),
+            row.writes || has_rows || WITHOUT_ROWS.contains(&row.number) || reply.is_err(),
             "{}",
             row.name
         );
