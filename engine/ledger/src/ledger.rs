@@ -101,6 +101,8 @@ pub struct Ledger {
     last_split: Option<(Index, u64)>,
     digest: Digest,
     undo_log: UndoLog,
+    /// True during a request of several batches that an expiry could make wait.
+    postpones_expiries: bool,
     snapshot: Option<Box<Snapshot>>,
     pub(crate) restore: Option<Box<Restore>>,
     /// The writer of the next chapter, used when the work is not handed to another thread.
@@ -173,6 +175,7 @@ impl Ledger {
             last_split: None,
             digest: Digest::default(),
             undo_log: UndoLog::default(),
+            postpones_expiries: false,
             snapshot: None,
             restore: None,
             writer: None,
@@ -376,6 +379,7 @@ impl Ledger {
                 self.reassign(*step, next, time, command.index, reply)
             }
             Write::AcceptLoss(records) => self.accept_loss(records, command.index),
+            Write::SetUniqueIds(setting) => self.set_unique_ids(setting, reply),
             Write::MarkPartnerPayments(_) if !self.books.features.safe_retries => {}
             Write::MarkPartnerPayments(all) => self.books.partners.mark(all, self.books.features),
             Write::CloseTime(_) => {
@@ -455,7 +459,7 @@ impl Ledger {
         let mut times = self.switch_rules(time);
         // The session has already checked that no prepared transaction blocks this request. Expiries
         // that could invalidate that check are left to the next command.
-        if !self.books.expiries_could_hold(events, times.first) {
+        if !self.postpones_expiries && !self.books.expiries_could_hold(events, times.first) {
             times = self.begin(time);
         }
         let held = self.books.held_indexes(events);
@@ -637,6 +641,7 @@ fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
         Write::MarkMoment(_) => (features.backup, false),
         Write::RaiseLimits(_) => (features.growing_tables, false),
         Write::AcceptLoss(_) => (features.origins, false),
+        Write::SetUniqueIds(_) => (features.unique_transfer_ids, false),
         Write::Reassign((Step::NarrowLane, _)) => (features.exclusive_lanes, false),
         Write::ProposeReassignment(_) | Write::Reassign(_) => (features.directory, false),
         Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => {
@@ -671,6 +676,17 @@ fn after(request: &Write<'_>, time: u64) -> u64 {
 }
 
 impl HeldCommands for Ledger {
+    fn note_batches(&mut self, all: Option<Command<'_>>) {
+        self.postpones_expiries = all.is_some_and(|all| {
+            let events = <[Transfer]>::ref_from_bytes(all.payload).unwrap_or_default();
+            // The timestamps of one request span far less than `AHEAD_MAX`.
+            let end = self.times(all.time).first.saturating_add(AHEAD_MAX);
+            all.operation == operation::CREATE_TRANSFERS
+                && self.books.features.steady_requests
+                && self.books.expiries_could_hold(events, end)
+        });
+    }
+
     fn awaited_by(&self, operation: u8, payload: &[u8]) -> Vec<u128> {
         match is_planted(Mutant::ReadsPassIntents) {
             true => Vec::new(),

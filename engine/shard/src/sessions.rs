@@ -11,6 +11,7 @@
 //! | 241 | look up a session (a read) | the client as u128 | the session, its last request, its client identity and the group's level as u32 each, or nothing |
 //! | a [`Once`]'s `operation` | execute once | batches of events for the inner operation | batches of results, and a `Verdict` |
 //! | a [`Once`]'s `told` | execute once | the same, followed by the session's client identity as u32 | the same |
+//! | those of [`Claims`] | claim the ids of a request before it is executed | see [`claims`] | |
 //!
 //! Other operations go to the inner state machine unchanged. An entry's head holds the client's id
 //! and the number `session << 32 | request`, which together form the idempotency key. The *client
@@ -30,6 +31,7 @@
 //! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
 //!   used one of the client identity that has the most sessions.
 
+pub mod claims;
 pub mod origins;
 mod preview;
 pub mod redaction;
@@ -58,6 +60,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::limits::SESSIONS_MAX;
 pub use crate::operations::{REGISTER, SESSION_OF};
+use crate::sessions::claims::Claims;
 use crate::sessions::redaction::SessionRedactor;
 use crate::sessions::snapshot::Restoring;
 use crate::sessions::table::{Asked, Found, Table};
@@ -138,6 +141,10 @@ const NO_ROOM: u32 = 4;
 /// group. It is remembered like a reply, so that this group executes no retry of the request.
 const MOVED: u32 = 5;
 
+/// The value that replaces an [`Outcome`] in the session table while a request has only claimed its ids.
+/// No reply has it.
+const CLAIMED: u32 = 6;
+
 /// Returns whether this reply to a [`Once`] says that the group will never execute the request.
 #[must_use]
 pub fn has_moved(reply: &[u8]) -> bool {
@@ -164,6 +171,7 @@ pub struct Sessions<M> {
     inner: M,
     table: Table,
     once: &'static [Once],
+    claims: Option<&'static Claims>,
     restoring: Option<Restoring>,
     /// True if the last applied entry was a retry, which was answered with the remembered reply.
     has_repeated: bool,
@@ -178,6 +186,7 @@ impl<M: StateMachine> Sessions<M> {
             inner,
             table: Table::new(SESSIONS_MAX, registers),
             once,
+            claims: None,
             restoring: None,
             has_repeated: false,
         }
@@ -208,7 +217,8 @@ impl<M: StateMachine> Sessions<M> {
     }
 
     fn once<'a>(&self, operation: u8, payload: &'a [u8]) -> Option<(Once, &'a [u8], Option<u32>)> {
-        find_once(self.once, operation, payload)
+        let claim = || find_once(&[self.claims()?.claim], operation, payload);
+        find_once(self.once, operation, payload).or_else(claim)
     }
 
     /// Splits a request into its caller's name, if it has one, and the actual operation and
@@ -258,10 +268,14 @@ impl<M: StateMachine> Sessions<M> {
     }
 
     #[inline]
-    fn has_moved(&self, once: Once, payload: &[u8]) -> bool {
+    fn has_moved(&self, once: Once, requester: Asker, payload: &[u8]) -> bool {
         self.inner.ownership().is_some_and(|ownership| {
             let batches = Batches::parse(payload, once.event_bytes);
-            batches.is_ok_and(|all| ownership.refuses_in_session(once.inner, all.elements()))
+            batches.is_ok_and(|all| {
+                ownership.refuses_in_session(once.inner, all.elements())
+                    || ownership.needs_claim(once.inner, all.elements())
+                        && self.table.claim_of(requester).is_none()
+            })
         })
     }
 
@@ -293,10 +307,8 @@ impl<M: StateMachine> Sessions<M> {
     ) -> Option<Cow<'a, [u8]>> {
         self.inner.is_unfinished().then_some(())?;
         let batches = Batches::parse(payload, once.event_bytes).ok()?;
-        // An empty event after each batch keeps an unclosed chain of linked events from continuing
-        // into the next batch.
         let events = match batches.len() > 1 && Features::of(self.level()).fair_waiting {
-            true => Cow::Owned(Vec::from_iter(batches.iter()).join(&vec![0; once.event_bytes][..])),
+            true => Cow::Owned(joined(once, &batches)),
             false => Cow::Borrowed(batches.elements()),
         };
         let is_new = || {
@@ -339,7 +351,16 @@ impl<M: StateMachine> Sessions<M> {
         if self.is_anothers(caller, requester) {
             return judge(reply, command, session, Outcome::NoSession);
         }
-        let has_moved = self.has_moved(once, command.payload);
+        let request_id = Asked {
+            client: requester.client,
+            session,
+            request,
+            origin,
+        };
+        if self.is_claim(once) {
+            return self.claim(&request_id, requester, command, reply);
+        }
+        let has_moved = self.has_moved(once, requester, command.payload);
         if !has_moved && self.has_to_wait(once, origin, requester, command.payload) {
             return write_verdict(reply, command, session, NO_ROOM);
         }
@@ -354,12 +375,6 @@ impl<M: StateMachine> Sessions<M> {
             }
             return write_verdict(reply, command, 0, NO_ROOM);
         }
-        let request_id = Asked {
-            client: requester.client,
-            session,
-            request,
-            origin,
-        };
         match self.table.find(&request_id, command.index.0) {
             Found::New(session) => {
                 let start = reply.len();
@@ -392,6 +407,14 @@ impl<M: StateMachine> Sessions<M> {
         let Ok(batches) = Batches::parse(command.payload, once.event_bytes) else {
             return;
         };
+        let may_be_held = batches.len() > 1 && self.inner.is_unfinished();
+        if may_be_held && let Some(held) = self.inner.held_commands() {
+            held.note_batches(Some(Command {
+                operation: once.inner,
+                payload: &joined(once, &batches),
+                ..command
+            }));
+        }
         let start = reply.len();
         let mut counts = Vec::with_capacity(batches.len());
         for payload in batches.iter() {
@@ -409,7 +432,16 @@ impl<M: StateMachine> Sessions<M> {
             counts.push(u16::try_from(results).expect("no batch has more results than events"));
         }
         batches::close(reply, start, &counts, once.result_bytes);
+        if may_be_held && let Some(held) = self.inner.held_commands() {
+            held.note_batches(None);
+        }
     }
+}
+
+/// Returns the events of all batches. An empty event between two batches keeps an unclosed chain of linked
+/// events from continuing into the next batch.
+fn joined(once: Once, batches: &Batches<'_>) -> Vec<u8> {
+    Vec::from_iter(batches.iter()).join(&vec![0; once.event_bytes][..])
 }
 
 /// Returns the `Once` that describes an operation, the batches in its payload, and the
@@ -463,6 +495,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
                 Admission::Write,
             ),
             SESSION_OF => fits(payload.len() == size_of::<U128>(), Admission::Read),
+            _ if self.is_revocation(operation) => fits(claims::fits(payload), Admission::Write),
             _ => match self.named_once(operation, payload) {
                 None => self.inner.admit(operation, payload),
                 Some((once, payload, _)) => {
@@ -579,6 +612,8 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         let (caller, operation, payload) = self.split(command.operation, command.payload);
         if command.operation == REGISTER {
             self.register(requester, command, reply);
+        } else if self.is_revocation(command.operation) {
+            self.revoke(command);
         } else if let Some((once, payload, origin)) = self.once(operation, payload) {
             let command = Command { payload, ..command };
             self.carry_out(once, origin, caller, requester, command, reply);
@@ -681,7 +716,9 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
     }
 
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
-        if operation != SESSION_OF {
+        if self.meets_claim(operation, payload) {
+            return reply.extend_from_slice(claims::IS_CLAIMED);
+        } else if operation != SESSION_OF {
             return self.inner.query(operation, payload, reply);
         }
         if let Ok(client) = U128::read_from_bytes(payload)
@@ -690,18 +727,21 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
             for number in of.into_iter().chain([self.level().into()]) {
                 reply.extend_from_slice(&number.to_le_bytes());
             }
+            self.append_setting(reply);
         }
     }
 
     fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
         match operation {
-            SESSION_OF => QueryCost::new(4 * size_of::<U32>(), false),
+            SESSION_OF => QueryCost::new(4 * size_of::<U32>() + 1, false),
             _ => self.inner.query_cost(operation, payload),
         }
     }
 
     fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
-        if slice.operation != SESSION_OF {
+        let is_claimed =
+            slice.progress.is_none() && self.meets_claim(slice.operation, slice.payload);
+        if slice.operation != SESSION_OF && !is_claimed {
             return self.inner.query_slice(slice);
         }
         self.query(slice.operation, slice.payload, slice.reply);

@@ -36,6 +36,7 @@ impl Ledger {
             Write::RaiseLimits(_) | Write::MarkPartnerPayments(_) | Write::AcceptLoss(_) => {
                 return 0;
             }
+            Write::SetUniqueIds(_) => return 0,
             Write::MarkMoment(_) if !self.books.features.backup => return 0,
             Write::Pulse(()) => false,
             Write::CreateAccounts(events) => !events.is_empty(),

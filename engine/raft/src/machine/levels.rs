@@ -106,6 +106,10 @@ pub struct Features {
     pub details: bool,
     /// The currency of a ledger cannot change once the ledger has accounts.
     pub fixed_currencies: bool,
+    /// A request can claim the ids of its transfers, so that they are used once in the whole cluster.
+    pub unique_transfer_ids: bool,
+    /// No pending transfer expires within a request if that could make one of its later batches wait.
+    pub steady_requests: bool,
     /// A group records that an operator has settled another region's lost payments by hand.
     pub settled_losses: bool,
     /// An upload receipt names the object store that it is about.
@@ -157,6 +161,8 @@ impl Features {
             ordered_restarts: level >= ORIGINS_LEVEL,
             details: level >= ORIGINS_LEVEL,
             fixed_currencies: level >= DIGESTS_LEVEL,
+            unique_transfer_ids: level >= DIGESTS_LEVEL,
+            steady_requests: level >= DIGESTS_LEVEL,
             settled_losses: level >= DIGESTS_LEVEL,
             receipts_name_store: level >= DIGESTS_LEVEL,
             hashed_rows: level >= DIGESTS_LEVEL,

@@ -555,6 +555,10 @@ pub trait HeldCommands {
 
     /// Is called instead of [`StateMachine::apply`] for a command whose events have to wait.
     fn note_held(&mut self, command: Command<'_>);
+
+    /// Is called with the events of a whole request before its batches are applied as separate commands,
+    /// and with `None` afterwards. None of these events had to wait, and that must stay true until the last batch.
+    fn note_batches(&mut self, _all: Option<Command<'_>>) {}
 }
 
 /// Gives access to the newest rows of a state machine that stores transfers.

@@ -96,6 +96,7 @@ impl Demands {
         }
         if head.group == CORE
             || matches!(head.operation, REGISTER | SESSION_OF)
+            || ledger::id_check::is_check(head.operation)
             || self.closing.contains(&head.client)
             || self.redirected.get(&head.group) == Some(&head.id)
         {

@@ -358,6 +358,7 @@ impl Work {
     fn sweep(&mut self, now: Time) {
         if Duration::from_nanos(now.since(self.swept_at)) >= LOOK {
             self.swept_at = now;
+            self.dispatcher.silent_groups.unique_ids = self.coordinator.routing().unique_ids;
             let directory = &self.coordinator.routing().directory;
             self.dispatcher.silent_groups.directory =
                 (directory.groups() > 1).then(|| Arc::clone(directory));
