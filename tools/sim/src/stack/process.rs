@@ -9,6 +9,7 @@ use engine::config::{Layout, NodeAddress};
 use engine::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use engine::gateway::limits::SWEEP_NS;
 use engine::region::peering_port::service::Output;
+use ledger::id_check::is_check;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Announced;
 use raft::ids::Time;
@@ -47,8 +48,9 @@ pub(super) struct Process {
     pub(super) reconciliation: Option<Reconciliation>,
     early_resolver: Option<EarlyResolver>,
     sweep_at: u64,
-    /// The ids of the requests that a replica may answer from its own state, however old that is.
-    local_reads: BTreeSet<u64>,
+    /// The ids of the requests that may meet a level without their operation: those that a replica answers from its
+    /// own state, however old that is, and the checks of ids, which a coordinator skips until the level has risen.
+    refusable: BTreeSet<u64>,
 }
 
 impl Process {
@@ -85,7 +87,7 @@ impl Process {
             reconciliation: None,
             early_resolver: EarlyResolver::of(world, number, start),
             sweep_at: 0,
-            local_reads: BTreeSet::new(),
+            refusable: BTreeSet::new(),
         };
         if let Some(map) = &map {
             process.take_map(world, map, &mut Chance::new(start));
@@ -137,7 +139,7 @@ impl Process {
         for (head, body) in answers {
             // A gateway treats this refusal as final, and evicts its client.
             assert!(
-                head.status != Status::UnknownOperation || self.local_reads.contains(&head.id),
+                head.status != Status::UnknownOperation || self.refusable.contains(&head.id),
                 "a group has refused a valid request as an unknown operation"
             );
             self.answer(0, &head, body, now);
@@ -259,8 +261,8 @@ impl Process {
                     body,
                     ..
                 } => {
-                    if head.consistency == Consistency::Local {
-                        self.local_reads.insert(head.id);
+                    if head.consistency == Consistency::Local || is_check(head.operation) {
+                        self.refusable.insert(head.id);
                     }
                     let caller = match self.services.sender_of(head.id) {
                         Some(runner) => runner.caller_of(head.id),
