@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parquet::file::reader::SerializedFileReader;
 use parquet::record::Field;
@@ -12,7 +13,7 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::http::client::Http;
 use crate::http::{alone, flagged, open_accounts, transfer};
-use crate::processes::{KillOnDrop, files_below, outcome, quorate, until};
+use crate::processes::{KillOnDrop, document_of, files_below, outcome, quorate, until};
 
 pub(crate) type Row = BTreeMap<String, Field>;
 
@@ -167,6 +168,49 @@ fn balances_fit_the_transfers_under_load_and_another_history_is_refused() {
     open_accounts(&mut http);
     assert!(export(&format!("--addresses={address}"), &lake).contains("E3014"));
     assert_eq!(check(&lake), Vec::from_iter(10..u128::from(next)));
+}
+
+/// Books exchanges between the two groups until told to stop. Each has the ids `2n` and `2n + 1`, and the amount 1.
+fn exchange(mut http: Http, next: &AtomicU64, is_over: &AtomicBool) {
+    // The limit ends the payers if the reader has failed.
+    while !is_over.load(Ordering::Relaxed) && next.load(Ordering::Relaxed) < 6_000 {
+        let id = next.fetch_add(2, Ordering::Relaxed);
+        let mut legs = [transfer(id, 1, 2, 1, 1), transfer(id + 1, 3, 4, 1, 2)];
+        legs.rotate_left(id as usize / 2 % 2);
+        legs[0]["flags"] = json!(["linked"]);
+        assert_eq!(http.write("/v1/transfers", &json!(legs)), ["created"; 2]);
+    }
+}
+
+#[test]
+fn exports_and_trial_balances_have_both_sides_of_every_exchange() {
+    let (cluster, mut http) = alone("");
+    let (nodes, lake) = (
+        format!("--addresses={}", cluster.at()),
+        cluster.path("lake"),
+    );
+    open_accounts(&mut http);
+    let (next, is_over) = (&AtomicU64::new(10), &AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        for http in [(); 3].map(|()| Http::of(&cluster, 0)) {
+            scope.spawn(move || exchange(http, next, is_over));
+        }
+        for _ in 0..6 {
+            export(&nodes, &lake);
+            let ids = check(&lake);
+            let is_whole = |legs: &[u128]| legs.len() == 2 && legs[0] + 1 == legs[1];
+            assert!(ids.chunk_by(|one, next| one / 2 == next / 2).all(is_whole));
+            let report = document_of(&mut quorate(&["trial-balance", &nodes, "--output=json"]));
+            let lines = report["lines"].as_array().expect("it has lines").iter();
+            let totals = Vec::from_iter(lines.filter(|line| line["type"] == "total"));
+            let credits = [0, 1].map(|at| totals.get(at).map(|line| &line["credit"]));
+            assert_eq!(credits[0], credits[1]);
+        }
+        is_over.store(true, Ordering::Relaxed);
+    });
+    export(&nodes, &lake);
+    let end = u128::from(next.load(Ordering::Relaxed));
+    assert_eq!(check(&lake), Vec::from_iter(10..end));
 }
 
 #[test]

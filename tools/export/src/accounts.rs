@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use engine::GroupId;
 use engine::changes::Source;
 use ledger::account::Account;
+use ledger::cut::GroupCut;
 use ledger::detail_lookup::DetailKey;
 use ledger::directory::{Directory, Reassignment};
 use ledger::filter::QueryFilter;
-use ledger::instruction::operation::{GET_BALANCES_AT, QUERY_ACCOUNTS};
+use ledger::instruction::operation::{GET_BALANCES_AT, GET_CUT, QUERY_ACCOUNTS};
 use ledger::limits::{MOMENTS_MAX, RESULTS_MAX};
 use ledger::period::{BalanceAt, Moment};
 use ledger::pieces::Subject;
@@ -95,6 +96,7 @@ pub(crate) fn update(
     group: GroupId,
     scope: [u64; 2],
     time: u64,
+    cut: Option<&GroupCut>,
     progress: &dyn Fn(u64),
 ) -> Result<u64, ExportError> {
     let [path, details_path] = paths(folder, group.0);
@@ -116,6 +118,7 @@ pub(crate) fn update(
     };
     let attached_at = time_of(source, group, Subject::LastReplacement)?;
     version.extend(attached_at.map(|time| format!("-a{time}")));
+    version.extend(cut.map(|cut| format!("-c{}", cut.time)));
     if folder::footer(&path)?.values.get(VERSION) == Some(&version) {
         return Ok(0);
     }
@@ -132,7 +135,8 @@ pub(crate) fn update(
         let page: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
         let Some(last) = page.last() else { break };
         for accounts in page.chunks(MOMENTS_MAX) {
-            with_balances(source, group, accounts, time)?.try_for_each(|row| file.push(row))?;
+            with_balances(source, group, accounts, time, cut)?
+                .try_for_each(|row| file.push(row))?;
         }
         let keys = page
             .iter()
@@ -172,6 +176,7 @@ fn with_balances(
     group: GroupId,
     accounts: &[Account],
     time: u64,
+    cut: Option<&GroupCut>,
 ) -> Result<impl Iterator<Item = Row>, ExportError> {
     let older = accounts.iter().filter(|account| account.timestamp <= time);
     let moments = Vec::from_iter(older.map(|account| Moment {
@@ -179,13 +184,29 @@ fn with_balances(
         timestamp: time.into(),
         reserved: 0.into(),
     }));
-    let balances: Vec<BalanceAt> = match moments[..] {
-        [] => Vec::new(),
-        _ => source.records(group, GET_BALANCES_AT, moments.as_bytes())?,
+    let balances: Vec<BalanceAt> = match cut {
+        _ if moments.is_empty() => Vec::new(),
+        Some(cut) => {
+            let ids = Vec::from_iter(moments.iter().map(|one| one.account_id.get()));
+            let at_cut = source.records::<Account>(group, GET_CUT, &cut.accounts(&ids))?;
+            at_cut.iter().map(balances_of).collect()
+        }
+        None => source.records(group, GET_BALANCES_AT, moments.as_bytes())?,
     };
     let mut balances = balances.into_iter().peekable();
     Ok(accounts.iter().map(move |account| {
         let own = balances.next_if(|balance| balance.account_id == account.id);
         Row(*account, own.unwrap_or_else(BalanceAt::new_zeroed), time)
     }))
+}
+
+fn balances_of(account: &Account) -> BalanceAt {
+    BalanceAt {
+        account_id: account.id,
+        debits_pending: account.debits_pending,
+        debits_posted: account.debits_posted,
+        credits_pending: account.credits_pending,
+        credits_posted: account.credits_posted,
+        ..BalanceAt::new_zeroed()
+    }
 }

@@ -28,6 +28,7 @@ use std::path::Path;
 
 use engine::GroupId;
 use engine::changes::Source;
+use ledger::cut::GroupCut;
 
 pub use crate::error::ExportError;
 use crate::folder::Folder;
@@ -90,8 +91,8 @@ impl Export {
             .try_for_each(|file| std::fs::remove_file(&file).map_err(ExportError::at(&file)))
     }
 
-    /// Brings the files of one group up to date. `progress` is called with each number of rows that
-    /// were read.
+    /// Brings the files of one group up to date. With the group's share of a `cut`, they get exactly its rows, so that
+    /// all groups together have whole chains. `progress` is called with each number of rows that were read.
     ///
     /// # Errors
     /// Fails if the source cannot be read or lacks what was exported before, or if a file cannot be
@@ -100,6 +101,7 @@ impl Export {
         &self,
         source: &mut impl Source,
         group: GroupId,
+        cut: Option<&GroupCut>,
         progress: &dyn Fn(u64),
     ) -> Result<Written, ExportError> {
         // From here on, a group that is split refuses a client's reads, so no file mixes the states before and after.
@@ -115,7 +117,8 @@ impl Export {
             directory.map_or((0, 0), |it| (it.version_of(group.0), it.born_at(group.0)));
         let remains = &mut Remains::of(source, group)?;
         let rights = rights::check(&self.0, remains, group)?;
-        let (transfers, time) = transfers::update(&self.0, remains, group, split_at, progress)?;
+        let (transfers, time) =
+            transfers::update(&self.0, remains, group, split_at, cut, progress)?;
         let time = if time == 0 { born_at } else { time };
         let accounts = accounts::update(
             &self.0,
@@ -123,6 +126,7 @@ impl Export {
             group,
             [version.into(), rights],
             time,
+            cut.filter(|cut| !cut.late.is_empty()),
             progress,
         )?;
         // The rules may have changed meanwhile.

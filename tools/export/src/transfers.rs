@@ -3,6 +3,9 @@
 //! The newest file is written again with the new rows until it is full, so that an export which
 //! follows the ledger leaves no small files. That happens only while the source still gives the rows
 //! of that file. It does not after an accepted loss, or if the caller's rights have changed.
+//!
+//! The late parts of a cut are not the next rows of the stream, so they have a file of their own. The next export
+//! empties that file, and writes them in their places.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -12,6 +15,7 @@ use engine::changes::{Cursor, Source};
 use jiff::Timestamp;
 use jiff::tz::Offset;
 use ledger::change::{Change, ChangeEvent, ChangeKind, ChangesFilter};
+use ledger::cut::GroupCut;
 use ledger::details::StoredDetails;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{GET_CHANGES, QUERY_TRANSFERS};
@@ -28,6 +32,7 @@ use crate::losses::Remains;
 
 const FILE_ROWS_MAX: u64 = 1_000_000;
 const PAGE: usize = CHANGES_MAX - 1;
+const LATE_FILE: &str = "late.parquet";
 const DAY_NS: u64 = 86_400_000_000_000;
 
 /// The footer's keys for the cursor before the first row, the cursor of the last row, the last row's
@@ -139,6 +144,8 @@ struct Rows<'a, S> {
     progress: &'a dyn Fn(u64),
     /// The timestamp of the newest transfer when the update began.
     newest: u64,
+    /// The timestamp after which no row is read.
+    until: u64,
     page: VecDeque<(Change, Cursor)>,
     details: BTreeMap<u64, StoredDetails>,
     after: Option<Cursor>,
@@ -165,6 +172,9 @@ impl<S: Source> Rows<'_, S> {
                 event.timestamp > self.newest && event.kind() != Some(ChangeKind::Expired)
             };
             self.has_ended |= self.page.iter().any(|(change, _)| is_new(&change.event));
+            let read = self.page.len();
+            (self.page).retain(|(change, _)| change.event.timestamp <= self.until);
+            self.has_ended |= self.page.len() < read;
             (self.progress)(self.page.len() as u64);
         }
         Ok(self.page.front().copied())
@@ -213,6 +223,7 @@ pub(crate) fn update(
     source: &mut Remains<'_, impl Source>,
     group: GroupId,
     split_at: u64,
+    cut: Option<&GroupCut>,
     progress: &dyn Fn(u64),
 ) -> Result<(u64, u64), ExportError> {
     let dir = dir_of(folder, group);
@@ -220,6 +231,7 @@ pub(crate) fn update(
     (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
     let newest: Vec<Transfer> = source.records(group, QUERY_TRANSFERS, filter.as_bytes())?;
     let rows_lost = source.rows_lost;
+    empty_late_file(folder, group)?;
     let mut rows = Rows {
         source,
         group,
@@ -230,6 +242,7 @@ pub(crate) fn update(
             .first()
             .map_or(0, |newest| newest.timestamp.get())
             .max(split_at),
+        until: cut.map_or(u64::MAX, |cut| cut.time),
         page: VecDeque::new(),
         details: BTreeMap::new(),
         after: end.last,
@@ -251,7 +264,62 @@ pub(crate) fn update(
             }
         }
     }
-    Ok((added, end.time))
+    let Some(cut) = cut.filter(|cut| !cut.late.is_empty()) else {
+        return Ok((added, end.time));
+    };
+    (rows.newest, rows.until) = (cut.end(), cut.end());
+    rows.seek(end.last);
+    Ok((
+        added,
+        end.time.max(write_late_file(folder, &mut rows, cut)?),
+    ))
+}
+
+/// Writes the late parts among the next rows, and returns the time of the last one, or 0.
+fn write_late_file(
+    folder: &Folder,
+    rows: &mut Rows<'_, impl Source>,
+    cut: &GroupCut,
+) -> Result<u64, ExportError> {
+    let (mut file, mut details, mut time) = (folder.begin(COLUMNS)?, DetailsFile::new(folder), 0);
+    while let Some((row, _)) = rows.peek()? {
+        rows.page.pop_front();
+        if cut.has(row.event.timestamp.get()) {
+            file.push(row.event)?;
+            let stored = rows.details.remove(&row.number.get());
+            details.push(row.event.transfer_id.get(), row.event.ledger.get(), stored)?;
+            time = row.event.timestamp.get();
+        }
+    }
+    if time > 0 {
+        let name = day_of(rows.group, time).join(LATE_FILE);
+        details.finish(&folder.path.join("transfer_details").join(&name), None)?;
+        file.finish(&folder.path.join("transfers").join(name), &[])?;
+    }
+    Ok(time)
+}
+
+/// Empties the newest file of late parts. If it were removed, a copy of the folder could keep it, and have its rows twice.
+fn empty_late_file(folder: &Folder, group: GroupId) -> Result<(), ExportError> {
+    let days = folder::newest_first(&dir_of(folder, group), "day=", "")?;
+    let mut files = days.iter().map(|day| day.join(LATE_FILE));
+    let Some(path) = files.find(|path| path.exists()) else {
+        return Ok(());
+    };
+    if folder::footer(&path)?.rows > 0 {
+        let name = path.strip_prefix(folder.path.join("transfers"));
+        let details = folder.path.join("transfer_details");
+        DetailsFile::new(folder).finish(&details.join(name.expect("it was found there")), None)?;
+        folder.begin(COLUMNS)?.finish(&path, &[])?;
+    }
+    Ok(())
+}
+
+/// Returns the folder for a group's rows of this time, within that of a table.
+fn day_of(group: GroupId, time: u64) -> PathBuf {
+    let instant = Timestamp::from_nanosecond(time.into()).expect("it has 63 bits");
+    let day = Offset::UTC.to_datetime(instant).date();
+    format!("group={}/day={day}", group.0).into()
 }
 
 /// Writes the file with the next rows, and moves `end` behind it. Returns false, and writes nothing, if
@@ -280,12 +348,7 @@ fn write_file(
     if replaced.is_some_and(|old| (old.first, old.rows) != (end.first, repeated)) {
         return Ok(false);
     }
-    let instant = Timestamp::from_nanosecond(end.time.into()).expect("it has 63 bits");
-    let (day, number) = (
-        Offset::UTC.to_datetime(instant).date(),
-        end.first.unwrap_or(0),
-    );
-    let name = format!("group={}/day={day}/{number:020}.parquet", rows.group.0);
+    let name = day_of(rows.group, end.time).join(format!("{:020}.parquet", end.first.unwrap_or(0)));
     details.finish(&folder.path.join("transfer_details").join(&name), None)?;
     file.finish(&folder.path.join("transfers").join(name), &end.values())?;
     Ok(true)

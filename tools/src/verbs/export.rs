@@ -15,6 +15,7 @@ use engine::restore::{GroupCopy, RouteError};
 use engine::spill::is_on_encrypted_volume;
 use export::{Export, ExportError};
 use indicatif::{ProgressBar, ProgressStyle};
+use ledger::cut::GroupCut;
 use rulebook::{stored, words};
 use serde::Serialize;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -142,7 +143,10 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 run.check_encryption(is_encrypted.map_err(no_answer)?)?;
                 client
                     .with_directory(|client, directory| {
-                        (0..directory.groups()).try_for_each(|group| run.update(client, group))?;
+                        let cut = client.cut().map_err(no_answer)?;
+                        for group in 0..directory.groups() {
+                            run.update(client, group, cut.get(group as usize))?;
+                        }
                         run.truncate(directory.groups())
                     })
                     .map_err(|error| unanswered(&error, arguments.nodes.addresses_text()))?
@@ -277,11 +281,16 @@ impl ExportRun<'_> {
             .map_err(|error| failure(&error, self.arguments))
     }
 
-    fn update(&mut self, source: &mut impl Source, group: u64) -> Result<(), Failure> {
+    fn update(
+        &mut self,
+        source: &mut impl Source,
+        group: u64,
+        cut: Option<&GroupCut>,
+    ) -> Result<(), Failure> {
         self.bar.set_message(format!("group {group}"));
         let written = self
             .export
-            .update(source, GroupId(group), &|rows| self.bar.inc(rows));
+            .update(source, GroupId(group), cut, &|rows| self.bar.inc(rows));
         let written = written.map_err(|error| failure(&error, self.arguments))?;
         self.report.accounts += written.accounts;
         self.report.transfers += written.transfers;
@@ -359,7 +368,7 @@ impl Backup {
                 run.check_residency(copy)?;
                 run.check_encryption(self.session.has_keys)?;
             }
-            run.update(copy, group)?;
+            run.update(copy, group, None)?;
             if !run.arguments.follow {
                 self.copies.remove(&group);
                 fs::remove_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;

@@ -127,12 +127,10 @@ fn lines_at_cut(
     directory: &Directory,
 ) -> Result<Lines, Failure> {
     let failure = |error| unanswered(&error, ledger.addresses_text());
-    let cut = match client.cut() {
-        // The nodes are being upgraded.
-        Err(error) if error.is_unknown_operation() => return lines_at(ledger, arguments, u64::MAX),
-        cut => cut.map_err(failure)?,
+    let cut = client.cut().map_err(failure)?;
+    let Some(end) = cut.iter().map(GroupCut::end).max() else {
+        return lines_at(ledger, arguments, u64::MAX);
     };
-    let end = cut.iter().map(GroupCut::end).max().unwrap_or(0);
     lines_of(ledger, arguments, end, |accounts| {
         let mut ids = BTreeMap::<u64, Vec<u128>>::new();
         for account in accounts {

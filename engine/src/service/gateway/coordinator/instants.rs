@@ -15,7 +15,7 @@ use ledger::cut::{GroupCut, Span};
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{
-    FIND_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_ACCOUNTS, QUERY_TRANSFERS, GET_CUT,
+    FIND_TRANSFERS, GET_CUT, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_ACCOUNTS, QUERY_TRANSFERS,
 };
 use ledger::limits::TIMESTAMP_MAX;
 use net::tigerbeetle::batches::Batches;
