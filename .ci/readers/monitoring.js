@@ -58,7 +58,7 @@ const query = async (expression) => (await api(`query?query=${encodeURIComponent
 
 async function checkPrometheus() {
   const { rules } = (await eventually(() => api("rules"))).groups[0];
-  const panels = require(`${packaging}/grafana/quorate.json`).panels.flatMap((panel) => panel.targets ?? []);
+  const panels = require(`${packaging}/chart/files/quorate.json`).panels.flatMap((panel) => panel.targets ?? []);
   for (const written of [...rules.map((rule) => rule.query), ...panels.map((target) => target.expr)]) {
     // With `bool`, a false comparison gives 0 instead of an empty result.
     const expression = written.replaceAll("$cluster", "7").replaceAll("$__rate_interval", "1m").replace(/ ([<>]=?|==) /g, "$&bool ");
@@ -101,6 +101,7 @@ async function checkKeyboard(page) {
   for (const pressed of ["true", "false"]) {
     await page.keyboard.press("Space");
     assert.equal(await page.getAttribute("#pause", "aria-pressed"), pressed);
+    assert.equal((await page.innerText("#paused")).includes("paused since"), pressed === "true");
   }
   await tabTo("Histograms");
   // The keyboard focus must survive a refresh of the page.
@@ -156,6 +157,7 @@ async function main() {
   stopCore(lone, 1);
   pay();
   fs.cpSync(`${packaging}/prometheus`, ".", { recursive: true });
+  fs.cpSync(`${packaging}/chart/files/quorate.rules.yml`, "quorate.rules.yml");
   const ofRegion = '      - { targets: ["127.0.0.1:9646"], labels: { cluster: "100" } }\n';
   fs.writeFileSync("prometheus.yml", fs.readFileSync("prometheus.yml", "utf8").replaceAll("15s", "1s") + ofRegion);
   spawn("prometheus", ["--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"], { stdio: "ignore" });
@@ -204,7 +206,17 @@ async function main() {
   await page.getByText("Stockholm").first().waitFor();
   nodes[1].kill("SIGKILL");
   await look(page, "degraded", "Degraded", "no answer from node 2", "systemctl restart quorate");
+
+  // A selected figure stays selected, and the verdict goes on without it.
+  await page.locator(".figure").first().selectText();
+  const selected = await page.evaluate("getSelection().toString()");
   nodes[2].kill("SIGKILL");
+  await page.getByRole("heading", { name: "Unavailable" }).waitFor();
+  await page.getByRole("status").getByText("figures are paused").waitFor();
+  assert.equal(await page.evaluate("getSelection().toString()"), selected);
+  await look(page, "selected");
+  await page.evaluate("getSelection().empty()");
+  await page.getByText("figures are paused").waitFor({ state: "hidden" });
   await look(page, "unavailable", "Groups have no leader", "and node 3", "systemctl restart quorate");
   nodes[0].kill("SIGKILL");
   await look(page, "gone", "This node does not answer", /^Unknown$/, "was: Unavailable");
