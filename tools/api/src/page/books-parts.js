@@ -29,8 +29,10 @@ export function money(amount, ledger, isSigned = false) {
   const fraction = scale ? `.${String(size % unit).padStart(scale, "0")}` : "";
   const sign = value < 0n ? "−" : isSigned && value > 0n ? "+" : "";
   const text = `${sign}${(size / unit).toLocaleString("en")}${fraction} ${currency}`.trim();
-  // Only an amount that is too long for a phone may be broken.
-  return element("span", { class: `money ${text.length > 20 ? "long" : ""} ${sign === "+" ? "gain" : ""}`, dir: "ltr" }, text);
+  // Only an amount that is too long for a phone may be broken, after its commas.
+  const isLong = text.length > 20;
+  const parts = isLong ? text.split(/(?<=,)/).flatMap((part) => [part, element("wbr", {})]) : [text];
+  return element("span", { class: `money ${isLong ? "long" : ""} ${sign === "+" ? "gain" : ""}`, dir: "ltr" }, ...parts);
 }
 
 export function heading(kind, name, ...badges) {

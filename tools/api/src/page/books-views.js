@@ -11,6 +11,7 @@ const label = (id, name) => name ?? (id.length > 20 ? element("span", { title: i
 // Groups may each have a record with the same id, so a link also names the ledger.
 const accountLink = (id, name, ledger) => link(label(id, name), { account: id, ledger });
 const ledgerLink = (ledger) => link(ledgerName(ledger), { ledger });
+const inWords = (flags) => flags.join(", ").replaceAll("_", " ");
 const status = (word) => word && badge(word, TONES[word]);
 const described = (one) => ({ Id: one.id, Description: one.description, Metadata: one.metadata && element("code", {}, JSON.stringify(one.metadata)), Attachment: one.attachment_hex });
 const withDuplicates = (found) => (found ? [found, ...(found.duplicates ?? [])] : []);
@@ -92,7 +93,7 @@ async function showAccount(get, id, given) {
     "Expected credits": unlessZero(account.credits_pending),
     "Credit limit": unlessZero(funds.credit_limit),
   };
-  const flags = account.flags.filter((flag) => flag !== "closed").join(", ");
+  const flags = inWords(account.flags.filter((flag) => flag !== "closed"));
   return [
     heading("Account", account.name ?? account.id, account.flags.includes("closed") && badge("Closed", "bad")),
     facts(figures, "tiles"),
@@ -120,7 +121,7 @@ async function showTransfer(get, id, view) {
   if (!one) return null;
   const other = (kind, target) => target && target !== "0" && link(label(target), { [kind]: target, ledger: kind === "transfer" && one.ledger });
   const relatives = { Transaction: other("transaction", one.transaction_id), "Ends the hold": other("transfer", one.pending_id), "Ended by": other("transfer", one.ended_by) };
-  const own = { Ledger: ledgerLink(one.ledger), Code: String(one.code), Flags: one.flags.join(", "), "Value date": day(one.value_date) };
+  const own = { Ledger: ledgerLink(one.ledger), Code: String(one.code), Flags: inWords(one.flags), "Value date": day(one.value_date) };
   return [
     heading("Transfer", one.name ?? label(one.id)),
     card("Details", facts({ ...described(one), ...own, ...relatives, "Ended (UTC)": time(one.ended_at) })),

@@ -43,7 +43,8 @@ function failure(error) {
     return [heading("", "The books cannot be read"), problem(error), element("p", {}, element("a", { href: location.hash || "#all", class: "button" }, "Try again"))];
   }
   const input = element("input", { name: "token", type: "password", required: "required", autocomplete: "off", pattern: "[ -~]+" });
-  const form = element("form", { class: "card token" }, element("label", {}, "Token", input), element("button", { class: "primary" }, "Read the books"), session.token && problem(error));
+  const refusal = session.token && problem({ message: `This token does not open the books: ${error.message}.` });
+  const form = element("form", { class: "card token" }, element("label", {}, "Token", input), element("button", { class: "primary" }, "Read the books"), refusal);
   return [heading("", "The books need a token"), form];
 }
 
@@ -56,7 +57,7 @@ async function render() {
   if (!before) main.replaceChildren();
   requests?.abort();
   const { signal } = (requests = new AbortController());
-  [shown, main.ariaBusy, loading.textContent] = [undefined, true, "Loading…"];
+  [shown, main.ariaBusy, loading.textContent, signOut.hidden] = [undefined, true, "Loading…", !session.token];
   let nodes;
   try {
     const get = reader(signal);
@@ -69,7 +70,7 @@ async function render() {
   }
   if (signal.aborted) return;
   main.replaceChildren(...nodes.filter(Boolean));
-  [main.ariaBusy, loading.textContent, signOut.hidden] = [false, "", !session.token];
+  [main.ariaBusy, loading.textContent] = [false, ""];
   document.title = `${main.querySelector("h1").textContent} · Quorate books`;
   shown = { key: history.state, view, account: main.querySelector("[name=account]")?.value };
   if (places.has(shown.key)) returnTo(places.get(shown.key));
