@@ -6,9 +6,11 @@
 //! - A message is sent only when all of its entries are in memory.
 //! - Later appends for the same follower wait until the read has finished. The follower would
 //!   reject them if they arrived first, and everything would be sent again.
+//! - The appends that wait are joined. Their entries may leave the memory meanwhile, and a read for each
+//!   small append would keep the follower behind for as long as the load lasts.
 
 use raft::ids::{Index, NodeId};
-use raft::message::{Body, Message};
+use raft::message::{Append, Body, Message};
 use rustc_hash::FxHashMap;
 
 use crate::limits;
@@ -56,7 +58,10 @@ impl CatchUp {
                     behind.messages.clear();
                     behind.is_anew = true;
                 }
-                behind.messages.push(message);
+                let last = behind.messages.last_mut();
+                if !last.is_some_and(|last| join(last, &message)) {
+                    behind.messages.push(message);
+                }
                 None
             }
             _ => Some(message),
@@ -121,5 +126,73 @@ impl CatchUp {
     /// Removes and returns the message whose log read has finished.
     pub(crate) fn done(&mut self, token: u64) -> Option<Waiting> {
         self.finish(token).map(|(waiting, _)| waiting)
+    }
+}
+
+/// Extends an append by the entries of the next one, if these continue its last term and fit. Otherwise it
+/// changes nothing and returns false.
+fn join(front: &mut Message, next: &Message) -> bool {
+    let (Body::Append(joined), Body::Append(append)) = (&mut front.body, &next.body) else {
+        return false;
+    };
+    let is_plain = |append: &Append| append.configurations.is_empty() && !append.repaired;
+    let continues = front.term == next.term
+        && joined.last == append.prev.index
+        && matches!(append.runs.as_slice(), [run] if run.term == append.prev.term);
+    let fits = joined.count() + append.count() <= u64::from(limits::APPEND_ENTRIES_MAX);
+    if !(continues && fits && is_plain(joined) && is_plain(append)) {
+        return false;
+    }
+    (joined.last, joined.commit, joined.round) = (append.last, append.commit, append.round);
+    joined.reply |= append.reply;
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::ids::{EntryId, Term};
+    use raft::message::Runs;
+
+    use super::*;
+
+    const TO: NodeId = NodeId(2);
+
+    /// Returns an append of the entries `first..=last`. Those from the index 3,000 on have the term 2.
+    fn append(first: u64, last: u64) -> Message {
+        let id = |index| EntryId {
+            term: Term(1 + index / 3_000),
+            index: Index(index),
+        };
+        let mut runs = Runs::default();
+        runs.push(id(first));
+        let body = Body::Append(Append {
+            prev: id(first - 1),
+            last: Index(last),
+            runs,
+            commit: Index(last - 1),
+            round: last,
+            reply: (first..=last).contains(&700),
+            repaired: false,
+            configurations: Default::default(),
+        });
+        let term = Term(2);
+        Message { term, body }
+    }
+
+    #[test]
+    fn small_appends_behind_a_read_need_few_further_reads() {
+        let mut catch_up = CatchUp::default();
+        let token = catch_up.wait(Waiting {
+            to: TO,
+            slot: 0,
+            message: append(1, 100),
+        });
+        for index in 101..3_100 {
+            assert_eq!(catch_up.line_up(TO, 0, append(index, index)), None);
+        }
+        let (_, behind) = catch_up.finish(token).unwrap();
+        let joined = [(101, 1_124), (1_125, 2_148), (2_149, 2_999), (3_000, 3_099)];
+        let joined = joined.map(|(first, last)| append(first, last));
+        assert_eq!(behind.messages, joined);
     }
 }
