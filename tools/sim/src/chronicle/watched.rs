@@ -134,6 +134,11 @@ impl StateMachine for Watched {
         kept.is_some_and(|kept| kept.has_executed(requester, operation, payload))
     }
 
+    fn lacks_timestamps(&self, time: u64) -> bool {
+        let kept = self.machine.kept();
+        kept.is_some_and(|kept| kept.lacks_timestamps(time))
+    }
+
     fn renew_secret(&mut self) {
         if let Some(kept) = self.machine.kept_mut() {
             kept.renew_secret();
