@@ -68,6 +68,7 @@ macro_rules! define {
 
         /// A request that changes nothing.
         #[derive(Debug)]
+        #[expect(dead_code, reason = "a lookup reads its checked body anew in each slice")]
         pub(crate) enum Read<'a> {
             $($Read(view!('a $read_body)),)*
         }
