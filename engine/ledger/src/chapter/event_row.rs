@@ -118,9 +118,9 @@ impl EventRow {
         row.0.amount = joined(record.gate, record.partner).into();
         row.0.user_data_64 = (u64::from(record.groups) << 32 | u64::from(event)).into();
         if let Some(ending) = record.ending {
-            row.0.user_data_64 |= HAS_ENDING | u64::from(ending.skipped) << 48;
+            row.0.user_data_64 |= HAS_ENDING | u64::from(ending.skipped as u8) << 48;
             row.0.pending_id = joined(ending.timestamp, record.events_hash).into();
-            row.0.credit_account_id = u128::from(ending.since).into();
+            row.0.credit_account_id = joined(ending.since, u64::from(ending.skipped >> 8)).into();
         }
         row.0.user_data_32 = status.into();
         row.0.timeout = record.events.into();
@@ -289,7 +289,8 @@ impl EventRow {
             events_hash: (self.0.pending_id.get() >> 64) as u64,
             ending: self.ends_intent().then(|| Ending {
                 timestamp: self.0.pending_id.get() as u64,
-                skipped: (self.0.user_data_64.get() >> 48) as u8,
+                skipped: ((self.0.credit_account_id.get() >> 64) as u32) << 8
+                    | u32::from((self.0.user_data_64.get() >> 48) as u8),
                 since: self.0.credit_account_id.get() as u64,
             }),
         })
@@ -373,4 +374,19 @@ impl EventRow {
     pub(crate) fn ended(&self) -> TransferRow {
         TransferRow::of_halves(self.0.timeout.get(), self.0.user_data_32.get())
     }
+}
+
+#[test]
+fn a_record_keeps_the_spacing_of_timestamps_in_the_narrowest_lane() {
+    let ending = Ending {
+        timestamp: 5,
+        skipped: (1 << 20) - 3,
+        since: u64::MAX,
+    };
+    let record = Record {
+        ending: Some(ending),
+        ..Record::FOREIGN
+    };
+    let stored = EventRow::record(1, 9, &record).as_record();
+    assert_eq!(stored.and_then(|record| record.ending), Some(ending));
 }

@@ -365,7 +365,7 @@ impl Transacting<'_> {
     pub(super) fn ending(&self, head: &IntentHead) -> Ending {
         Ending {
             timestamp: self.at.first,
-            skipped: (self.at.at(1) - self.at.first - 1) as u8,
+            skipped: (self.at.at(1) - self.at.first - 1) as u32,
             since: head.since.get(),
         }
     }
@@ -538,7 +538,7 @@ impl Record {
             }
             None => Answer {
                 first_group: self.fingerprint.into(),
-                skipped: u32::from(ending.skipped).into(),
+                skipped: ending.skipped.into(),
                 ..Answer::new(State::Posted, ending.timestamp)
             },
         }

@@ -55,7 +55,7 @@ pub(crate) struct Ending {
     /// The timestamp of the group's first event, or of the failed event's result.
     pub(crate) timestamp: u64,
     /// The number of nanoseconds between the timestamps of consecutive events, minus one.
-    pub(crate) skipped: u8,
+    pub(crate) skipped: u32,
     /// The timestamp at which the intent was made or last renewed, or 0 if there was none.
     pub(crate) since: u64,
 }
