@@ -98,11 +98,11 @@ pub(crate) struct Arguments {
 #[derive(Clone, Debug)]
 enum After {
     /// The line is of a single group.
-    InGroup(Cursor),
+    OneGroup(Cursor),
     /// The line is of group 0 or of a group that descends from it, and was printed after a split.
-    InFamily(Position),
+    Family(Position),
     /// The line was printed with `--all`.
-    InAll(Position),
+    All(Position),
 }
 
 fn parse_after(text: &str) -> Result<After, &'static str> {
@@ -119,10 +119,10 @@ fn parse_after(text: &str) -> Result<After, &'static str> {
         text => text,
     };
     if let Some(position) = text.strip_prefix(FAMILY_PREFIX) {
-        return position.parse().map(After::InFamily);
+        return position.parse().map(After::Family);
     }
-    let in_group = text.parse().map(After::InGroup);
-    in_group.or_else(|_| text.parse().map(After::InAll))
+    let in_group = text.parse().map(After::OneGroup);
+    in_group.or_else(|_| text.parse().map(After::All))
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
@@ -131,19 +131,19 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let count = arguments.count.unwrap_or(u64::MAX);
     let print = |scope, position| all::print(arguments, connect()?, scope, position, count);
     match arguments.after.clone() {
-        Some(After::InGroup(_) | After::InFamily(_)) if arguments.all => {
+        Some(After::OneGroup(_) | After::Family(_)) if arguments.all => {
             mixed("this cursor was printed without --all")
         }
-        Some(After::InAll(_)) if arguments.ledger.is_some() => {
+        Some(After::All(_)) if arguments.ledger.is_some() => {
             mixed("this cursor is of all groups, and --ledger selects one")
         }
-        Some(After::InFamily(_)) if arguments.ledger.is_some() => {
+        Some(After::Family(_)) if arguments.ledger.is_some() => {
             mixed("this cursor was printed without --ledger")
         }
-        Some(After::InAll(position)) => print(Scope::All, position),
-        Some(After::InFamily(position)) => print(Scope::FirstFamily, position),
+        Some(After::All(position)) => print(Scope::All, position),
+        Some(After::Family(position)) => print(Scope::FirstFamily, position),
         None if arguments.all => print(Scope::All, Position::default()),
-        Some(After::InGroup(cursor)) => print_group(arguments, connect()?, Some(cursor)),
+        Some(After::OneGroup(cursor)) => print_group(arguments, connect()?, Some(cursor)),
         None => print_group(arguments, connect()?, None),
     }?;
     Ok(Answer::done(String::new()))

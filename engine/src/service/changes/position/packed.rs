@@ -131,8 +131,8 @@ mod tests {
                 hash: hash as u32,
             };
             let seen = InGroup {
-                change: Some(change).filter(|_| any() % 4 > 0),
-                account: Some(account).filter(|_| any() % 4 > 0),
+                change: (any() % 4 > 0).then_some(change),
+                account: (any() % 4 > 0).then_some(account),
                 is_split_off: any() % 2 == 0,
             };
             (any(), seen)
