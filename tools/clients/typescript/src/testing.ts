@@ -78,10 +78,15 @@ export class TestLedger {
   }
 
   /** Advances the clock by a duration such as "7d", or to a time. Resolves when the holds that are then due have expired. */
-  async advance(step: string | Date | TemporalTime | { readonly [Symbol.toStringTag]: "Temporal.Duration" }): Promise<void> {
+  async advance(
+    step: string | Date | TemporalTime | { readonly [Symbol.toStringTag]: "Temporal.Duration" },
+  ): Promise<void> {
     if (typeof step === "number") throw new TypeError('the step has no unit; give a text such as "7d", or a Date');
-    if (kindOf(step) === "Temporal.Duration") step = `${Math.ceil((step as Temporal.Duration).total("milliseconds"))}ms`;
-    const query = new URLSearchParams(typeof step === "string" ? { by: step } : { to: encode(step, "the time") as string });
+    if (kindOf(step) === "Temporal.Duration")
+      step = `${Math.ceil((step as Temporal.Duration).total("milliseconds"))}ms`;
+    const query = new URLSearchParams(
+      typeof step === "string" ? { by: step } : { to: encode(step, "the time") as string },
+    );
     await this.#control("POST", `/clock?${query.toString()}`);
   }
 

@@ -114,7 +114,9 @@ function mayHaveEffect(error: Error): boolean {
 /** Fails if the token has not come by the deadline. */
 function before<T>(deadline: number, headers: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
-    const cancel = after(deadline - now(), () => reject(new Unavailable("the function for the token has not returned in time")));
+    const cancel = after(deadline - now(), () =>
+      reject(new Unavailable("the function for the token has not returned in time")),
+    );
     void headers.then(resolve, reject).finally(cancel);
   });
 }
@@ -190,8 +192,7 @@ export class Transport {
     const deadline = now() + this.#options.timeoutMs;
     if (++this.#calls > CALLS_MAX) await new Promise<void>((resolve) => this.#waiting.add(resolve));
     try {
-      if (now() > deadline)
-        throw new Unavailable("the call has waited too long behind this client's other calls");
+      if (now() > deadline) throw new Unavailable("the call has waited too long behind this client's other calls");
       return await call();
     } finally {
       const [next] = this.#waiting;
@@ -235,7 +236,12 @@ export class Transport {
           stop?.removeEventListener("abort", abort);
         }
         isUnknown ||= route.writes && mayHaveEffect(failure);
-        if (failure instanceof Refused && failure.kind && failure.status < 500 && ![408, 429].includes(failure.status)) {
+        if (
+          failure instanceof Refused &&
+          failure.kind &&
+          failure.status < 500 &&
+          ![408, 429].includes(failure.status)
+        ) {
           // The application may have replaced its token while the request was waiting.
           if (failure.status !== 401 || isRenewed) throw failure;
           if ((await before(deadline, this.#headers())).authorization === headers.authorization) throw failure;

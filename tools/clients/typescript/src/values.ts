@@ -28,7 +28,9 @@ function encodeBuiltIn(value: object, name: string): string {
   if (kind === "Temporal.Instant") return (value as Temporal.Instant).toString();
   if (kind === "Temporal.ZonedDateTime") return (value as Temporal.ZonedDateTime).toInstant().toString();
   if (kind === "Temporal.PlainDate") return (value as Temporal.PlainDate).toString({ calendarName: "never" });
-  const fix = kind.startsWith("Temporal.") ? "an Instant, a ZonedDateTime or a PlainDate" : "a string, a list or a plain object";
+  const fix = kind.startsWith("Temporal.")
+    ? "an Instant, a ZonedDateTime or a PlainDate"
+    : "a string, a list or a plain object";
   throw new TypeError(`${name} is a ${kind}, which the API does not take; give ${fix}`);
 }
 

@@ -159,7 +159,9 @@ test("the days and moments of Temporal are understood, and other built-in object
   const [{ client }, noon] = [ledger, Temporal.ZonedDateTime.from("2100-03-01T12:00[Europe/Oslo]")];
   await ledger.advance(noon);
   await ledger.advance(Temporal.Duration.from({ days: 1 }));
-  const [{ id }] = await client.createTransfers([transfer({ value_date: noon.toPlainDate().withCalendar("japanese") })]);
+  const [{ id }] = await client.createTransfers([
+    transfer({ value_date: noon.toPlainDate().withCalendar("japanese") }),
+  ]);
   assert.equal((await client.getTransfer(id, { details: true })).value_date, "2100-03-01");
   const since = async (time) => (await Array.fromAsync(client.listTransfers({ timestamp_min: time }))).length;
   assert.deepEqual([await since(noon.add({ hours: 23 }).toInstant()), await since(noon.add({ hours: 25 }))], [1, 0]);
