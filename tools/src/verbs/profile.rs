@@ -1,7 +1,7 @@
 //! `quorate debug profile` fetches a processor profile, or the slowest requests, from a running node's admin port.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -162,7 +162,7 @@ test("the days and moments of Temporal are understood, and other built-in object
   const [{ id }] = await client.createTransfers([
     transfer({ value_date: noon.toPlainDate().withCalendar("japanese") }),
   ]);
-  assert.equal((await client.getTransfer(id, { details: true })).value_date, "2100-03-01");
+  assert.equal((await client.getTransfer(id, { details: true })).value_date, `${Date.UTC(2100, 2, 1)}000000`);
   const since = async (time) => (await Array.fromAsync(client.listTransfers({ timestamp_min: time }))).length;
   assert.deepEqual([await since(noon.add({ hours: 23 }).toInstant()), await since(noon.add({ hours: 25 }))], [1, 0]);
   await assert.rejects(since(noon.toPlainDateTime()), /timestamp_min is a Temporal.PlainDateTime/);
