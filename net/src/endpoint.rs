@@ -404,6 +404,13 @@ impl Endpoint {
         }
     }
 
+    /// Reports how long the bytes of the next call of [`Self::filled`] have waited in the socket.
+    pub(crate) fn waited(&mut self, id: ConnectionId, nanos: u64) {
+        if let Some(entry) = living(&mut self.slots, id) {
+            entry.connection.inbound.waited(nanos);
+        }
+    }
+
     /// Parses the complete frames among the received bytes. Call it after a read was postponed
     /// because no buffer was free.
     pub fn resume(&mut self, id: ConnectionId, now: u64) {

@@ -39,6 +39,10 @@ pub struct Inbound {
     unpacked: Option<Buffer>,
     began_at: u64,
     filled_at: u64,
+    /// The nanoseconds for which the first bytes of the present frame had waited in the socket, and those of
+    /// the latest read. Timeouts ignore them, because they are not the sender's fault.
+    first_waited_ns: u64,
+    waited_ns: u64,
     /// True if the last frame was longer than `READ_BYTES`.
     long: bool,
     failed: Option<FrameError>,
@@ -61,6 +65,8 @@ impl Inbound {
             unpacked: None,
             began_at: 0,
             filled_at: 0,
+            first_waited_ns: 0,
+            waited_ns: 0,
             long: false,
             failed: None,
             is_starved: false,
@@ -85,6 +91,11 @@ impl Inbound {
         Ok(&mut self.buffer.as_mut().expect("made ready above")[space])
     }
 
+    /// Reports how long the bytes of the next call of `filled` have waited in the socket.
+    pub(crate) const fn waited(&mut self, nanos: u64) {
+        self.waited_ns = nanos;
+    }
+
     /// Reports that `count` bytes were read into the buffer from `space`. `now` is the monotonic
     /// time in nanoseconds.
     pub fn filled(&mut self, count: usize, now: u64) {
@@ -94,7 +105,7 @@ impl Inbound {
             "more bytes than there was space for"
         );
         if self.filled == 0 {
-            self.began_at = now;
+            (self.began_at, self.first_waited_ns) = (now, self.waited_ns);
         }
         self.filled += count;
         self.filled_at = now;
@@ -259,11 +270,11 @@ impl Inbound {
             head: slice(head),
             bulk: raw.unwrap_or_else(|| slice(bulk)),
             bulk_crc: header.bulk_crc,
-            began_at: self.began_at,
+            began_at: self.began_at.saturating_sub(self.first_waited_ns),
             arrived_at: self.filled_at,
         };
         self.filled -= frame_bytes;
-        self.began_at = self.filled_at;
+        (self.began_at, self.first_waited_ns) = (self.filled_at, self.waited_ns);
         self.header = None;
         self.checksum = Checksum::new();
         self.long = frame_bytes > READ_BYTES;

@@ -20,13 +20,16 @@ pub(crate) const REPORT_HEAD_BYTES: usize = 16;
 pub enum Topic {
     /// The node's groups, leaders, peers, limits and counters.
     Status = 0,
-    /// The latency histograms of the stages of the event loop.
+    /// The latency histograms of the stages of the event loop. An argument other than 0 selects a page of
+    /// those by operation, group and peer, and is one more than the number of them in the earlier pages.
     Histograms = 1,
     /// The cluster's members, groups and cores.
     Layout = 2,
     /// The digest of each group's state, with the applied index. The argument selects one group, or
     /// all groups if it is `u64::MAX`.
     Digests = 3,
+    /// The busiest accounts, clients, ledgers and operations. Only auditors and nodes may request them.
+    Busiest = 4,
 }
 
 /// The head of an INSPECT frame, which requests information about a node.
@@ -93,6 +96,7 @@ impl InspectHead {
             1 => Topic::Histograms,
             2 => Topic::Layout,
             3 => Topic::Digests,
+            4 => Topic::Busiest,
             _ => return Err(BadHead),
         };
         Ok(InspectHead {
@@ -138,6 +142,7 @@ mod tests {
             Topic::Histograms,
             Topic::Layout,
             Topic::Digests,
+            Topic::Busiest,
         ] {
             let head = InspectHead {
                 id: 3,
@@ -152,7 +157,7 @@ mod tests {
             argument: 9,
         }
         .encode();
-        bytes[8] = 4;
+        bytes[8] = 5;
         assert_eq!(InspectHead::decode(&bytes), Err(BadHead));
         let report = ReportHead {
             id: 3,

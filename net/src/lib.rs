@@ -29,6 +29,7 @@
 //!
 //! `docs/internals/formats-net.md` describes the wire format.
 
+pub mod arrival;
 pub mod checksum;
 pub mod client;
 mod codec;
@@ -63,4 +64,5 @@ mod slots;
 pub mod tigerbeetle;
 pub mod tls;
 pub mod transport;
+pub mod waits;
 pub mod write_queue;

@@ -18,6 +18,7 @@ use crate::pool::Pool;
 use crate::refusal::Refusal;
 use crate::request::{ReplyHead, RequestHead};
 use crate::transport::{Frame, Outgoing, SendError};
+use crate::waits::Waits;
 
 /// The reason why a client's session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -169,7 +170,7 @@ impl Session {
         bulk: &[Bytes],
         bulk_crc: u32,
     ) -> Result<(), SendError> {
-        self.send(Kind::REQUEST, &head.encode(), bulk, bulk_crc)
+        self.request_for("", head, bulk, bulk_crc)
     }
 
     /// Acts as [`Self::request`] on behalf of the named caller, or of nobody if the name is empty.
@@ -180,34 +181,48 @@ impl Session {
         bulk: &[Bytes],
         bulk_crc: u32,
     ) -> Result<(), SendError> {
-        if caller.is_empty() {
-            return self.request(head, bulk, bulk_crc);
-        }
-        self.send(
-            Kind::REQUEST,
-            &[&head.encode(), caller.as_bytes()].concat(),
-            bulk,
-            bulk_crc,
-        )
+        self.request_after(caller, &Waits::default(), 0, head, bulk, bulk_crc)
+    }
+
+    /// Acts as [`Self::request_for`] for calls that have waited. `waits` has their waits until the request was
+    /// made, which was `queued_ns` ago.
+    pub fn request_after(
+        &mut self,
+        caller: &str,
+        waits: &Waits,
+        queued_ns: u64,
+        head: &RequestHead,
+        bulk: &[Bytes],
+        bulk_crc: u32,
+    ) -> Result<(), SendError> {
+        // A node below level 7, which sends no founding id, would take the waits for a part of the name.
+        let takes_waits = self.welcome.is_some_and(|it| it.founding.is_some());
+        self.send(Kind::REQUEST, bulk, bulk_crc, |out| {
+            out.extend_from_slice(&head.encode());
+            out.extend_from_slice(caller.as_bytes());
+            if takes_waits {
+                waits.encode(queued_ns, out);
+            }
+        })
     }
 
     /// Queues a request for information about the node itself.
     pub fn inspect(&mut self, head: &InspectHead) -> Result<(), SendError> {
-        self.send(Kind::INSPECT, &head.encode(), &[], 0)
+        self.send(Kind::INSPECT, &[], 0, |out| out.extend(head.encode()))
     }
 
     fn send(
         &mut self,
         kind: u8,
-        head: &[u8],
         bulk: &[Bytes],
         bulk_crc: u32,
+        write_head: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), SendError> {
         if self.welcome.is_none() || self.check_founding().is_err() {
             return Err(SendError::Closed);
         }
         let mut frame = self.outbound.spare().unwrap_or_default();
-        frame.head.extend_from_slice(head);
+        write_head(&mut frame.head);
         frame.bulk.extend_from_slice(bulk);
         self.outbound.push(Outgoing {
             kind,

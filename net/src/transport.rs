@@ -50,10 +50,10 @@ pub struct Frame {
     pub bulk: Bytes,
     /// The verified CRC-32 (IEEE) of `bulk`.
     pub bulk_crc: u32,
-    /// The time at which the frame's first byte arrived, in nanoseconds on this node's monotonic
-    /// clock.
+    /// The time at which the frame's first byte arrived in the socket, in nanoseconds on this node's
+    /// monotonic clock.
     pub began_at: u64,
-    /// The time at which the frame's last byte arrived, in nanoseconds on this node's monotonic
+    /// The time at which the frame's last byte was read, in nanoseconds on this node's monotonic
     /// clock.
     pub arrived_at: u64,
 }

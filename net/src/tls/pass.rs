@@ -66,6 +66,10 @@ impl Pass {
                 let head = InspectHead::decode(&frame.head).map_err(malformed)?;
                 head.topic == Topic::Layout
             }
+            (Kind::INSPECT, Holder::Operator(_)) => {
+                let head = InspectHead::decode(&frame.head).map_err(malformed)?;
+                head.topic != Topic::Busiest
+            }
             (Kind::INSPECT, Holder::Region(_)) => false,
             (Kind::INSPECT, _) => true,
             _ => {

@@ -12,6 +12,7 @@ mod session;
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -20,6 +21,7 @@ use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
 use socket2::SockRef;
 
+use crate::arrival::{Arrival, Stamping};
 use crate::frame::MAGIC;
 use crate::tls::credentials::{Credentials, Protocol, Tally};
 use crate::tls::fault::Fault;
@@ -90,6 +92,7 @@ pub struct Reception {
 pub struct Wire<S> {
     socket: S,
     state: State,
+    arrival: Arrival,
     /// A pointer to `Secured::leave` for this type of socket. It is stored because `Drop` cannot
     /// require `S: Socket`.
     leave: fn(&mut Secured, &mut S),
@@ -145,6 +148,7 @@ impl<S: Socket> Wire<S> {
         Wire {
             socket,
             state,
+            arrival: Arrival::default(),
             leave: |secured, socket| secured.leave(socket),
         }
     }
@@ -332,6 +336,24 @@ impl<S: Socket> Wire<S> {
             State::Secured(secured) => secured.push(&mut self.socket),
             _ => Ok(()),
         }
+    }
+}
+
+impl<S: Socket + AsFd> Wire<S> {
+    /// Acts as a read, and also returns the nanoseconds for which the bytes have waited in this machine.
+    ///
+    /// # Errors
+    /// Fails as a read does.
+    pub fn read_waited(&mut self, space: &mut [u8]) -> io::Result<(usize, u64)> {
+        if self.is_greeting() {
+            self.greet()?;
+        }
+        let mut socket = Stamping(&mut self.socket, &mut self.arrival);
+        let count = match &mut self.state {
+            State::Secured(secured) => secured.read(&mut socket, space)?,
+            _ => socket.read(space)?,
+        };
+        Ok((count, self.arrival.waited_ns()))
     }
 }
 

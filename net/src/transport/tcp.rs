@@ -15,7 +15,7 @@
 mod secure;
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
@@ -180,6 +180,7 @@ impl TcpTransport {
         let endpoint = Endpoint::new(config, clock())?;
         listener.set_nonblocking(true)?;
         let local_addr = listener.local_addr()?;
+        crate::arrival::stamp_segments(&listener);
         let mut listener = TcpListener::from_std(listener);
         let poll = Poll::new()?;
         poll.registry()
@@ -503,9 +504,10 @@ impl TcpTransport {
                 return;
             };
             let requested = space.len();
-            match socket.wire.read(space) {
-                Ok(0) => return self.read_to_end(id, now),
-                Ok(count) => {
+            match socket.wire.read_waited(space) {
+                Ok((0, _)) => return self.read_to_end(id, now),
+                Ok((count, waited_ns)) => {
+                    self.endpoint.waited(id, waited_ns);
                     // Read the clock again, because receiving a long frame takes so long that `now`
                     // would be an inaccurate timestamp.
                     self.endpoint.filled(id, count, (self.clock)());
