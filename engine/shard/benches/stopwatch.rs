@@ -10,7 +10,7 @@ use shard::metrics::stopwatch::{STAGES, Stopwatch};
 const REQUESTS: u64 = 5_000_000;
 /// The maximum number of times that a turn of the event loop reads the clock for one request.
 const STAMPS: u32 = 4;
-/// The number of histograms in which one request is recorded.
+/// The number of stages of one request.
 const RECORDS: usize = 8;
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
@@ -25,8 +25,12 @@ fn nanos_per_request(on: bool) -> f64 {
         for _ in 0..STAMPS {
             black_box(now());
         }
+        let Some(row) = watch.row(false, 147, black_box(0)) else {
+            continue;
+        };
         for (position, stage) in (1..).zip(&STAGES[..RECORDS]) {
-            watch.record(*stage, black_box(1_000 + request % 4_096 * position));
+            let nanos = black_box(1_000 + request % 4_096 * position);
+            watch.record_in(row, *stage, nanos, 1);
         }
     }
     start.elapsed().as_nanos() as f64 / REQUESTS as f64

@@ -11,4 +11,10 @@ pub trait Clock {
     /// Returns the wall-clock time in nanoseconds since the Unix epoch. It may jump in either
     /// direction, so a state machine treats it only as a hint.
     fn wall(&self) -> u64;
+
+    /// Returns the processor time that the calling thread has used, in nanoseconds, if that is known. A reading
+    /// may cost a system call.
+    fn thread_ns(&self) -> Option<u64> {
+        None
+    }
 }

@@ -1,12 +1,16 @@
 //! The counters, latency histograms, health checks and reports of a core.
 
+pub(crate) mod acknowledgements;
+pub mod busiest;
 pub(crate) mod condition;
 pub mod counts;
 pub(crate) mod health;
+pub mod histograms;
 pub mod incident;
 pub mod kinds;
 pub mod load;
 pub mod notice;
+pub(crate) mod origins;
 pub(crate) mod outages;
 pub mod places;
 pub mod report;
@@ -17,6 +21,8 @@ pub mod trouble;
 
 use crate::group::fault::Fault;
 use crate::limits;
+use crate::metrics::acknowledgements::Acknowledgements;
+use crate::metrics::busiest::Busiest;
 use crate::metrics::condition::Condition;
 use crate::metrics::counts::{Counts, MaintenanceCounts};
 use crate::metrics::health::Health;
@@ -42,10 +48,15 @@ pub type RevocationPages = Box<dyn Fn(u32) -> Vec<u8> + Send>;
 /// The argument of a status request that selects page 0 of the `RevocationPages`. The other pages follow it.
 pub const REVOCATIONS: u64 = 1 << 62;
 
+/// The size in bytes from which a reply takes no further histogram.
+const PAGE_BYTES: usize = 256 << 10;
+
 /// The measurements and reported problems of one shard.
 pub(crate) struct Metrics {
     pub(crate) watch: Stopwatch,
     pub(crate) slow: SlowRequests,
+    pub(crate) acknowledgements: Acknowledgements,
+    pub(crate) busiest: Busiest,
     pub(crate) counts: Counts,
     pub(crate) maintenance: MaintenanceCounts,
     pub(crate) health: Health,
@@ -70,6 +81,8 @@ impl Metrics {
         Self {
             watch,
             slow: SlowRequests::default(),
+            acknowledgements: Acknowledgements::default(),
+            busiest: Busiest::default(),
             counts: Counts::default(),
             maintenance: MaintenanceCounts::default(),
             health: Health::default(),
@@ -82,6 +95,20 @@ impl Metrics {
             revocation_pages: None,
             other_histograms: None,
         }
+    }
+
+    /// Encodes the histograms of the stages if `page` is 0. Otherwise it encodes those with labels, and skips
+    /// `page - 1` of them.
+    pub(crate) fn histograms(&self, page: u64) -> Vec<u8> {
+        let mut out = Vec::new();
+        match page.checked_sub(1) {
+            Some(from) => (self.watch).encode_labelled(from as usize, PAGE_BYTES, &mut out),
+            None => {
+                self.watch.encode_stages(&mut out);
+                out.extend(self.other_histograms.iter().flat_map(|encode| encode()));
+            }
+        }
+        out
     }
 
     /// Queues an incident for the driver. If the queue is full, the oldest incident is dropped.

@@ -20,6 +20,7 @@ mod envelopes;
 mod heartbeat;
 mod inbox;
 pub(crate) mod leaving;
+mod measuring;
 pub(crate) mod membership;
 pub mod memory;
 pub mod reads;
@@ -120,7 +121,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let requests = self.shared.metrics.counts.requests;
         let seen = (requests, wal.appended(), wal.durable());
         activity.is_new = std::mem::replace(&mut activity.seen, seen) != seen;
-        next
+        let (slow, is_writing) = (&mut self.shared.metrics.slow, seen.1 != seen.2);
+        match next {
+            NextTurn::Wait(Some(due)) => NextTurn::Wait(Some(slow.wake_at(due, is_writing))),
+            _ => {
+                slow.wake_at(Time(0), false);
+                next
+            }
+        }
     }
 
     /// Returns whether the last turn received requests, appended to the log or completed writes.
@@ -151,7 +159,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return next;
         }
         self.shared.turn.activity.was_done = false;
-        self.shared.metrics.slow.has_received(began, clock);
+        self.shared.metrics.slow.has_received(clock);
         let context = &mut self.shared.context(&mut self.io);
         self.background.log_space.look_at_damage(context, now);
         self.time_passed(now, clock);
@@ -217,6 +225,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return Some(NextRun::Wait(None));
         }
         let wants = clients.read(shared, io, &mut self.background, began, clock);
+        measuring::have_read(shared, &io.transport, &mut clients.reads.slices);
         send_replies(&mut shared.turn, io)?;
         Some(wants)
     }
@@ -353,6 +362,7 @@ fn decide_all(
                 continue;
             }
             decide::propose(replica, slot, turn, now, time);
+            (shared.metrics.acknowledgements).proposed(slot, &replica.raft, now);
             let began = std::mem::replace(&mut proposed_at, clock.now());
             replica.request_ns += proposed_at.since(began);
         }

@@ -1,4 +1,4 @@
-//! Keeps a core's slowest recent requests, with their stages and with what the core did meanwhile.
+//! Keeps a core's slowest recent requests, with their stages, their callers and their causes.
 //!
 //! - While it is switched off, it reads no clock and holds no memory.
 //! - Requests that overlap in time usually wait for the same thing, so only the slowest of them is kept.
@@ -6,20 +6,25 @@
 //! - What the core did during a request (its *activities*) is looked up only at the next heartbeat.
 //!   That keeps recording cheap under overload, when every request is the slowest so far.
 
-use std::collections::VecDeque;
+mod cause;
+mod timeline;
 
-use raft::ids::Time;
+use net::request::RequestHead;
+use net::transport::ConnectionId;
+use net::waits::Waits;
+use raft::ids::{Index, Time};
 
+pub use self::cause::Cause;
+use self::timeline::Timeline;
 use crate::clock::Clock;
 use crate::group::replica::Stamps;
-use crate::metrics::stopwatch::Stage;
+use crate::metrics::acknowledgements::Acknowledgement;
+use crate::metrics::stopwatch::{Stage, Stopwatch};
 
 /// The time for which a slow request is kept, in nanoseconds.
 pub const KEPT_NS: u64 = 600_000_000_000;
-/// The number of the latest event-loop turns whose activities are remembered.
-const TURNS_MAX: usize = 16_384;
-/// The maximum number of activities that are listed for one slow request. The longest are kept.
-const SPANS_MAX: usize = 64;
+/// The nanoseconds from which a slice of a read is remembered. A read that needs several slices fills each.
+const SLICE_NS_MIN: u64 = crate::limits::READ_SLICE_NS / 2;
 
 /// A phase of one turn of the event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,15 +72,60 @@ impl Activity {
 /// A stage or an activity, with its start and end times on the core's monotonic clock.
 pub type Span<T> = (T, Time, Time);
 
+/// A time for which a read has run without interruption.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Slice {
+    pub(crate) connection: ConnectionId,
+    pub(crate) id: u64,
+    pub(crate) client: u128,
+    pub(crate) operation: u8,
+    began: Time,
+    ended: Time,
+}
+
+impl Slice {
+    /// Returns the slice of the read with this head, unless it is too short to delay anything.
+    pub(crate) fn if_long(
+        connection: ConnectionId,
+        head: &RequestHead,
+        began: Time,
+        ended: Time,
+    ) -> Option<Self> {
+        (ended.since(began) >= SLICE_NS_MIN).then_some(Self {
+            connection,
+            id: head.id,
+            client: head.client,
+            operation: head.operation,
+            began,
+            ended,
+        })
+    }
+}
+
 /// A request that has been answered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Answered {
+    pub(crate) id: u64,
+    pub(crate) client: u128,
     pub(crate) group: u64,
     pub(crate) operation: u8,
+    /// The index of a write's entry.
+    pub(crate) index: Index,
     pub(crate) stamps: Stamps,
 }
 
 impl Answered {
+    pub(crate) const fn new(head: &RequestHead, index: Index, stamps: Stamps) -> Self {
+        Self {
+            id: head.id,
+            client: head.client,
+            group: head.group,
+            operation: head.operation,
+            index,
+            stamps,
+        }
+    }
+
     pub(crate) fn is_read(&self) -> bool {
         self.stamps.committed == Time(0)
     }
@@ -99,9 +149,28 @@ impl Answered {
         ];
         way.into_iter().for_each(take);
     }
+
+    /// Records the stages of each call of the request. A call's wait belongs to its first stage.
+    pub(crate) fn record(&self, waits: &Waits, left: Time, watch: &mut Stopwatch) {
+        let Some(row) = watch.row(self.is_read(), self.operation, self.group) else {
+            return;
+        };
+        let mut record = |(stage, from, to): Span<Stage>| match stage {
+            Stage::Arrive | Stage::Server | Stage::Read => {
+                for run in waits.runs() {
+                    watch.record_in(row, stage, run.waited_ns + to.since(from), run.calls.into());
+                }
+            }
+            _ => watch.record_in(row, stage, to.since(from), waits.calls()),
+        };
+        self.each_stage(left, &mut record);
+        if !self.is_read() {
+            record((Stage::Server, self.stamps.began, left));
+        }
+    }
 }
 
-/// One of a core's slowest requests. It holds no account, amount or name of a client.
+/// One of a core's slowest requests. It holds no account and no amount.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SlowRequest {
@@ -111,14 +180,22 @@ pub struct SlowRequest {
     pub operation: u8,
     /// True if the request needed no log entry.
     pub is_read: bool,
-    /// The time at which the request's first byte arrived.
+    /// The name of the caller, or its address and the first digits of its client id if it has none.
+    pub caller: String,
+    /// The reason why the request took as long as it did.
+    pub cause: Cause,
+    /// The time at which the request's first byte arrived in the core's socket or queue.
     pub began: Time,
     /// The time at which the reply's last byte left.
     pub ended: Time,
     /// The consecutive stages.
     pub stages: Vec<Span<Stage>>,
+    /// The processor time of the core's thread during this request, in nanoseconds, if the system tells it.
+    pub thread_ns: Option<u64>,
+    /// The periods in which the core had work but did not run, in order of time.
+    pub absences: Vec<(Time, Time)>,
     /// The nanoseconds that the core spent on each of [`ACTIVITIES`] during this request, including
-    /// work for other requests and the time for which the thread was preempted.
+    /// work for other requests, but without its absences.
     pub activity_ns: [u64; ACTIVITIES.len()],
     /// The longest of these activities, in order of time.
     pub activities: Vec<Span<Activity>>,
@@ -127,11 +204,23 @@ pub struct SlowRequest {
     pub unrecorded_ns: u64,
 }
 
-/// The start of a turn, and the end of each of its activities.
-type TurnTimes = [Time; ACTIVITIES.len() + 1];
+impl SlowRequest {
+    /// Returns the nanoseconds of the request in which the core had work but did not run.
+    #[must_use]
+    pub fn absent_ns(&self) -> u64 {
+        self.absent_between(self.began, self.ended)
+    }
+
+    fn absent_between(&self, from: Time, to: Time) -> u64 {
+        let overlap = |absence: &(Time, Time)| absence.1.min(to).since(absence.0.max(from));
+        self.absences.iter().map(overlap).sum()
+    }
+}
 
 struct Kept {
+    connection: ConnectionId,
     answered: Answered,
+    caller: String,
     ended: Time,
     explained: Option<SlowRequest>,
 }
@@ -139,6 +228,29 @@ struct Kept {
 impl Kept {
     fn took(&self) -> u64 {
         self.ended.since(self.answered.stamps.began)
+    }
+
+    fn explain(&self, timeline: &Timeline) -> SlowRequest {
+        let (answered, ended) = (&self.answered, self.ended);
+        let mut request = SlowRequest {
+            group: answered.group,
+            operation: answered.operation,
+            is_read: answered.is_read(),
+            caller: self.caller.clone(),
+            cause: Cause::Waiting,
+            began: answered.stamps.began,
+            ended,
+            stages: Vec::new(),
+            thread_ns: None,
+            absences: Vec::new(),
+            activity_ns: [0; ACTIVITIES.len()],
+            activities: Vec::new(),
+            unrecorded_ns: 0,
+        };
+        answered.each_stage(ended, |stage| request.stages.push(stage));
+        timeline.describe(&mut request);
+        request.cause = cause::find(&request, self.connection, answered, timeline);
+        request
     }
 }
 
@@ -149,8 +261,7 @@ pub(crate) struct SlowRequests {
     most: usize,
     /// The writes and the reads, each in the order in which they ended.
     kept: [Vec<Kept>; 2],
-    turns: VecDeque<TurnTimes>,
-    times: TurnTimes,
+    timeline: Timeline,
     has_changed: bool,
 }
 
@@ -166,40 +277,62 @@ impl SlowRequests {
         }
     }
 
-    /// Notes the start of a turn that has work, and the end of its first activity.
+    /// Notes the start of any turn, and the earliest arrival of a frame that it has received.
     #[inline]
-    pub(crate) fn has_received(&mut self, began: Time, clock: &impl Clock) {
-        self.times[0] = began;
+    pub(crate) fn has_polled(&mut self, began: Time, earliest: Time) {
+        self.timeline.has_polled(began, earliest);
+    }
+
+    /// Notes the end of the first activity of a turn that has work.
+    #[inline]
+    pub(crate) fn has_received(&mut self, clock: &impl Clock) {
         self.has_done(Activity::Receive, clock);
     }
 
     /// Notes the end of an activity. The last one ends the turn.
     #[inline]
     pub(crate) fn has_done(&mut self, activity: Activity, clock: &impl Clock) {
-        if self.most == 0 {
-            return;
+        if self.most > 0 {
+            self.timeline.has_done(activity, clock.now(), clock);
         }
-        self.times[activity as usize + 1] = clock.now();
-        if activity == Activity::Maintain {
-            if self.turns.len() == TURNS_MAX {
-                self.turns.pop_front();
-            }
-            self.turns.push_back(self.times);
+    }
+
+    /// Notes the time at which the next turn is due, and returns the time at which it should begin.
+    #[inline]
+    pub(crate) fn wake_at(&mut self, due: Time, is_writing: bool) -> Time {
+        self.timeline.wake_at(due, is_writing && self.most > 0)
+    }
+
+    /// Notes a slice of a read. `describe` returns the read's operation and caller.
+    pub(crate) fn has_read(&mut self, slice: &Slice, describe: impl FnOnce() -> (u8, String)) {
+        if self.most > 0 {
+            self.timeline.has_read(slice, describe);
+        }
+    }
+
+    /// Notes an acknowledgement that the core has handled at the time `now`.
+    pub(crate) fn acknowledged(&mut self, group: u64, new: Acknowledgement<'_>, now: Time) {
+        if self.most > 0 {
+            self.timeline.acknowledged(group, new, now);
         }
     }
 
     /// Keeps a request whose reply has left, if it is among the slowest.
-    pub(crate) fn offer(&mut self, answered: Answered, ended: Time) {
+    pub(crate) fn offer(
+        &mut self,
+        connection: ConnectionId,
+        answered: Answered,
+        ended: Time,
+        caller: impl FnOnce() -> String,
+    ) {
         if self.most == 0 {
             return;
         }
-        let new = Kept {
-            answered,
-            ended,
-            explained: None,
-        };
-        let kept = &mut self.kept[usize::from(answered.is_read())];
-        let apart = kept.partition_point(|old| old.ended <= answered.stamps.began);
+        let (kept, began) = (
+            &mut self.kept[usize::from(answered.is_read())],
+            answered.stamps.began,
+        );
+        let apart = kept.partition_point(|old| old.ended <= began);
         let rivals = match apart < kept.len() || kept.len() < self.most {
             true => apart..kept.len(),
             false => {
@@ -209,12 +342,15 @@ impl SlowRequests {
                 fastest..fastest + 1
             }
         };
-        if kept[rivals.clone()]
-            .iter()
-            .all(|old| old.took() < new.took())
-        {
+        if (kept[rivals.clone()].iter()).all(|old| old.took() < ended.since(began)) {
             kept.drain(rivals);
-            kept.push(new);
+            kept.push(Kept {
+                connection,
+                answered,
+                caller: caller(),
+                ended,
+                explained: None,
+            });
             self.has_changed = true;
         }
     }
@@ -229,63 +365,11 @@ impl SlowRequests {
             return;
         }
         copy.clear();
-        for Kept {
-            answered,
-            ended,
-            explained,
-        } in self.kept.iter_mut().flatten()
-        {
-            copy.push(
-                explained
-                    .get_or_insert_with(|| explain(answered, *ended, &self.turns))
-                    .clone(),
-            );
+        for kept in self.kept.iter_mut().flatten() {
+            let explained = (kept.explained.take()).unwrap_or_else(|| kept.explain(&self.timeline));
+            copy.push(kept.explained.insert(explained).clone());
         }
     }
-}
-
-/// Describes a request, with the parts of `turns` that fall into its time.
-fn explain(answered: &Answered, ended: Time, turns: &VecDeque<TurnTimes>) -> SlowRequest {
-    let began = answered.stamps.began;
-    let forgotten_until = turns.front().filter(|_| turns.len() == TURNS_MAX);
-    let mut request = SlowRequest {
-        group: answered.group,
-        operation: answered.operation,
-        is_read: answered.is_read(),
-        began,
-        ended,
-        stages: Vec::new(),
-        activity_ns: [0; ACTIVITIES.len()],
-        activities: Vec::new(),
-        unrecorded_ns: forgotten_until.map_or(0, |first| first[0].min(ended).since(began)),
-    };
-    answered.each_stage(ended, |stage| request.stages.push(stage));
-    let first = turns.partition_point(|times| times[ACTIVITIES.len()] <= began);
-    let keep_longest = |spans: &mut Vec<Span<Activity>>| {
-        spans.sort_unstable_by_key(|(_, from, to)| std::cmp::Reverse(to.since(*from)));
-        spans.truncate(SPANS_MAX);
-        spans
-            .get(SPANS_MAX - 1)
-            .map_or(0, |(_, from, to)| to.since(*from))
-    };
-    let mut shortest = 0;
-    for times in turns.range(first..).take_while(|times| times[0] < ended) {
-        for (at, activity) in ACTIVITIES.into_iter().enumerate() {
-            let (from, to) = (times[at].max(began), times[at + 1].min(ended));
-            request.activity_ns[at] += to.since(from);
-            if to.since(from) > shortest {
-                request.activities.push((activity, from, to));
-            }
-        }
-        if request.activities.len() >= 2 * SPANS_MAX {
-            shortest = keep_longest(&mut request.activities);
-        }
-    }
-    keep_longest(&mut request.activities);
-    request
-        .activities
-        .sort_unstable_by_key(|(_, from, _)| *from);
-    request
 }
 
 #[cfg(test)]

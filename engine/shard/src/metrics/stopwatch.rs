@@ -1,16 +1,23 @@
 //! The latency histograms of a core, with one histogram for each stage of a request.
 //!
 //! Each stage begins where the previous one ended. So the stages add up to the request's total time
-//! on this server, and no time between them goes unmeasured. A batch counts as one request.
+//! on this server, and no time between them goes unmeasured. A batch counts as one request, and so does each
+//! call that a request joins.
+//!
+//! Further histograms have *labels*: the operation and the group of requests, or the peer that acknowledges.
+//! They are less precise, grow with their values, and are limited in number.
 
 use hdrhistogram::Histogram;
-use hdrhistogram::serialization::{Serializer, V2Serializer};
+use raft::ids::NodeId;
+use rustc_hash::FxHashMap;
+
+use crate::metrics::histograms::encode;
 
 /// A measured interval, which is usually one stage of a request on the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The time from the arrival of a request's first byte until its frame is complete and
-    /// verified.
+    /// The time from a request's arrival until the core has read and verified its frame. It includes the
+    /// waits in sockets, and in the gateway, the HTTP API or the ledger client that has passed it on.
     Arrive,
     /// The time from the complete frame until the event loop has validated the request.
     Receive,
@@ -19,20 +26,21 @@ pub enum Stage {
     /// The time from the proposal until the entry is durable on the leader, or committed if that
     /// comes first.
     Persist,
-    /// The time for which an entry that is durable on the leader waits for a quorum.
+    /// The time for which an entry that is durable on the leader waits for a quorum, and for any further
+    /// copies that its reply needs.
     Replicate,
     /// The time from the commit until the entry is applied.
     Apply,
     /// The time from applying the entry until the reply's last byte is handed to the kernel.
     Reply,
-    /// The total time from the request's first byte until the reply's last byte is handed to the
+    /// The total time from the request's arrival until the reply's last byte is handed to the
     /// kernel.
     Server,
     /// The time that a follower takes from appending an entry until it is durable.
     FollowerPersist,
     /// The duration of one durable write to the log, from submission to completion.
     LogWrite,
-    /// The total time of a request that needs no log entry, such as a read, from its first byte
+    /// The total time of a request that needs no log entry, such as a read, from its arrival
     /// until its reply is handed to the kernel.
     Read,
     /// The duration of one turn of the event loop that had work to do.
@@ -81,25 +89,15 @@ pub struct Buckets {
 }
 
 impl Buckets {
-    /// Counts one duration.
+    /// Counts a duration this many times.
     #[inline]
-    fn record(&mut self, nanos: u64) {
-        self.counts[BUCKET_BOUNDS_NS.partition_point(|bound| *bound < nanos)] += 1;
-        self.sum_ns = self.sum_ns.wrapping_add(nanos);
+    fn record(&mut self, nanos: u64, times: u64) {
+        self.counts[BUCKET_BOUNDS_NS.partition_point(|bound| *bound < nanos)] += times;
+        self.sum_ns = self.sum_ns.wrapping_add(nanos.wrapping_mul(times));
     }
 }
 
-/// Appends a histogram and its name to `out`, the reply to a request for the histograms.
-pub(crate) fn encode(name: &str, histogram: &Histogram<u32>, out: &mut Vec<u8>) {
-    let mut encoded = Vec::new();
-    (V2Serializer::new().serialize(histogram, &mut encoded)).expect("it is written to memory");
-    out.extend_from_slice(&(name.len() as u16).to_le_bytes());
-    out.extend_from_slice(name.as_bytes());
-    out.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
-    out.extend_from_slice(&encoded);
-}
-
-fn empty_histogram(longest: u64, digits: u8) -> Histogram<u32> {
+fn empty_histogram(longest: u64, digits: u8) -> Histogram<u64> {
     Histogram::new_with_bounds(1, longest, digits).expect("constant bounds that the type accepts")
 }
 
@@ -108,15 +106,15 @@ fn empty_histogram(longest: u64, digits: u8) -> Histogram<u32> {
 pub struct Durations {
     /// The coarse histogram, which the metrics show.
     pub buckets: Buckets,
-    precise: Option<Histogram<u32>>,
+    precise: Option<Histogram<u64>>,
 }
 
 impl Durations {
-    /// Adds a duration to both histograms.
-    pub fn record(&mut self, nanos: u64) {
+    /// Adds a duration to both histograms, this many times.
+    pub fn record(&mut self, nanos: u64, times: u64) {
         let precise = (self.precise).get_or_insert_with(|| empty_histogram(LONGEST_NS, 3));
-        precise.saturating_record(nanos.max(1));
-        self.buckets.record(nanos);
+        precise.saturating_record_n(nanos.max(1), times);
+        self.buckets.record(nanos, times);
     }
 
     /// Appends the precise histogram and its name to the reply in `out`, unless the histogram is empty.
@@ -130,10 +128,47 @@ impl Durations {
 /// The latency histograms of one shard.
 #[derive(Debug)]
 pub struct Stopwatch {
-    stages: Vec<Histogram<u32>>,
+    stages: Vec<Histogram<u64>>,
     buckets: [Buckets; STAGES.len()],
     on: bool,
+    /// The histograms with labels and their tags, in the order in which they were first needed.
+    labelled: Vec<(String, Histogram<u64>)>,
+    /// The position in `labelled` of the first histogram with each label.
+    positions: FxHashMap<Label, usize>,
 }
+
+/// The number of labelled histograms from which further groups share the label `group=other`.
+const LABELLED_MAX: usize = 2_048;
+/// The resolution of a labelled histogram in nanoseconds, for values that are too small for its two digits.
+const LABELLED_UNIT_NS: u64 = 1_024;
+/// The numbers from which on a request names no group, but the core itself or one of its tables.
+const PSEUDO_GROUPS: u64 = net::request::CORE - 255;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Label {
+    /// The operation and the group of a write, which has a histogram for each stage.
+    Write(u8, Option<u64>),
+    Read(u8, Option<u64>),
+    Peer(NodeId),
+}
+
+impl Label {
+    /// Returns the tags of the label's histograms.
+    fn tags(self) -> Vec<String> {
+        let (stages, operation, group) = match self {
+            Self::Peer(node) => return vec![format!("acknowledge/peer={node}")],
+            Self::Write(operation, group) => (&STAGES[..=Stage::Server as usize], operation, group),
+            Self::Read(operation, group) => (&[Stage::Read][..], operation, group),
+        };
+        let group = group.map_or_else(|| "other".to_owned(), |group| group.to_string());
+        let tag = |stage: &Stage| format!("{}/operation={operation}/group={group}", stage.name());
+        stages.iter().map(tag).collect()
+    }
+}
+
+/// The labelled histograms of one operation in one group.
+#[derive(Clone, Copy, Debug)]
+pub struct Row(usize);
 
 impl Stage {
     /// Returns the name of the stage as it appears in reports, documents and file names.
@@ -159,7 +194,7 @@ impl Stage {
 impl Stopwatch {
     /// Creates empty histograms that cover 1 ns to 60 s with three significant digits. With fewer
     /// digits, the means of the stages would not add up to within one percent. Each histogram takes
-    /// about 108 KiB, of which a run touches only a few cache lines.
+    /// about 216 KiB, of which a run touches only a few cache lines.
     ///
     /// If `on` is false, nothing is recorded and the histograms have minimal size. That allows
     /// measuring the cost of recording.
@@ -173,14 +208,88 @@ impl Stopwatch {
                 .collect(),
             buckets: Default::default(),
             on,
+            labelled: Vec::new(),
+            positions: FxHashMap::default(),
         }
     }
 
     /// Records one duration.
     pub fn record(&mut self, stage: Stage, nanos: u64) {
+        self.record_times(stage, nanos, 1);
+    }
+
+    fn record_times(&mut self, stage: Stage, nanos: u64, times: u64) {
         if self.on {
-            self.stages[stage as usize].saturating_record(nanos.max(1));
-            self.buckets[stage as usize].record(nanos);
+            self.stages[stage as usize].saturating_record_n(nanos.max(1), times);
+            self.buckets[stage as usize].record(nanos, times);
+        }
+    }
+
+    /// Returns the histograms for the writes or the reads of an operation in a group, or `None` if nothing is
+    /// recorded.
+    pub fn row(&mut self, is_read: bool, operation: u8, group: u64) -> Option<Row> {
+        self.on.then_some(())?;
+        let label = |group| match is_read {
+            true => Label::Read(operation, group),
+            false => Label::Write(operation, group),
+        };
+        let own = label((group < PSEUDO_GROUPS).then_some(group));
+        Some(Row(match self.positions.get(&own) {
+            Some(position) => *position,
+            None if self.labelled.len() < LABELLED_MAX => self.position_of(own),
+            None => self.position_of(label(None)),
+        }))
+    }
+
+    /// Records a stage of this many calls, in the stage's own histogram and in that of their row.
+    pub fn record_in(&mut self, row: Row, stage: Stage, nanos: u64, calls: u64) {
+        self.record_times(stage, nanos, calls);
+        let offset = if stage == Stage::Read {
+            0
+        } else {
+            stage as usize
+        };
+        self.record_labelled(row.0 + offset, nanos, calls);
+    }
+
+    /// Records how long proposals have waited for a peer's acknowledgement.
+    pub(crate) fn acknowledged(&mut self, peer: NodeId, waits: &[u64]) {
+        if self.on && !waits.is_empty() {
+            let position = self.position_of(Label::Peer(peer));
+            (waits.iter()).for_each(|nanos| self.record_labelled(position, *nanos, 1));
+        }
+    }
+
+    fn position_of(&mut self, label: Label) -> usize {
+        *self.positions.entry(label).or_insert_with(|| {
+            let mut empty = Histogram::new_with_bounds(LABELLED_UNIT_NS, 2 * LABELLED_UNIT_NS, 2)
+                .expect("constant bounds that the type accepts");
+            empty.auto(true);
+            let position = self.labelled.len();
+            (self.labelled).extend(label.tags().into_iter().map(|tag| (tag, empty.clone())));
+            position
+        })
+    }
+
+    fn record_labelled(&mut self, position: usize, nanos: u64, times: u64) {
+        let histogram = &mut self.labelled[position].1;
+        (histogram.record_n(nanos.clamp(1, LONGEST_NS), times)).expect("it resizes as needed");
+    }
+
+    /// Appends the histogram of each stage to a reply.
+    pub(crate) fn encode_stages(&self, out: &mut Vec<u8>) {
+        for (stage, histogram) in STAGES.iter().zip(&self.stages) {
+            encode(stage.name(), histogram, out);
+        }
+    }
+
+    /// Appends the labelled histograms from the position `from` on to a reply, until that has `bytes_max`.
+    pub(crate) fn encode_labelled(&self, from: usize, bytes_max: usize, out: &mut Vec<u8>) {
+        for (tag, histogram) in self.labelled.iter().skip(from) {
+            if out.len() >= bytes_max {
+                break;
+            }
+            encode(tag, histogram, out);
         }
     }
 
@@ -189,17 +298,12 @@ impl Stopwatch {
     pub(crate) const fn buckets(&self) -> &[Buckets; STAGES.len()] {
         &self.buckets
     }
-
-    /// Returns the precise histogram of one stage.
-    #[must_use]
-    pub(crate) fn histogram(&self, stage: Stage) -> &Histogram<u32> {
-        &self.stages[stage as usize]
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::histograms::Histograms;
 
     #[test]
     fn the_order_of_stages_is_the_order_of_histograms() {
@@ -209,8 +313,8 @@ mod tests {
         let mut watch = Stopwatch::new(true);
         watch.record(Stage::Apply, 1_000_000);
         watch.record(Stage::Apply, 100 * LONGEST_NS);
-        assert_eq!(watch.histogram(Stage::Apply).len(), 2);
-        assert_eq!(watch.histogram(Stage::Reply).len(), 0);
+        assert_eq!(watch.stages[Stage::Apply as usize].len(), 2);
+        assert_eq!(watch.stages[Stage::Reply as usize].len(), 0);
         let counts = watch.buckets()[Stage::Apply as usize].counts;
         assert_eq!(
             (BUCKET_BOUNDS_NS[6], counts[6], counts[19]),
@@ -218,6 +322,25 @@ mod tests {
         );
         let mut off = Stopwatch::new(false);
         off.record(Stage::Apply, 5);
-        assert_eq!(off.histogram(Stage::Apply).len(), 0);
+        assert_eq!(off.stages[Stage::Apply as usize].len(), 0);
+    }
+
+    #[test]
+    fn the_groups_beyond_the_limit_share_a_label_and_pages_have_every_histogram_once() {
+        let mut watch = Stopwatch::new(true);
+        for group in 0..LABELLED_MAX as u64 + 5 {
+            let row = watch.row(true, 140, group).expect("it is on");
+            watch.record_in(row, Stage::Read, 11_000_000, 2);
+        }
+        let (mut all, mut page) = (Histograms::default(), vec![0]);
+        while !page.is_empty() {
+            page.clear();
+            watch.encode_labelled(all.iter().count(), 10_000, &mut page);
+            all.merge(&Histograms::parse(&page).expect("valid"));
+        }
+        let count = |tag| all.get(tag).map(Histogram::len);
+        assert_eq!(all.iter().count(), LABELLED_MAX + 1);
+        assert_eq!(count("read/operation=140/group=7"), Some(2));
+        assert_eq!(count("read/operation=140/group=other"), Some(10));
     }
 }

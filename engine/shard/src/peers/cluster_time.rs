@@ -379,6 +379,10 @@ impl<C: Clock> Clock for AgreedClock<'_, C> {
         self.clock.now()
     }
 
+    fn thread_ns(&self) -> Option<u64> {
+        self.clock.thread_ns()
+    }
+
     fn wall(&self) -> u64 {
         let wall = self.clock.wall();
         match self.bounds {

@@ -28,6 +28,15 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.slow.refresh(copy, now);
     }
 
+    /// Returns all latency histograms since the start, in the format of [`crate::metrics::histograms`].
+    #[must_use]
+    pub fn histograms(&self) -> Vec<u8> {
+        let metrics = &self.shared.metrics;
+        let mut all = metrics.histograms(0);
+        metrics.watch.encode_labelled(0, usize::MAX, &mut all);
+        all
+    }
+
     /// Returns the part of the state that was lost, if the shard has stopped for that reason.
     pub fn lost_state(&mut self) -> Option<LostState> {
         let damaged = self.shared.turn.replies.damaged.map(LostState::Memory);

@@ -47,6 +47,11 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.shared.metrics.other_histograms = Some(encode);
     }
 
+    /// Sets the function that finds the accounts and the ledgers in a request, so that the busiest can be counted.
+    pub fn find_events_with(&mut self, find: crate::metrics::busiest::FindEvents) {
+        self.shared.metrics.busiest.find_events = find;
+    }
+
     /// Sets the address of core 0 of each node, in the order of the layout, for clients that know
     /// only one node.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {

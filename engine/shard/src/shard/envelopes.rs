@@ -46,7 +46,16 @@ pub(super) fn receive(
             shared.turn.stash.clear();
             return false;
         }
-        shared.metrics.counts.messages_in += 1;
+        let (raft, arrived) = (&shared.groups[slot].raft, Time(frame.began_at));
+        let metrics = &mut shared.metrics;
+        metrics.counts.messages_in += 1;
+        let acknowledged = metrics.acknowledgements.heard(slot, raft, from, arrived);
+        if let Some(acknowledgement) = acknowledged {
+            metrics.watch.acknowledged(from, acknowledgement.waits);
+            metrics
+                .slow
+                .acknowledged(received.group, acknowledgement, now);
+        }
     }
     true
 }

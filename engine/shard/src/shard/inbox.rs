@@ -24,7 +24,7 @@ use crate::shard::shared_state::SharedState;
 use crate::shard::sites::succession;
 use crate::shard::status::report_queue::ReportRequest;
 use crate::shard::status::{ShardView, inspect, unfinished};
-use crate::shard::{Shard, envelopes};
+use crate::shard::{Shard, envelopes, measuring};
 use crate::turn::decide;
 use crate::turn::reply::Status;
 
@@ -40,6 +40,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let busy = !events.is_empty();
         // Read the clock again, or two stages would both count the time until the events arrived.
         let now = if busy { clock.now() } else { began };
+        let earliest = self.shared.turn.replies.origins.date(&mut events, began);
+        self.shared.metrics.slow.has_polled(began, earliest);
         for event in events.drain(..) {
             self.event(event, now, clock);
         }
@@ -47,7 +49,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         (now, busy)
     }
 
-    fn event(&mut self, event: Event, now: Time, clock: &AgreedClock<'_, impl Clock>) {
+    fn event(&mut self, mut event: Event, now: Time, clock: &AgreedClock<'_, impl Clock>) {
         // A peer's envelope or the report of a sent reply does not by itself need a full turn of the
         // event loop. The envelope may hold only a heartbeat, and the sent reply is only measured.
         self.shared.turn.activity.has_news |= match &event {
@@ -56,6 +58,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             Event::Sent(..) => false,
         };
         let (shared, io, clients) = (&mut self.shared, &mut self.io, &mut self.clients);
+        measuring::received(shared, &io.transport, &mut event, now);
         let Some(event) = (clients.access).confine(shared, &io.transport, event, now, clock) else {
             return;
         };
@@ -88,10 +91,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
             Event::Sent(connection, token, at) => {
                 clients.reads.sent(connection, token, now);
-                let (at, metrics) = (Time(at), &mut shared.metrics);
-                if let Some(answered) = turn.replies.measure(token, at, &mut metrics.watch) {
-                    metrics.slow.offer(answered, at);
-                }
+                measuring::sent(shared, &io.transport, connection, token, Time(at));
             }
             Event::Closed(connection) => match shared.cluster.peers.by_connection(connection) {
                 Some(peer) => {

@@ -12,7 +12,7 @@ use raft::residency::Residency;
 use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
-use crate::group::replica::{Asked, Replica};
+use crate::group::replica::{Asked, Replica, Stamps};
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::placement::Placements;
 use crate::turn::reply::{Replies, Status};
@@ -80,6 +80,13 @@ pub(crate) fn release<M>(
         if has_copies && (has_sites() || is_planted(Mutant::SitesNotAwaited))
             || is_planted(Mutant::CopiesNotAwaited)
         {
+            // The wait for further copies counts as a part of the stage `replicate`.
+            let held_ns = now.since(stamps.applied);
+            let stamps = Stamps {
+                committed: stamps.committed.plus(held_ns),
+                applied: stamps.applied.plus(held_ns),
+                ..stamps
+            };
             replies.answer(connection, &head, held.position, held.body, stamps);
         } else if raft.role() == Role::Leader && now.since(stamps.applied) < timeout && has_room {
             bytes += held.body.len();

@@ -1,4 +1,4 @@
-//! The reply stage, which sends results to the clients and records the latency of each request.
+//! The reply stage, which sends results to the clients and keeps their timestamps until they have left.
 //!
 //! - A client that does not read its replies is disconnected when its send queue is full.
 //! - A request counts against its connection's limit until its reply is handed to the transport.
@@ -14,8 +14,8 @@ use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 
 use crate::group::replica::{Asked, Replica, Stamps};
+use crate::metrics::origins::Origins;
 use crate::metrics::slow::Answered;
-use crate::metrics::stopwatch::{Stage, Stopwatch};
 use crate::turn::unsent::Unsent;
 
 /// One shard's replies that have not been sent yet.
@@ -29,6 +29,7 @@ pub(crate) struct Replies {
     leaving: Vec<Option<(ConnectionId, Answered)>>,
     leaving_free: Vec<u32>,
     pub(crate) unsent: Unsent,
+    pub(crate) origins: Origins,
     /// The number of this core, which every reply names in its head.
     core: u16,
     /// The counters of answered and refused requests.
@@ -144,15 +145,7 @@ impl Replies {
         stamps: Stamps,
     ) -> u64 {
         self.counts.answered += 1;
-        let (group, operation) = (head.group, head.operation);
-        let token = self.track(
-            connection,
-            Answered {
-                group,
-                operation,
-                stamps,
-            },
-        );
+        let token = self.track(connection, Answered::new(head, position.index, stamps));
         let mut reply = self.head(head, Status::Ok);
         reply.index = position.index.0;
         reply.term = position.term.0;
@@ -225,6 +218,7 @@ impl Replies {
             Status::Busy if !reply.is_deferred() && !reply.is_impossible() => self.counts.busy += 1,
             _ => self.counts.refused += 1,
         }
+        self.origins.take(connection, reply.id);
         let head = reply.encode().to_vec();
         self.queue.push((
             connection,
@@ -274,7 +268,8 @@ impl Replies {
         u64::from(slot) + 1
     }
 
-    fn untrack(&mut self, token: u64) -> Option<Answered> {
+    /// Returns the request whose reply has this token, and forgets it.
+    pub(crate) fn untrack(&mut self, token: u64) -> Option<Answered> {
         let Ok(slot) = u32::try_from(token.checked_sub(1)?) else {
             return self.unsent.remove(token);
         };
@@ -287,6 +282,7 @@ impl Replies {
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.open.remove(&connection);
         self.unsent.closed(connection);
+        self.origins.closed(connection);
         for (slot, way) in self.leaving.iter_mut().enumerate() {
             if way.is_some_and(|(of, _)| of == connection) {
                 *way = None;
@@ -326,20 +322,5 @@ impl Replies {
             self.untrack(token);
         }
         self.queue = queue;
-    }
-
-    /// Acts as [`Self::left`], and returns the request if its latency is measured.
-    pub(crate) fn measure(
-        &mut self,
-        token: u64,
-        at: Time,
-        watch: &mut Stopwatch,
-    ) -> Option<Answered> {
-        let answered = self.untrack(token)?;
-        answered.each_stage(at, |(stage, from, to)| watch.record(stage, to.since(from)));
-        if !answered.is_read() {
-            watch.record(Stage::Server, at.since(answered.stamps.began));
-        }
-        Some(answered)
     }
 }

@@ -1,6 +1,9 @@
 //! Tests which requests are kept, and how their time is explained.
 
+use super::timeline::{SPANS_MAX, TURNS_MAX};
 use super::*;
+
+const MILLISECOND: u64 = 1_000_000;
 
 /// A clock that shows one time, or must not be read at all.
 struct At(Option<u64>);
@@ -32,19 +35,14 @@ fn offer(slow: &mut SlowRequests, is_read: bool, began: u64, ended: u64) {
         committed: if is_read { Time(0) } else { at.plus(1) },
         applied: Time(ended),
     };
-    slow.offer(
-        Answered {
-            group: 3,
-            operation: 7,
-            stamps,
-        },
-        Time(ended),
-    );
+    let answered = Answered::new(&RequestHead::default(), Index(1), stamps);
+    slow.offer(ConnectionId(1), answered, Time(ended), String::new);
 }
 
 /// Records a turn of the event loop whose activities each take 1 ns, except for the background work.
 fn turn(slow: &mut SlowRequests, began: u64, background: u64) {
-    slow.has_received(Time(began), &At(Some(began + 1)));
+    slow.has_polled(Time(began), Time(began));
+    slow.has_received(&At(Some(began + 1)));
     for (end, activity) in (began + 2..).zip(&ACTIVITIES[1..5]) {
         slow.has_done(*activity, &At(Some(end)));
     }
@@ -60,10 +58,11 @@ fn kept(slow: &mut SlowRequests, now: u64) -> Vec<SlowRequest> {
 #[test]
 fn switched_off_it_reads_no_clock_and_keeps_nothing() {
     let mut slow = SlowRequests::default();
-    slow.has_received(Time(1), &At(None));
+    slow.has_received(&At(None));
     slow.has_done(Activity::Maintain, &At(None));
     offer(&mut slow, false, 1, 100);
-    assert!(kept(&mut slow, 100).is_empty() && slow.turns.capacity() == 0);
+    assert!(kept(&mut slow, 100).is_empty());
+    assert_eq!(slow.wake_at(Time(u64::MAX), true), Time(u64::MAX));
 }
 
 #[test]
@@ -122,4 +121,43 @@ fn forgotten_turns_do_not_pass_for_idle_time() {
         .for_each(|began| turn(&mut slow, began, 0));
     offer(&mut slow, false, 1, end);
     assert_eq!(kept(&mut slow, end)[0].unrecorded_ns, 999);
+}
+
+/// A clock that shows one time, and the thread's own time until then, both in milliseconds.
+struct Thread(u64, u64);
+
+impl Clock for Thread {
+    fn now(&self) -> Time {
+        Time(self.0 * MILLISECOND)
+    }
+
+    fn wall(&self) -> u64 {
+        self.now().0
+    }
+
+    fn thread_ns(&self) -> Option<u64> {
+        Some(self.1 * MILLISECOND)
+    }
+}
+
+#[test]
+fn the_threads_own_time_tells_a_pause_from_a_long_activity() {
+    for (worked_ms, cause) in [(2, Cause::Paused), (300, Cause::Busy(Activity::Reply))] {
+        let mut slow = keeping(1);
+        slow.has_polled(Time(10 * MILLISECOND), Time(10 * MILLISECOND));
+        (ACTIVITIES[..4].iter()).for_each(|activity| slow.has_done(*activity, &Thread(10, 5)));
+        let end = Thread(310, 5 + worked_ms);
+        (ACTIVITIES[4..].iter()).for_each(|activity| slow.has_done(*activity, &end));
+        offer(&mut slow, false, 10 * MILLISECOND, 310 * MILLISECOND);
+        let request = kept(&mut slow, 400 * MILLISECOND).remove(0);
+        let (worked, reply) = (worked_ms * MILLISECOND, Activity::Reply as usize);
+        assert_eq!(
+            (request.thread_ns, request.activity_ns[reply]),
+            (Some(worked), worked)
+        );
+        assert_eq!(
+            (request.absent_ns(), request.cause),
+            (300 * MILLISECOND - worked, cause)
+        );
+    }
 }

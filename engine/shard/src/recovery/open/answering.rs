@@ -139,7 +139,9 @@ impl<'a, T: Transport> Answering<'a, T> {
         let (status, body) = match head.topic {
             Topic::Status => (Status::Ok, self.status(meanwhile.clock.wall())),
             Topic::Layout => (Status::Ok, inspect::layout(self.setup, meanwhile.addresses)),
-            Topic::Histograms | Topic::Digests => (Status::Unavailable, Vec::new()),
+            Topic::Histograms | Topic::Digests | Topic::Busiest => {
+                (Status::Unavailable, Vec::new())
+            }
         };
         let report = ReportHead {
             id: head.id,

@@ -33,7 +33,7 @@ use crate::clock::Clock;
 use crate::context::NextRun;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
-
+use crate::metrics::slow::Slice;
 use crate::operations::SESSION_OF;
 use crate::shard::reads::claims::Claims;
 use crate::shard::reads::meter::{Meter, Share};
@@ -218,6 +218,8 @@ pub(crate) struct Reads {
     has_held: bool,
     share: Share,
     pub(super) leases: Claims,
+    /// The long slices since the caller of `serve` last took them.
+    pub(crate) slices: Vec<Slice>,
 }
 
 impl Reads {
@@ -500,7 +502,9 @@ impl Reads {
         let began = meter.now();
         let index = read.advance(replica, &mut |cost| meter.spend(cost));
         serving.replies.look_for_damage(replica);
-        replica.request_ns += meter.now().since(began);
+        let ended = meter.now();
+        replica.request_ns += ended.since(began);
+        (self.slices).extend(Slice::if_long(connection, &head, began, ended));
         match index {
             None if read.wait(replica).is_for_pages() => {
                 serving.missing.insert(read.slot);

@@ -19,7 +19,6 @@ use serde::Serialize;
 use crate::group::chapter_list::ChapterList;
 use crate::group::replica::Replica;
 use crate::metrics::places::Places;
-use crate::metrics::stopwatch::{self, STAGES};
 use crate::peers::encryption::DISK;
 use crate::setup::Setup;
 use crate::shard::status::document::{
@@ -31,7 +30,7 @@ use crate::turn::persist::Persisted;
 /// The maximum number of groups in one page of a status.
 const PAGE: usize = 2048;
 
-/// Answers an inspection request for the status, the histograms, the layout or the digests.
+/// Answers an inspection request on any topic.
 pub(crate) fn answer<M: StateMachine>(
     shard: &ShardView<'_, M>,
     head: &InspectHead,
@@ -50,7 +49,11 @@ pub(crate) fn answer<M: StateMachine>(
             Some(annex) if head.argument == crate::metrics::ANNEX => annex(),
             _ => status(shard, head.argument, now, wall),
         },
-        Topic::Histograms => histograms(shard),
+        Topic::Histograms => shard.metrics.histograms(head.argument),
+        Topic::Busiest => {
+            let busiest = (shard.metrics.busiest).report(shard.metrics.condition.opened_at, now);
+            serde_json::to_vec(&busiest).expect("numbers and strings always serialize")
+        }
         Topic::Layout if shard.disk_loss.admission.is_withheld => layout(shard.setup, &[]),
         Topic::Layout => named_layout(shard),
         Topic::Digests => digests(shard, head.argument),
@@ -310,20 +313,4 @@ fn role_name(role: Role) -> &'static str {
         Role::Candidate => "candidate",
         Role::Leader => "leader",
     }
-}
-
-/// Encodes the histograms of all stages, each as `name_len u16, name, len u32, HdrHistogram V2`.
-fn histograms<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
-    let mut out = Vec::new();
-    for stage in STAGES {
-        stopwatch::encode(stage.name(), shard.metrics.watch.histogram(stage), &mut out);
-    }
-    out.extend(
-        shard
-            .metrics
-            .other_histograms
-            .iter()
-            .flat_map(|encode| encode()),
-    );
-    out
 }
