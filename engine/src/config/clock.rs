@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use raft::ids::Time;
+pub use raft::ids::Time;
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
@@ -41,6 +41,10 @@ impl shard::clock::Clock for SystemClock {
 
     fn wall(&self) -> u64 {
         Self::wall(*self)
+    }
+
+    fn thread_ns(&self) -> Option<u64> {
+        Some(nanos(clock_gettime(ClockId::ThreadCPUTime)))
     }
 }
 
@@ -78,6 +82,10 @@ impl shard::clock::Clock for NodeClock {
 
     fn wall(&self) -> u64 {
         Self::wall(self)
+    }
+
+    fn thread_ns(&self) -> Option<u64> {
+        SystemClock.thread_ns()
     }
 }
 

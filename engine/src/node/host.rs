@@ -451,6 +451,7 @@ impl<M: StateMachine + 'static> Host<M> {
                 bank.map(|bank| bank.to_reply()).unwrap_or_default()
             }));
         }
+        shard.find_events_with(super::monitor::operations::find_events);
         if core == 0 {
             shard.set_other_histograms(Box::new(move || self.gateway.histograms()));
         }

@@ -4,6 +4,9 @@
 //!   blocks: if a reader holds the report, that refresh is skipped.
 //! - A [`Monitor`] changes nothing in the node. Only the [`Reloader`] does.
 
+pub mod histograms;
+pub(super) mod operations;
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -14,6 +17,7 @@ use raft::state_machine::StateMachine;
 pub use raft::state_machine::TableFill;
 use serde_json::Value;
 use shard::Shard;
+pub use shard::metrics::busiest::BusiestReport;
 pub use shard::metrics::load;
 pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
@@ -25,6 +29,8 @@ pub use shard::status_document;
 use wal::Device;
 pub use wal::mapping::cache::memory_bytes as chapter_memory_bytes;
 
+use self::histograms::{Histograms, Readers};
+pub use self::operations::operation_name;
 use crate::config::Options;
 use crate::config::clock::SystemClock;
 use crate::network::addresses::Addresses;
@@ -61,6 +67,7 @@ struct Opened {
     network: SecurityReport,
     cores: Vec<Mutex<CoreReport>>,
     slow_requests: Vec<Mutex<Vec<slow::SlowRequest>>>,
+    histogram_readers: Vec<Readers>,
 }
 
 /// The identity of the monitored node.
@@ -128,6 +135,13 @@ impl Monitor {
         }
         all.sort_by_key(|(_, one)| std::cmp::Reverse(one.ended.since(one.began)));
         all
+    }
+
+    /// Returns the node's latency [`histograms`] since its start. It blocks until each core has had its next
+    /// heartbeat, and returns `None` if some core does not run.
+    #[must_use]
+    pub fn histograms(&self) -> Option<Histograms> {
+        Readers::collect(&self.0.opened.get()?.histogram_readers)
     }
 
     /// Returns the latencies of the requests at the gateway and at the HTTP API.
@@ -215,6 +229,9 @@ impl Monitor {
             slow_requests: (0..folder.layout().cores)
                 .map(|_| Mutex::default())
                 .collect(),
+            histogram_readers: (0..folder.layout().cores)
+                .map(|_| Readers::default())
+                .collect(),
         });
         Reporter {
             monitor: self.clone(),
@@ -291,6 +308,9 @@ impl Reporter {
                 &mut copy,
                 now,
             );
+        }
+        if let Some(readers) = opened.histogram_readers.get(self.core) {
+            readers.answer(|| shard.histograms());
         }
         if let Some(Ok(mut report)) = opened.cores.get(self.core).map(Mutex::try_lock) {
             shard.report(&mut report, now, SystemClock.wall());

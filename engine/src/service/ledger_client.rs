@@ -58,6 +58,7 @@ use zerocopy::{Immutable, IntoBytes};
 use crate::client::discovery::Discovery;
 use crate::client::search::TIMEOUT;
 use crate::config::Layout;
+use crate::config::clock::{SystemClock, Time};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 pub use crate::runtime::local_cores::CORES_PER_CLIENT;
@@ -116,6 +117,7 @@ pub struct LedgerClient {
     /// gateways.
     cluster: Option<Arc<Discovery>>,
     caller: Option<Caller>,
+    arrived: Option<Time>,
     /// The value for the header field `latency`, which selects the rows to return if several groups
     /// have the same id.
     read_option: u32,
@@ -202,6 +204,7 @@ impl LedgerClient {
             worker,
             cluster: Some(Arc::new(discovery)),
             caller: None,
+            arrived: None,
             read_option: 0,
         }
     }
@@ -214,6 +217,13 @@ impl LedgerClient {
     pub fn acting_for(self, caller: Option<Caller>) -> Self {
         let caller = caller.map(Caller::with_role);
         Self { caller, ..self }
+    }
+
+    /// Returns a client whose calls count in the nodes' latencies from this time of [`SystemClock`] on, at which
+    /// the request that they serve has arrived. With `None`, which is the default, a call counts from its start.
+    #[must_use]
+    pub fn arrived_at(self, arrived: Option<Time>) -> Self {
+        Self { arrived, ..self }
     }
 
     /// Returns a client with the same connections whose lookups return one row from each group that has
@@ -449,6 +459,7 @@ impl LedgerClient {
         }
         let (mut call, pending) = QueuedCall::new(operation, events.bytes);
         call.piece_counts = events.counts;
+        call.arrived = self.arrived.or_else(|| Some(SystemClock.now()));
         (call.caller, call.read_option) = (self.caller, self.read_option);
         match Operation::find(operation).is_some_and(|row| row.writes) {
             true => self.worker.take(call)?,

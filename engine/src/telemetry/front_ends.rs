@@ -16,7 +16,7 @@ use shard::metrics::stopwatch::{Buckets, Durations};
 /// The number of slow requests of each kind that are kept for each one that is listed.
 const KEPT_PER_LISTED: usize = 32;
 /// The maximum number of stages of one request. The time of any further stage is added to the last one.
-const STAGES_MAX: usize = 6;
+const STAGES_MAX: usize = 7;
 /// The interval at which old requests make room for new ones, in nanoseconds.
 const PURGE_NS: u64 = 1_000_000_000;
 
@@ -60,6 +60,7 @@ impl RequestKind {
 pub struct Stages {
     starts: [(&'static str, Time); STAGES_MAX],
     count: usize,
+    calls: u16,
 }
 
 impl Stages {
@@ -69,7 +70,24 @@ impl Stages {
         Self {
             starts: [(first, now); STAGES_MAX],
             count: 1,
+            calls: 1,
         }
+    }
+
+    /// Puts the wait in the socket before the first stage of a new request, which joins this many calls.
+    #[must_use]
+    pub fn after_arrival(self, arrived: Time, calls: u16) -> Self {
+        let (mut stages, (first, now)) = (Self::new("arrive", arrived), self.starts[0]);
+        stages.begin(first, now.max(arrived));
+        Self { calls, ..stages }
+    }
+
+    pub(crate) const fn began(&self) -> Time {
+        self.starts[0].1
+    }
+
+    pub(crate) const fn calls(&self) -> u16 {
+        self.calls
     }
 
     /// Begins the next stage, unless the request is in that stage already.
@@ -109,10 +127,10 @@ impl TimedRequest {
         }
     }
 
-    /// Returns the time at which the front end got the request.
+    /// Returns the time at which the request arrived in the front end's socket.
     #[must_use]
     pub const fn began(&self) -> Time {
-        self.stages.starts[0].1
+        self.stages.began()
     }
 
     /// Returns the request's duration in nanoseconds.
@@ -218,10 +236,10 @@ impl FrontEnds {
         }
     }
 
-    /// Adds a request to its histogram, and keeps it if it is among the slowest.
+    /// Adds each call of a request to its histogram, and keeps it if it is among the slowest.
     pub fn record(&self, request: TimedRequest) {
         let (recorded, took) = (&mut *self.of(request.kind), request.took());
-        recorded.durations.record(took);
+        recorded.durations.record(took, request.stages.calls.into());
         if request.ended.since(recorded.purged_at) >= PURGE_NS {
             recorded.purged_at = request.ended;
             (recorded.slowest).retain(|old| request.ended.since(old.ended) <= KEPT_NS);
@@ -308,7 +326,7 @@ mod tests {
         (11..30).for_each(|now| stages.begin(["a", "a", "b"][now % 3], Time(now as u64)));
         let request = TimedRequest::new(RequestKind::HttpRead, 1, stages, Time(50));
         let times = Vec::from_iter(request.stages().map(|(_, from, to)| to.since(from)));
-        assert_eq!(times, [1, 1, 2, 1, 2, 33]);
+        assert_eq!(times, [1, 1, 2, 1, 2, 1, 32]);
     }
 
     #[test]

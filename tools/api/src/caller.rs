@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use engine::clock::Time;
 use engine::local_users::{PROXY_HEADERS, Stranger};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use net::tls::handshake::Peer;
@@ -10,6 +11,7 @@ use tokio::sync::Notify;
 
 use crate::budget::{Budget, Share};
 use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED, UNAVAILABLE};
+use crate::timing::socket::LastArrival;
 use crate::tokens::{Tokens, UNKNOWN_KEY};
 
 /// The state that the requests of one connection share.
@@ -25,12 +27,15 @@ pub(crate) struct Connection {
     /// authenticated, so that unauthenticated connections cannot crowd out real clients.
     pub(crate) share: OnceLock<Share>,
     pub(crate) admitted: Notify,
+    pub(crate) last_arrival: LastArrival,
 }
 
 /// The sender of a request.
 #[derive(Clone)]
 pub(crate) struct Caller {
     connection: Arc<Connection>,
+    /// The time at which the request's head has arrived in the socket.
+    pub(crate) arrived: Time,
     authorization: Option<HeaderValue>,
     /// True if a proxy has forwarded the request. The connection's certificate is then the proxy's, and not the sender's.
     is_forwarded: bool,
@@ -49,6 +54,7 @@ impl Caller {
         };
         Self {
             connection: Arc::clone(connection),
+            arrived: connection.last_arrival.get(),
             authorization,
             is_forwarded: (headers.keys()).any(|name| PROXY_HEADERS.contains(&name.as_str())),
             first_holder: OnceLock::new(),

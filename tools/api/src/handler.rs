@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::clock::Time;
 use engine::monitor::front_ends::FrontEnds;
 use engine::{Durability, GroupId, LedgerClient, LedgerClientError};
 use futures_lite::FutureExt;
@@ -73,6 +74,7 @@ pub(crate) struct Admitted {
     pub(crate) route: &'static Route,
     pub(crate) parameters: Parameters,
     pub(crate) holder: Option<Holder>,
+    arrived: Time,
     pub(crate) deadline: Instant,
 }
 
@@ -121,7 +123,7 @@ impl Handler {
     ) -> Response {
         let (request, mut body) = request.into_parts();
         let served = {
-            let mut timing = Timing::begin(&request, &self.front_ends);
+            let mut timing = Timing::begin(&request, caller.arrived, &self.front_ends);
             let served = pin!(Arc::clone(&self).serve(&caller, &request, &mut body, &mut timing));
             let given_up = async {
                 self.stop.after_in_connection(REQUEST_GRACE).await;
@@ -175,6 +177,7 @@ impl Handler {
             route,
             parameters,
             holder,
+            arrived: caller.arrived,
             deadline: Instant::now() + request_timeout,
         };
         let list = match &route.form {
@@ -319,6 +322,7 @@ impl Handler {
             None => self.clients.plain(Class::Write),
         };
         let client = client.acting_for(caller_of(admitted.holder));
+        let client = client.arrived_at(Some(admitted.arrived));
         let pending = send(&client, admitted.route.operation, &events, &details)?;
         drop(details);
         let mut sent = SentWrite::new(pending, json, admitted.deadline);
@@ -413,7 +417,9 @@ impl Handler {
         page: Option<Page>,
     ) -> Result<Response, Problem> {
         let (route, client) = (admitted.route, self.reader(admitted)?);
+        let client = client.arrived_at(Some(admitted.arrived));
         let reply = call(&client, route.operation, &admitted.parameters.record).map_err(unsent)?;
+        let client = client.arrived_at(None);
         let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
         let mut found = found.map_err(unavailable)?;
         // Several groups may have a row for the same key.

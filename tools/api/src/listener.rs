@@ -29,6 +29,7 @@ use crate::limits::{ARRIVAL_TIME, ARRIVALS_MAX, HEAD_BYTES_MAX, IDLE_TIME};
 use crate::problem::BUSY;
 use crate::stopping::{IDLE_GRACE, Stop, Work};
 use crate::testing::Testing;
+use crate::timing::socket::TimedSocket;
 use crate::tokens::Tokens;
 
 /// The pause after a connection could not be accepted, for example for lack of descriptors.
@@ -144,6 +145,8 @@ impl Port {
         stream.set_nodelay(true).ok()?;
         // The kernel then closes a connection whose reply is not read, which frees the reply's memory.
         (SockRef::from(&stream).set_tcp_user_timeout(Some(IDLE_TIME))).ok()?;
+        let stream = TimedSocket::new(stream);
+        let last_arrival = stream.last_arrival.clone();
         let secured = self
             .secure(stream)
             .or(async { (&mut evicted).await.ok().and(None) });
@@ -156,6 +159,7 @@ impl Port {
             connections: Arc::clone(&self.connections),
             share: Default::default(),
             admitted: Default::default(),
+            last_arrival,
         });
         // This admits the connection unless it needs a token.
         let admission = Caller::new(&connection, &HeaderMap::new()).holder();
@@ -177,7 +181,7 @@ impl Port {
     }
 
     /// Completes the TLS handshake, if the port has TLS. Returns the client too if it has shown a certificate.
-    async fn secure(&self, stream: TcpStream) -> Option<(Box<dyn Socket>, Option<Peer>)> {
+    async fn secure(&self, stream: TimedSocket) -> Option<(Box<dyn Socket>, Option<Peer>)> {
         let accept = |tls: &Tls| Handshake::accept(tls.credentials(), b"http/1.1");
         let handshake = self.tls.as_ref().map(accept).transpose().ok()?;
         let config = match &self.tokens {

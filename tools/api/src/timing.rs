@@ -1,6 +1,8 @@
-//! Records how long a request takes from the arrival of its head until its reply is ready.
+//! Records how long a request takes from the arrival of its head in the socket until its reply is ready.
 
-use engine::clock::SystemClock;
+pub(crate) mod socket;
+
+use engine::clock::{SystemClock, Time};
 use engine::monitor::front_ends::{FrontEnds, RequestKind, Stages, TimedRequest, trace_id};
 use hyper::http::request::Parts;
 
@@ -18,11 +20,11 @@ pub(crate) struct Timing<'a> {
 }
 
 impl<'a> Timing<'a> {
-    pub(crate) fn begin(request: &'a Parts, front_ends: &'a FrontEnds) -> Self {
+    pub(crate) fn begin(request: &'a Parts, arrived: Time, front_ends: &'a FrontEnds) -> Self {
         Self {
             request,
             front_ends,
-            stages: Stages::new("body", SystemClock.now()),
+            stages: Stages::new("body", SystemClock.now()).after_arrival(arrived, 1),
             route: None,
         }
     }

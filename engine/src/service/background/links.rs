@@ -147,7 +147,12 @@ impl Links {
                 continue;
             };
             let (upstream, caller) = (self.upstreams.of(index, core), runner.caller_of(head.id));
-            let request = Question { head, body, crc };
+            let request = Question {
+                head,
+                body,
+                crc,
+                waits: Default::default(),
+            };
             match (self.upstreams).queue_for(caller, upstream, request, self.poll.registry(), now) {
                 true => touched.push(upstream),
                 false => runner.unreachable(head.id, now),

@@ -11,7 +11,7 @@ mod refused;
 mod secured;
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, IoSlice, Read};
+use std::io::{self, ErrorKind, IoSlice};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -30,6 +30,7 @@ use raft::caller::Caller;
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
+use crate::config::clock::SystemClock;
 use crate::network::local_users::Stranger;
 use crate::service::gateway::coordinator::ClientConnectionId;
 use crate::service::gateway::counters::Counters;
@@ -46,6 +47,8 @@ struct ClientConnection {
     opened_at: Time,
     /// The time at which bytes were last received.
     received_at: Time,
+    /// The time at which the first bytes of the newest message had arrived in the socket.
+    arrived_at: Time,
     /// The time at which the partially received message began, if there is one.
     half_since: Option<Time>,
     /// The time since which the socket has accepted no output, if it is blocked.
@@ -80,6 +83,8 @@ pub(crate) struct ClientConnections {
     /// The name in the certificate of the connection that was read last. That connection may have
     /// closed since.
     pub(crate) last_reader: Option<Caller>,
+    /// The time at which the messages that were read last had begun to arrive.
+    pub(crate) last_arrival: Time,
 }
 
 impl ClientConnections {
@@ -97,6 +102,7 @@ impl ClientConnections {
             ready: VecDeque::new(),
             gone: Vec::new(),
             last_reader: None,
+            last_arrival: Time(0),
         }
     }
 
@@ -177,6 +183,7 @@ impl ClientConnections {
             unsent: Unsent::default(),
             opened_at: now,
             received_at: now,
+            arrived_at: now,
             half_since: None,
             stalled_since: None,
             proven: false,
@@ -290,12 +297,12 @@ impl ClientConnections {
         };
         let mut taken = 0;
         while connection.readable && taken < limits::READ_PER_TURN {
-            match connection.wire.read(connection.reader.space()) {
+            match connection.wire.read_waited(connection.reader.space()) {
                 // The client has finished sending, but may still wait for replies. `sweep_secured`
                 // closes the connection later.
-                Ok(0) if connection.wire.is_half_closed() => connection.readable = false,
-                Ok(0) => return self.close(id),
-                Ok(count) => {
+                Ok((0, _)) if connection.wire.is_half_closed() => connection.readable = false,
+                Ok((0, _)) => return self.close(id),
+                Ok((count, waited_ns)) => {
                     if let Some(stranger) = refused::no_client(&connection.wire) {
                         return self.insecure(id, stranger);
                     }
@@ -304,17 +311,28 @@ impl ClientConnections {
                         connection.caller = Caller::new(&holder.to_string());
                     }
                     self.last_reader = connection.caller;
+                    let began_before = connection
+                        .reader
+                        .is_midway()
+                        .then_some(connection.arrived_at);
+                    connection.arrived_at = Time(SystemClock.now().0.saturating_sub(waited_ns));
                     connection.reader.filled(count);
                     connection.received_at = now;
                     taken += count;
                     if connection.is_misdirected() {
                         return self.misdirected(id);
                     }
+                    if frames.is_empty() {
+                        self.last_arrival = began_before.unwrap_or(connection.arrived_at);
+                    }
                     if let Err(error) = connection.take_frames(frames) {
                         let what =
                             format!("it sent no valid message of TigerBeetle's protocol: {error}");
                         self.remark(id, "client malformed", &what);
                         return self.close_malformed(id);
+                    }
+                    if frames.is_empty() {
+                        connection.arrived_at = self.last_arrival;
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => connection.readable = false,

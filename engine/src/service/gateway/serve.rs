@@ -239,6 +239,7 @@ impl EventLoop {
             };
             self.connections.read(connection, now, &mut frames);
             let holder = self.connections.last_reader;
+            self.coordinator.requests.next_arrival = Some(self.connections.last_arrival);
             let connection = self.connections.identified(connection);
             for frame in frames.drain(..) {
                 let delegate = match (holder, &frame.announced.message) {
@@ -325,7 +326,13 @@ impl EventLoop {
                     crc,
                 } => {
                     let upstream = self.upstreams.of(node_index, core);
-                    let request = Question { head, body, crc };
+                    let waits = self.coordinator.requests.waits_of(&head, &body);
+                    let request = Question {
+                        head,
+                        body,
+                        crc,
+                        waits,
+                    };
                     let caller = self.coordinator.caller_of(head.id);
                     if self.upstreams.queue_for(
                         caller,

@@ -7,6 +7,8 @@
 //! - Connections are opened on demand, and again after they break. Requests are queued in order.
 //!   When a connection breaks, its queue is dropped and the coordinator retries.
 
+pub(crate) mod waits;
+
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
@@ -26,6 +28,7 @@ use net::tls::fault::Fault;
 use net::tls::name::Holder;
 use net::tls::stream::{Reception, Wire};
 use net::transport::Frame;
+use net::waits::Waits;
 use net::write_queue::write_some;
 use raft::caller::Caller;
 use raft::ids::{NodeId, Time};
@@ -53,16 +56,22 @@ pub(crate) struct Question {
     pub body: Bytes,
     /// The body's CRC-32.
     pub crc: u32,
+    /// The waits of its calls until the time `head.sent_at`.
+    pub waits: Waits,
 }
 
 impl Question {
+    fn queued_ns(&self, now: Time) -> u64 {
+        now.since(Time(self.head.sent_at))
+    }
+
     /// Converts the request to the frame that a core would receive from a socket.
     fn frame(self, caller: Option<Caller>, now: Time) -> Frame {
+        let mut head = [&self.head.encode(), name_of(&caller).as_bytes()].concat();
+        self.waits.encode(self.queued_ns(now), &mut head);
         Frame {
             kind: Kind::REQUEST,
-            head: [&self.head.encode(), name_of(&caller).as_bytes()]
-                .concat()
-                .into(),
+            head: head.into(),
             bulk: self.body,
             bulk_crc: self.crc,
             began_at: now.0,
@@ -693,8 +702,10 @@ impl Upstream {
             }
             self.refused = None;
             while self.in_flight < limits::IN_FLIGHT_PER_UPSTREAM
-                && let Some((Question { head, body, crc }, caller)) = self.waiting.front()
+                && let Some((request, caller)) = self.waiting.front()
             {
+                let (head, body, waits) = (&request.head, &request.body, &request.waits);
+                let (caller, queued_ns) = (name_of(caller), request.queued_ns(now));
                 let bulk = if body.is_empty() {
                     &[][..]
                 } else {
@@ -702,7 +713,7 @@ impl Upstream {
                 };
                 if connection
                     .session
-                    .request_for(name_of(caller), head, bulk, *crc)
+                    .request_after(caller, waits, queued_ns, head, bulk, request.crc)
                     .is_err()
                 {
                     break;
@@ -804,7 +815,12 @@ fn questions_do_not_wait_for_a_node_that_only_listens() {
     assert!(upstreams.queue_for(
         None,
         0,
-        Question { head, body, crc: 0 },
+        Question {
+            head,
+            body,
+            crc: 0,
+            waits: Waits::default()
+        },
         poll.registry(),
         Time(0)
     ));

@@ -47,6 +47,8 @@ impl Drop for Charge {
 pub(super) struct QueuedCall {
     pub(super) operation: u8,
     pub(super) caller: Option<Caller>,
+    /// The time from which the call counts in the latencies, unless a core has counted it already.
+    pub(super) arrived: Option<Time>,
     /// The value for the header field `latency`, which selects the groups whose rows a read
     /// returns.
     pub(super) read_option: u32,
@@ -94,6 +96,7 @@ impl QueuedCall {
         let call = Self {
             operation,
             caller: None,
+            arrived: None,
             read_option: 0,
             key: (
                 operation,
@@ -146,6 +149,7 @@ impl QueuedCall {
 
     /// Records the call's part of a reply, and keeps only the events that came back unexecuted.
     pub(super) fn answer(&mut self, rows: &[u8]) -> Progress {
+        self.arrived = None;
         let new = <[CreateResult]>::ref_from_bytes(rows)
             .ok()
             .filter(|_| self.writes());

@@ -94,6 +94,7 @@ impl LedgerClient {
             worker,
             cluster: None,
             caller: None,
+            arrived: None,
             read_option: 0,
         };
         client

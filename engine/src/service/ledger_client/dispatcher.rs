@@ -27,9 +27,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use ledger::operations::selection;
+use net::request::RequestHead;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Message, Reason, Request};
 use net::tigerbeetle::operation::{BODY_BYTES_MAX, REGISTER, REGISTER_BYTES};
+use net::waits::Waits;
 use raft::caller::Caller;
 use raft::ids::Time;
 
@@ -37,6 +39,7 @@ use crate::client::search::OVERDUE_NS;
 use crate::service::gateway::coordinator::rerouting::{naming, take_version};
 use crate::service::gateway::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
+use crate::service::gateway::upstreams::waits;
 use crate::service::ledger_client::call::{Charge, Key, Progress, QueuedCall};
 use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::silent_groups::SilentGroups;
@@ -220,6 +223,18 @@ impl Dispatcher {
 
     pub(super) fn has_idle_session(&self) -> bool {
         (self.sessions.iter()).any(|session| session.sent_at.is_none())
+    }
+
+    /// Returns for how long the calls in a sub-request of a request in flight have waited.
+    pub(super) fn waits_of(&self, head: &RequestHead, body: &[u8]) -> Waits {
+        let calls = match self.sessions.iter().find(|one| one.client == head.client) {
+            Some(session) => &session.calls[..],
+            None => (self.sessionless.call_of(head.client)).map_or(&[][..], std::slice::from_ref),
+        };
+        let arrivals = calls.iter().map(|call| call.arrived);
+        calls.first().map_or_else(Waits::default, |first| {
+            waits::of_calls(head, body, first.operation, arrivals)
+        })
     }
 
     /// Returns the time at which the oldest request in flight was sent.

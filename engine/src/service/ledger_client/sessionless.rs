@@ -47,6 +47,11 @@ impl Sessionless {
         self.sent.is_empty()
     }
 
+    /// Returns the call in flight that has this client id.
+    pub(super) fn call_of(&self, client: u128) -> Option<&QueuedCall> {
+        self.sent.get(&client).map(|(_, call)| call)
+    }
+
     pub(super) fn oldest_sent_at(&self) -> Option<Time> {
         self.sent.first_key_value().map(|(_, (at, _))| *at)
     }

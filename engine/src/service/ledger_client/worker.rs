@@ -573,7 +573,13 @@ impl Work {
                             }
                         }
                         let upstream = self.upstreams.of(node_index, core);
-                        let request = Question { head, body, crc };
+                        let waits = self.dispatcher.waits_of(&head, &body);
+                        let request = Question {
+                            head,
+                            body,
+                            crc,
+                            waits,
+                        };
                         let caller = self.coordinator.caller_of(head.id);
                         if self.upstreams.queue_for(
                             caller,

@@ -1,8 +1,12 @@
 //! The table of the client requests in flight, with the amounts that count against their limits.
 
+use net::request::RequestHead;
+use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::message::Request;
 use net::tigerbeetle::operation::REGISTER;
+use net::waits::Waits;
 use raft::caller::Caller;
+use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
 use crate::service::gateway::coordinator::ClientConnectionId;
@@ -10,6 +14,8 @@ use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
+use crate::service::gateway::shapes::shape_of;
+use crate::service::gateway::upstreams::waits;
 
 /// The client requests that one coordinator has accepted and not yet answered.
 #[derive(Debug, Default)]
@@ -25,6 +31,8 @@ pub(crate) struct Requests {
     /// The caller of the next request, and whether any request has had one.
     pub(super) next_caller: Option<Caller>,
     pub(super) has_callers: bool,
+    /// The time at which the next request has arrived in a gateway's socket.
+    pub(crate) next_arrival: Option<Time>,
 }
 
 impl Requests {
@@ -54,11 +62,26 @@ impl Requests {
         (self.all.get(&id)).map_or(Some(Caller::RESOLVER), |request| request.caller)
     }
 
+    /// Returns for how long the calls in a sub-request have waited since they arrived in a gateway's socket.
+    pub(crate) fn waits_of(&self, head: &RequestHead, body: &[u8]) -> Waits {
+        let Some(one) = self.of_client(head.client).and_then(|id| self.all.get(&id)) else {
+            return Waits::default();
+        };
+        let arrivals = std::iter::repeat_n(Some(one.stages.began()), one.stages.calls().into());
+        waits::of_calls(head, body, one.request.operation, arrivals)
+    }
+
     pub(super) fn usage(&mut self, connection: ClientConnectionId) -> &mut Usage {
         self.per_connection.entry(connection).or_default()
     }
 
-    pub(super) fn insert(&mut self, id: u64, new: ClientRequest, counters: &Counters) {
+    pub(super) fn insert(&mut self, id: u64, mut new: ClientRequest, counters: &Counters) {
+        if let Some(arrived) = self.next_arrival {
+            let shape = shape_of(new.request.operation).filter(|shape| shape.batched);
+            let batches = shape.and_then(|shape| Batches::parse(&new.body, shape.event_bytes).ok());
+            let calls = batches.map_or(1, |batches| batches.len() as u16);
+            new.stages = new.stages.after_arrival(arrived, calls);
+        }
         self.usage(new.opened_by).add(&new.request, new.body.len());
         self.bytes += new.body.len();
         self.current.insert(new.request.client, id);
