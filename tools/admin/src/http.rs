@@ -284,6 +284,11 @@ async fn answer(request: &Request<'_>, state: &State, budget: &Mutex<Budget>) ->
             "the admin port has used its share of the processor",
         );
     }
+    if request.path == "/histograms" {
+        let (response, work_ns) = routes::histograms(request, state).await;
+        lock(budget).spend(work_ns, SystemClock.now().0);
+        return response;
+    }
     let response = routes::costly(request, state);
     lock(budget).spend(cpu_ns(ClockId::ThreadCPUTime).saturating_sub(before), now);
     response

@@ -1,13 +1,16 @@
 //! The routes of the admin port and their responses.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
 use engine::monitor::Monitor;
 use engine::monitor::front_ends::trace_id;
+use engine::monitor::histograms::write_log;
+use rustix::time::ClockId;
 use serde::Serialize;
 use serde_json::json;
+use tokio::sync::Semaphore;
 
 use crate::access::Request;
 use crate::console::{self, groups::Selection};
@@ -62,27 +65,38 @@ pub(crate) fn cheap(request: &Request<'_>, state: &State) -> Option<Response> {
     })
 }
 
-/// Takes a profile for the number of seconds that the request names, on a thread of its own.
-pub(crate) async fn profile(request: &Request<'_>) -> Response {
-    let Ok(seconds @ 1..=profiler::SECONDS_MAX) =
-        request.parameter("seconds").unwrap_or("10").parse()
-    else {
-        let why = format!(
-            "seconds must be a whole number from 1 to {}",
-            profiler::SECONDS_MAX
-        );
-        return Response::plain("400 Bad Request", &why);
-    };
-    let (sender, taken) = tokio::sync::oneshot::channel();
+/// Returns the parameter `seconds`, or the response that refuses it.
+fn seconds(request: &Request<'_>) -> Result<Option<Duration>, Response> {
+    match request.parameter("seconds").map(str::parse) {
+        None => Ok(None),
+        Some(Ok(seconds @ 1..=profiler::SECONDS_MAX)) => Ok(Some(Duration::from_secs(seconds))),
+        Some(_) => {
+            let most = profiler::SECONDS_MAX;
+            let why = format!("seconds must be a whole number from 1 to {most}");
+            Err(Response::plain("400 Bad Request", &why))
+        }
+    }
+}
+
+/// Runs work that blocks on a thread of its own.
+async fn apart<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (sender, done) = tokio::sync::oneshot::channel();
     // The send fails if the connection was closed to make room for a newer one.
-    let take = move || drop(sender.send(profiler::take(Duration::from_secs(seconds))));
-    let result = match spawn("profile", take) {
-        Ok(()) => taken
-            .await
-            .unwrap_or_else(|error| Err(std::io::Error::other(error))),
-        Err(error) => Err(error),
+    spawn(name, move || drop(sender.send(work())))?;
+    done.await.map_err(io::Error::other)
+}
+
+/// Takes a profile for the number of seconds that the request names.
+pub(crate) async fn profile(request: &Request<'_>) -> Response {
+    let duration = match seconds(request) {
+        Ok(duration) => duration.unwrap_or(Duration::from_secs(10)),
+        Err(refusal) => return refusal,
     };
-    match result {
+    let taken = apart("profile", move || profiler::take(duration)).await;
+    match taken.flatten() {
         Ok(folded) => Response::ok("text/plain", folded),
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             Response::plain("409 Conflict", &error.to_string())
@@ -92,6 +106,47 @@ pub(crate) async fn profile(request: &Request<'_>) -> Response {
             &format!("the system refuses to sample threads: {error}"),
         ),
     }
+}
+
+/// Returns the node's histograms since its start, or those of the seconds that the request names, as an interval
+/// log. Also returns the nanoseconds of processor time that this has cost.
+pub(crate) async fn histograms(request: &Request<'_>, state: &State) -> (Response, u64) {
+    static READERS: Semaphore = Semaphore::const_new(4);
+    let duration = match seconds(request) {
+        Ok(duration) => duration,
+        Err(refusal) => return (refusal, 0),
+    };
+    let Ok(permit) = READERS.try_acquire() else {
+        let why = "four requests for histograms are running; repeat this one later";
+        return (Response::plain("429 Too Many Requests", why), 0);
+    };
+    let monitor = lock(&state.monitor).clone();
+    let started = lock(&state.watch).started_wall;
+    let done = apart("histograms", move || {
+        let log = interval_log(&monitor, started, duration);
+        drop(permit);
+        (log, metrics::cpu_ns(ClockId::ThreadCPUTime))
+    });
+    let (log, work_ns) = done.await.unwrap_or_default();
+    let why = "the node is starting, or one of its cores does not run";
+    let unavailable = || Response::plain("503 Service Unavailable", why);
+    (
+        log.map_or_else(unavailable, |log| Response::ok("text/plain", log)),
+        work_ns,
+    )
+}
+
+#[expect(clippy::disallowed_methods, reason = "the request names the time")]
+fn interval_log(monitor: &Monitor, mut began: u64, duration: Option<Duration>) -> Option<String> {
+    let mut all = monitor.histograms()?;
+    if let Some(duration) = duration {
+        began = SystemClock.wall();
+        std::thread::sleep(duration);
+        all = monitor.histograms()?.since(&all)?;
+    }
+    let (length, mut log) = (SystemClock.wall().saturating_sub(began), Vec::new());
+    write_log(&mut log, began, all.into_intervals(0, length)).ok()?;
+    String::from_utf8(log).ok()
 }
 
 /// Returns whether the response needs the peers' summaries. Every console page does, because it
@@ -146,7 +201,7 @@ pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {
             Some(page) => Response::ok("text/html", page),
             None => Response::plain(
                 "404 Not Found",
-                "the paths are /, /live, /ready, /metrics, /profile, /trace, /status, /status/groups and /status/bank",
+                "the paths are /, /live, /ready, /metrics, /histograms, /profile, /trace, /status, /status/groups and /status/bank",
             ),
         },
     }

@@ -2,42 +2,42 @@
 //! `chrome://tracing` read.
 //!
 //! Each request appears as a process with a track for its stages. A request to a core, unlike one to
-//! the gateway or the HTTP API, has a second track with what that core did meanwhile. All requests
+//! the gateway or the HTTP API, has further tracks with what that core did meanwhile, and when it did not run. All requests
 //! begin at the time 0, so that they can be compared.
 
-use engine::access::{NAMED, core_operations};
 use engine::clock::SystemClock;
-use engine::gateway::once::LEDGER_ONCE;
-use engine::ledger::operations::Operation;
 use engine::monitor::front_ends::TimedRequest;
-use engine::monitor::slow::{ACTIVITIES, SlowRequest};
+use engine::monitor::operation_name;
+use engine::monitor::slow::{ACTIVITIES, Cause, SlowRequest};
 use serde_json::{Map, Value, json};
 
 use crate::words::{display_nanos, timestamp};
+
+/// The words for the time in which a core had work but did not run.
+const NOT_RUNNING: &str = "not running";
 
 /// Returns the name of a request's operation, or its number if neither the ledger nor the core knows it.
 pub(crate) fn operation(number: u8) -> String {
     operation_name(number).unwrap_or_else(|| format!("operation {number}"))
 }
 
-fn operation_name(number: u8) -> Option<String> {
-    let of_core = match number {
-        core_operations::REGISTER => "register",
-        core_operations::SESSION_OF => "session_of",
-        core_operations::NODES => "nodes",
-        core_operations::ORDER => "order",
-        core_operations::UNFINISHED => "unfinished",
-        core_operations::ENTRIES => "entries",
-        // This request wraps another operation, which is not recorded.
-        NAMED => "request under the rules",
-        _ => {
-            let once =
-                (LEDGER_ONCE.iter()).find(|once| [once.operation, once.told].contains(&number));
-            let row = Operation::find(once.map_or(number, |once| once.inner))?;
-            return Some(row.name.to_lowercase());
+/// Says in words why a request was slow.
+pub(crate) fn cause(request: &SlowRequest) -> String {
+    match &request.cause {
+        Cause::Paused => "paused core".to_owned(),
+        Cause::Disk => "slow disk".to_owned(),
+        Cause::Follower(Some(node)) => format!("slow follower: node {node}"),
+        Cause::Follower(None) => "slow follower".to_owned(),
+        Cause::Query {
+            operation: number,
+            caller,
+        } => {
+            format!("long query: {} by {caller}", operation(*number))
         }
-    };
-    Some(of_core.to_owned())
+        Cause::Busy(activity) => format!("busy core: {}", activity.name()),
+        Cause::Client => "slow client or network".to_owned(),
+        _ => "waiting".to_owned(),
+    }
 }
 
 /// Returns the group that answered a request, or `None` if the core answered it directly.
@@ -52,11 +52,13 @@ pub(crate) fn ago(nanos: u64) -> String {
 
 /// Returns the nanoseconds that the core spent on each activity during a request, the longest first.
 pub(crate) fn meanwhile(request: &SlowRequest) -> Vec<(&'static str, u64)> {
-    let known = request.activity_ns.iter().sum::<u64>() + request.unrecorded_ns;
+    let known =
+        request.activity_ns.iter().sum::<u64>() + request.unrecorded_ns + request.absent_ns();
     let waited = request.ended.since(request.began).saturating_sub(known);
     let names = ACTIVITIES.iter().map(|activity| activity.name());
     let mut all = Vec::from_iter(names.zip(request.activity_ns));
     all.extend([("waiting", waited), ("not recorded", request.unrecorded_ns)]);
+    all.push((NOT_RUNNING, request.absent_ns()));
     all.retain(|(_, nanos)| *nanos > 0);
     all.sort_by_key(|(_, nanos)| std::cmp::Reverse(*nanos));
     all
@@ -115,7 +117,11 @@ impl Process {
         let location =
             group(request).map_or_else(String::new, |group| format!(" in group {group}"));
         let total = |(name, nanos)| (format!("core {name}, us"), Value::from(micros(nanos)));
-        let totals = Map::from_iter(meanwhile(request).into_iter().map(total));
+        let mut totals = Map::from_iter(meanwhile(request).into_iter().map(total));
+        let thread = request.thread_ns.map(micros);
+        totals.insert("thread's own time, us".to_owned(), thread.into());
+        totals.insert("cause".to_owned(), cause(request).into());
+        totals.insert("caller".to_owned(), request.caller.clone().into());
         let (what, times) = (
             operation(request.operation),
             [request.began.0, request.ended.0],
@@ -127,6 +133,12 @@ impl Process {
         }
         for (activity, from, to) in &request.activities {
             process.span(2, activity.name(), from.0, to.0);
+        }
+        if !request.absences.is_empty() {
+            process.name("thread_name", 3, &format!("pauses of core {core}"));
+        }
+        for (from, to) in &request.absences {
+            process.span(3, NOT_RUNNING, from.0, to.0);
         }
         process
     }
@@ -160,11 +172,4 @@ pub(crate) fn trace(of_cores: &[(u16, SlowRequest)], whole: &[TimedRequest]) -> 
         events.extend(Process::of_front_end(number, request).events);
     }
     json!({ "traceEvents": events, "displayTimeUnit": "ms" }).to_string()
-}
-
-#[test]
-fn every_operation_of_a_core_has_a_name() {
-    for number in core_operations::RESERVED {
-        assert!(operation_name(*number).is_some(), "{number}");
-    }
 }

@@ -4,8 +4,7 @@
 //! Every threshold is defined once, here or in the engine. The Prometheus alerts have none of their
 //! own, and only read `quorate_troubles`.
 
-use engine::monitor::Stage;
-use engine::monitor::Trouble;
+use engine::monitor::{STAGES, Stage, Trouble};
 
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, display_nanos, display_size, percent, ratio, thousands};
@@ -232,8 +231,13 @@ fn core_busy(watch: &Watch) -> Option<Trouble> {
 }
 
 fn requests_slow(watch: &Watch) -> Option<Trouble> {
-    let p99 = histogram::quantile(&watch.recent[Stage::Server as usize], 0.99)
-        .filter(|p99| *p99 > SECOND)?;
+    let p99_of = |stage: Stage| histogram::quantile(&watch.recent[stage as usize], 0.99);
+    let p99 = p99_of(Stage::Server)?;
+    // A client says for how long its calls have waited, and must not be able to raise an alarm that way.
+    let own = STAGES[Stage::Receive as usize..Stage::Server as usize].iter();
+    let longest = own.filter_map(|stage| p99_of(*stage)).max();
+    let after_arrival = p99.saturating_sub(p99_of(Stage::Arrive).unwrap_or(0));
+    (after_arrival.max(longest.unwrap_or(0)) > SECOND).then_some(())?;
     let text = format!("p99 of the last minute is {}", display_nanos(p99));
     let fix = "find the slow stage in the console: persist means this node's disk, and replicate means the network or the followers' disks";
     Some(Trouble::warning(kinds::REQUESTS_SLOW, text, fix))

@@ -18,7 +18,7 @@ const SLOWEST_ROWS: usize = 10;
 
 const fn meaning(stage: Stage) -> &'static str {
     match stage {
-        Stage::Arrive => "Arriving from the network",
+        Stage::Arrive => "Waiting to be read",
         Stage::Receive => "Validating",
         Stage::Decide => "Waiting for the log",
         Stage::Persist => "Leader's disk",
@@ -60,7 +60,8 @@ pub(super) fn way(view: &View<'_>) -> Markup {
 pub(super) fn page(view: &View<'_>) -> Markup {
     let others = STAGES.into_iter().filter(|stage| *stage != Stage::Server);
     html! {
-        p.soft { "Latency histograms of the last minute, summed over all nodes that answer. Slower requests are further right." }
+        p.soft { "Latency histograms of the last minute, summed over all nodes that answer. Slower requests are further right. "
+            a href="histograms" download="quorate.hlog" { "Export this node's histograms" } }
         div.charts {
             @for stage in [Stage::Server].into_iter().chain(others) { (chart(stage, &view.stages[stage as usize])) }
         }
@@ -124,8 +125,11 @@ fn slowest(view: &View<'_>) -> Markup {
         @for (core, request) in kind(false).chain(kind(true)) {
             tr {
                 th scope="row" { (time(Some(request.ended.since(request.began)))) }
+                td { (time(request.thread_ns)) }
+                td.prose { (slow_requests::cause(request)) }
                 td { (time_of_day(SystemClock.now().since(request.began))) }
                 td { (slow_requests::operation(request.operation)) }
+                td.prose { (request.caller) }
                 td { (or_dash(slow_requests::group(request).map(|group| group.to_string()))) }
                 td { (core) }
                 td.prose { (parts(request.stages.iter().map(|(stage, from, to)| (stage.name(), to.since(*from))).collect())) }
@@ -135,8 +139,11 @@ fn slowest(view: &View<'_>) -> Markup {
     };
     let columns = [
         "Took",
+        "Core ran",
+        "Cause",
         "Began, UTC",
         "Operation",
+        "Caller",
         "Group",
         "Core",
         "Stages",
