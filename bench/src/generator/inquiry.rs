@@ -29,8 +29,9 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 /// The largest number of findings of one kind that are kept for a replica.
 const FINDINGS_MAX: usize = 3;
-/// The number of ids among which two change places.
-const SWAP_EVERY: usize = 256;
+/// The number of ids among which two change places. Each swap tests three searches in the indexes, which
+/// makes about fifty for a chapter. In old history, each of them waits for the disk.
+const SWAP_EVERY: usize = 4_096;
 /// The interval in nanoseconds, and the largest number of attempts, for retrying a busy replica.
 const RETRY_NS: u64 = 5_000_000;
 const RETRIES_MAX: u32 = 2_000;
@@ -413,7 +414,11 @@ fn some_ids_are_out_of_order_but_none_that_are_in_doubt() {
             stream: 0,
             sequence: 0,
         };
-        let mut all = Vec::from_iter((0..1_024).map(|position| Expected { key, position, due }));
+        let mut all = Vec::from_iter((0..4 * SWAP_EVERY as u32).map(|position| Expected {
+            key,
+            position,
+            due,
+        }));
         swap_some(&mut all);
         let places = (0..).zip(all);
         places.filter(|(place, one)| one.position != *place).count()

@@ -84,23 +84,32 @@ fn old_open_pending(books: &Books, id: u128) -> Option<(TransferRow, Transfer)> 
 /// Clients often look transfers up in the order of their creation, so it tries the row after the
 /// previous match before it searches the indexes.
 pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
-    let (end, mut done) = (books.transfers.len(), 0);
+    let (end, mut done, mut searches) = (books.transfers.len(), 0, 0);
     let mut last: Option<Match> = None;
     cursor(move |slice| {
         let books = slice.books;
-        let (transfers, mut chapter) = (&books.transfers, None);
+        let (transfers, mut ahead) = (&books.transfers, RowsAhead::default());
         let reader = &transfers.rows().old().reader;
         let ids = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
+        slice
+            .reply
+            .reserve((ids.len() - done) * size_of::<Transfer>());
         for id in ids.iter().skip(done).map(|id| id.get()) {
+            // After a cache miss the next row is unknown, so each further id would load pages of the
+            // indexes. That pays only if the ids turn out to have no order.
+            let may_be_in_order = ids.len() > LONG_LOOKUP && searches < SEARCHES_IN_ORDER;
+            reader.limit_misses(may_be_in_order.then_some(1));
             let (held, misses) = (old_open_pending(books, id), reader.misses());
-            let next = last.filter(|last| last.is_in_order || last.id < id);
+            let was_in_order = last.is_some_and(|last| last.is_in_order);
+            let next = last.filter(|last| was_in_order || last.id < id);
             let next = next.map(|last| last.row + 1).filter(|row| *row < end);
             let found = held.or_else(|| {
-                let transfer = transfer_at(books, next?, &mut chapter)?;
+                let transfer = ahead.transfer_at(books, next?, was_in_order)?;
                 (transfer.id == id).then_some((TransferRow::new(next?), transfer))
             });
+            searches = if found.is_some() { 0 } else { searches + 1 };
             // While the likely row is being loaded, a search would load pages of the indexes in vain.
-            let waits = last.is_some_and(|last| last.is_in_order) && reader.misses() != misses;
+            let waits = was_in_order && reader.misses() != misses;
             let found = found.or_else(|| {
                 let row = (!waits).then(|| transfers.find_transfer(id))??;
                 ((row.0 as usize) < end).then(|| (row, transfers.row(row)))
@@ -116,13 +125,28 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
                 });
             }
             done += 1;
-            if !(slice.spend)(ROW) {
+            if !(slice.spend)(if was_in_order && searches == 0 {
+                ROW / 4
+            } else {
+                ROW
+            }) {
                 break;
             }
+        }
+        reader.limit_misses(None);
+        if done >= ids.len() {
+            // A reply that waits for its client must not keep the room of the ids that were not found.
+            slice.reply.shrink_to(2 * slice.reply.len());
         }
         done >= ids.len()
     })
 }
+
+/// The number of ids above which a lookup is long. It then needs many rounds of loading in any case.
+const LONG_LOOKUP: usize = 1_024;
+
+/// The number of consecutive searches in the indexes from which a lookup's ids count as having no order.
+const SEARCHES_IN_ORDER: usize = 4;
 
 /// The transfer that a lookup has found last.
 #[derive(Clone, Copy)]
@@ -133,22 +157,44 @@ struct Match {
     is_in_order: bool,
 }
 
-/// Returns the transfer in a row, unless the row is of another kind, is lost or is not cached.
-/// `chapter` keeps the old chapter that was read last, which saves finding it for each of its rows.
-fn transfer_at<'a>(
-    books: &'a Books,
-    row: usize,
-    chapter: &mut Option<OldChapter<'a>>,
-) -> Option<Transfer> {
-    let table = books.transfers.rows();
-    if row >= table.chapter_set().first_row() {
-        return transfer_in(&books.transfers.event(TransferRow::new(row)));
+/// Consecutive rows of a chapter. Unpacking them together saves finding and parsing their block for each.
+#[derive(Default)]
+struct RowsAhead<'a> {
+    first: usize,
+    rows: Vec<EventRow>,
+    /// The old chapter that was read last.
+    chapter: Option<OldChapter<'a>>,
+}
+
+impl<'a> RowsAhead<'a> {
+    /// The most rows that are unpacked together. A packed block has a multiple of it, or a whole chapter.
+    const ROWS: usize = 64;
+
+    /// Returns the transfer in a row, unless the row is of another kind, is lost or is not cached. With
+    /// `is_in_order`, the following rows will probably be needed too.
+    fn transfer_at(&mut self, books: &'a Books, row: usize, is_in_order: bool) -> Option<Transfer> {
+        let table = books.transfers.rows();
+        if row >= table.attached() {
+            return transfer_in(&books.transfers.event(TransferRow::new(row)));
+        }
+        if let Some(event) = self.rows.get(row.wrapping_sub(self.first)) {
+            return transfer_in(event);
+        }
+        let end = (row + 1).next_multiple_of(if is_in_order { Self::ROWS } else { 1 });
+        self.first = row;
+        self.rows.clear();
+        let take = |event: &EventRow| self.rows.push(*event);
+        if row >= table.chapter_set().first_row() {
+            (table.chapter_set()).read(row..end.min(table.attached()), take);
+        } else {
+            if !(self.chapter.as_ref()).is_some_and(|it| it.rows().contains(&row)) {
+                let reader = &table.old().reader;
+                self.chapter = reader.skipping_losses(|| reader.chapter_of_row(row));
+            }
+            self.chapter.as_ref()?.read(row..end, take);
+        }
+        transfer_in(self.rows.first()?)
     }
-    if !chapter.as_ref().is_some_and(|it| it.rows().contains(&row)) {
-        let reader = &table.old().reader;
-        *chapter = reader.skipping_losses(|| reader.chapter_of_row(row));
-    }
-    transfer_in(&chapter.as_ref()?.row(row)?)
 }
 
 /// Begins `get_account_transfers`.

@@ -144,6 +144,25 @@ impl<'a> OldChapter<'a> {
         Some(EventRow::of_bytes(Block::parse(bytes, rows)?.row(nth)))
     }
 
+    /// Passes the first of these rows to `take`, and as many of the others as need no further page.
+    pub(crate) fn read(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow)) {
+        let Some(first) = self.row(rows.start) else {
+            return;
+        };
+        take(&first);
+        let (position, count) = (
+            rows.start - self.rows().start,
+            block_rows(self.reader.row_bits),
+        );
+        let (known, bytes) = &*self.reader.block.borrow();
+        let is_copied = *known == (self.head.chapters[self.child].file.get(), position / count);
+        if let Some(block) = is_copied.then(|| Block::parse(bytes, count)).flatten() {
+            for nth in (position % count..count).take(rows.len()).skip(1) {
+                take(&EventRow::of_bytes(block.row(nth)));
+            }
+        }
+    }
+
     fn is_cached(&self, section: usize, part: &Range<usize>) -> bool {
         let start = self.footer().sections[section].offset.get() as usize;
         let mut pages = (start + part.start) / PAGE_BYTES..(start + part.end).div_ceil(PAGE_BYTES);
@@ -364,6 +383,18 @@ mod tests {
             );
         }
         assert!(reader.take_missed().is_empty());
+    }
+
+    #[test]
+    fn further_rows_are_read_with_the_first_once_their_block_is_copied() {
+        let (head, bytes) = chapter();
+        let reader = reader_with(&bytes, 0..17);
+        let chapter = OldChapter::new(&reader, head, 0);
+        for (wanted, given) in [(7..64, 7..8), (8..64, 8..64), (500..600, 500..BLOCK_ROWS)] {
+            let mut read = Vec::new();
+            chapter.read(wanted, |event| read.push(event.to_bytes()));
+            assert_eq!(read, Vec::from_iter(given.map(row)));
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! - If other threads compete for the processor, or a CPU quota applies, the core sleeps between
 //!   slices. Otherwise it would be preempted for longer, which would delay its writes and heartbeats
 //!   too. While such a core handles writes, reads get no slice until the sleep would have ended, even
-//!   if a request wakes the core earlier.
+//!   if a request wakes the core earlier. Without writes, the sleep is only a quarter of a slice.
 //! - The rows that a read reports as processed count as time too, so a slice also ends if the clock
 //!   stands still.
 
@@ -89,8 +89,12 @@ impl Share {
     /// Returns when the reads get their next turn, if they have work left.
     pub(super) fn next_turn(&mut self, now: Time, is_slice_used_up: bool) -> NextRun {
         if now < self.crowded_until {
-            let next = now.plus(limits::READ_SHARE * limits::READ_SLICE_NS);
-            if is_slice_used_up && now < self.writing_until {
+            let is_writing = now < self.writing_until;
+            let next = now.plus(match is_writing {
+                true => limits::READ_SHARE * limits::READ_SLICE_NS,
+                false => limits::READ_SLICE_NS_IDLE / 4,
+            });
+            if is_slice_used_up && is_writing {
                 self.resting_until = next;
             }
             return NextRun::Wait(Some(next));
@@ -190,7 +194,7 @@ mod tests {
         };
         assert_eq!([next(0), next(LOST_NS / 2)], [NextRun::Again; 2]);
         for now in [3 * LOST_NS, 100 * LOST_NS] {
-            assert_eq!(next(now), NextRun::Wait(Some(Time(now + 150_000))));
+            assert_eq!(next(now), NextRun::Wait(Some(Time(now + 50_000))));
         }
         assert_eq!(next(2_000 * LOST_NS), NextRun::Again);
     }
