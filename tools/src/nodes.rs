@@ -68,6 +68,9 @@ pub(crate) enum QueryError {
     /// The node's answer cannot be parsed.
     #[error("its answer cannot be read: this tool and the node have different versions")]
     Report,
+    /// The node has no answer yet.
+    #[error("it is still starting")]
+    Starting,
 }
 
 impl QueryError {
@@ -81,7 +84,7 @@ impl QueryError {
                 )
             }
             Self::Connection(error) => certificates::fault_of(error).is_some(),
-            Self::Report => false,
+            Self::Report | Self::Starting => false,
         }
     }
 

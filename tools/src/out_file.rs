@@ -36,6 +36,11 @@ impl OutFile {
         fs::write(&self.path, content).map_err(|error| self.failure(&error))
     }
 
+    /// Creates the file, and lets `write` fill it bit by bit.
+    pub(crate) fn stream(self, write: impl FnOnce(File) -> io::Result<()>) -> Result<(), Failure> {
+        (File::create(&self.path).and_then(write)).map_err(|error| self.failure(&error))
+    }
+
     fn failure(&self, error: &io::Error) -> Failure {
         let cause = format!("{} cannot be written: {error}", self.path.display());
         let fix = "name a file in a folder that you may write to".to_owned();

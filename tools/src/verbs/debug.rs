@@ -1,6 +1,9 @@
 //! `quorate debug` has the subcommands that examine data folders, log entries and running nodes.
 
 mod bundle;
+mod busiest;
+mod cores;
+mod histograms;
 
 use clap::{Args, Subcommand};
 
@@ -12,6 +15,8 @@ use crate::failure::Failure;
 const EXAMPLES: &str = "\
 Examples:
   quorate debug bundle --config node.toml
+  quorate debug busiest --config node.toml
+  quorate debug histograms --config node.toml
   quorate debug inspect --data-dir /var/lib/quorate
   quorate debug log --addresses 127.0.0.1:4000 --group 3 --index 120000
   quorate debug profile --config node.toml";
@@ -28,6 +33,10 @@ pub(crate) struct Arguments {
 enum Action {
     /// Write the state of a cluster into a file for support, without accounts, amounts or secrets
     Bundle(bundle::Arguments),
+    /// Show the busiest accounts, clients, ledgers and operations
+    Busiest(busiest::Arguments),
+    /// Follow a running cluster, and write its latencies as an HdrHistogram log
+    Histograms(histograms::Arguments),
     /// Examine the data folder of a stopped node
     Inspect(inspect::Arguments),
     /// Read the log entries of a group, including archived ones
@@ -39,6 +48,8 @@ enum Action {
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     match &arguments.action {
         Action::Bundle(arguments) => bundle::run(arguments, output),
+        Action::Busiest(arguments) => busiest::run(arguments, output),
+        Action::Histograms(arguments) => histograms::run(arguments, output),
         Action::Inspect(arguments) => inspect::run(arguments, output),
         Action::Log(arguments) => log_entries::run(arguments, output),
         Action::Profile(arguments) => profile::run(arguments, output),

@@ -1,7 +1,7 @@
 //! `quorate status`: shows whether a cluster is healthy, and which nodes lead.
 
 pub(crate) mod bank;
-mod roll_call;
+pub(super) mod roll_call;
 mod watch;
 
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Decides which nodes `quorate status` queries: those at the given addresses, and all members that
+//! Decides which nodes a command queries: those at the given addresses, and all members that
 //! they name.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,17 +7,17 @@ use engine::addresses::place::Place;
 
 use crate::nodes::{QueryError, in_parallel};
 
-pub(super) struct NodeAnswer<T> {
-    pub(super) node: u32,
+pub(crate) struct NodeAnswer<T> {
+    pub(crate) node: u32,
     /// The nodes of the cluster as this node knows them. It is empty while the node starts.
-    pub(super) members: Vec<(u32, Place)>,
-    pub(super) status: T,
+    pub(crate) members: Vec<(u32, Place)>,
+    pub(crate) status: T,
 }
 
 /// The cluster's members, as the nodes last reported them. `--watch` remembers them, so that it can
 /// continue if only one address was given and that node fails.
 #[derive(Default)]
-pub(super) struct MemberPoll {
+pub(crate) struct MemberPoll {
     members: BTreeMap<u32, Place>,
 }
 
@@ -25,7 +25,7 @@ type Answers<T> = Vec<(Place, Result<NodeAnswer<T>, QueryError>)>;
 
 impl MemberPoll {
     /// Queries every node, and returns for each its answer or the reason why there is none.
-    pub(super) fn take<T: Send>(
+    pub(crate) fn take<T: Send>(
         &mut self,
         given: &[Place],
         query: impl Fn(&Place) -> Result<NodeAnswer<T>, QueryError> + Sync,
