@@ -52,8 +52,8 @@ pub fn compress(histogram: &Histogram<u64>) -> Vec<u8> {
 
 /// Decodes a histogram of latencies in the V2 encoding, compressed or not. Returns `None` if it is damaged.
 #[must_use]
-pub fn decode(mut bytes: &[u8]) -> Option<Histogram<u64>> {
-    let mut inflated = Vec::new();
+pub fn decode(bytes: &[u8]) -> Option<Histogram<u64>> {
+    let (mut inflated, mut bytes) = (Vec::new(), bytes);
     if let Some(rest) = bytes.strip_prefix(&COMPRESSED_COOKIE) {
         let mut decoder = ZlibDecoder::new(rest.get(4..)?).take(ENCODED_BYTES_MAX);
         io::copy(&mut decoder, &mut inflated).ok()?;
