@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use engine::addresses::place::Place;
 use engine::client::discovery;
 use net::client::ClientConnection;
@@ -22,7 +21,7 @@ pub(super) struct Core {
 
 impl Core {
     /// Returns the core's report on a topic.
-    pub(super) fn inspect(&mut self, topic: Topic, argument: u64) -> Result<Bytes, QueryError> {
+    pub(super) fn inspect(&mut self, topic: Topic, argument: u64) -> Result<Vec<u8>, QueryError> {
         self.connection.ask(&InspectHead {
             id: 0,
             topic,
@@ -30,7 +29,7 @@ impl Core {
         })?;
         let frame = self.connection.receive(self.timeout)?;
         match ReportHead::decode(&frame.head).map(|head| head.status) {
-            Ok(Status::Ok) => Ok(frame.bulk),
+            Ok(Status::Ok) => Ok(frame.bulk.into()),
             Ok(_) => Err(QueryError::Starting),
             Err(_) => Err(QueryError::Report),
         }
