@@ -539,3 +539,29 @@ fn a_status_is_explained_by_its_name() {
     let wrong = output_of(&mut quorate(&["explain", "exceed_credit"])).stderr;
     assert!(String::from_utf8_lossy(&wrong).contains("the status exceeds_credits?"));
 }
+
+#[test]
+fn the_checks_of_a_long_file_span_its_parts() {
+    let bank = Bank::open();
+    // The 33,000 rows in the middle put the first row and the last one into different parts.
+    let middle = String::from_iter((100..33_100).map(|id| format!("{id},4,5,1,2,,\n")));
+    let load = |first: &str, last: &str| {
+        let header = "id,debit,credit,amount,ledger,flags,pending_id";
+        let file = bank.file(&format!("{header}\n{first}\n{middle}{last}\n"));
+        format!("transfer load {} --code 1", file.display())
+    };
+    let (hold, post) = ("10,1,2,5,1,pending,", "11,,,,,post_pending_transfer,10");
+    for (first, last, cause) in [
+        (hold, "10,1,2,5,1,,", "line 2 has the id 10 too"),
+        (post, hold, "line 2: there is no transfer 10"),
+        (
+            "10,2,3,5,1,,",
+            "11,1,2,5,1,,",
+            "line 2: account 2 would be overdrawn",
+        ),
+    ] {
+        assert_contains!(bank.run(&load(first, last), 2), cause);
+    }
+    bank.run(&load(hold, post), 0);
+    assert_eq!([2, 5].map(|id| bank.balance(id)), ["5", "33000"]);
+}

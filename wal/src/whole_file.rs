@@ -1,10 +1,10 @@
 //! Reads a whole file into memory, up to a limit of size that the caller states.
 //!
 //! A path may name anything: a file of any size, a device that never ends, or a pipe that nobody
-//! writes to. None of them exhausts the memory, and only [`read_input`] waits for ever.
+//! writes to. None of them exhausts the memory, and only [`open_input`] waits for ever.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
@@ -34,17 +34,28 @@ pub fn read_locked(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     read_with_timeout(&file, bytes_max, Some(SILENCE_SECONDS_MAX))
 }
 
-/// Acts as [`read`] for the input of a command, which another program may take any time to produce. Without
-/// a path it reads standard input, which cannot be opened again by a name if it is a socket.
+/// Opens the input of a command, which may have `bytes_max` bytes. A regular file is returned. Any other input can be
+/// read only once, so it is written to `copy`, for however long another program takes to produce it. Without a path the
+/// input is standard input, which cannot be opened again by a name if it is a socket.
 ///
 /// # Errors
 /// Returns the system's error, or `FileTooLarge`.
-pub fn read_input(path: Option<&Path>, bytes_max: u64) -> io::Result<Vec<u8>> {
+pub fn open_input(
+    path: Option<&Path>,
+    bytes_max: u64,
+    copy: &mut impl Write,
+) -> io::Result<Option<File>> {
     let file = match path {
         Some(path) => open(path)?,
         None => io::stdin().as_fd().try_clone_to_owned()?.into(),
     };
-    read_with_timeout(&file, bytes_max, None)
+    if path.is_some() && known_bytes(&file, bytes_max)? > 0 {
+        return Ok(Some(file));
+    }
+    drain(&file, bytes_max, None, |input| {
+        io::copy(input, copy).map(drop)
+    })?;
+    Ok(None)
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -53,22 +64,37 @@ fn open(path: &Path) -> io::Result<File> {
     Ok(File::from(rustix::fs::open(path, flags, Mode::empty())?))
 }
 
-fn read_with_timeout(file: &File, bytes_max: u64, seconds: Option<i64>) -> io::Result<Vec<u8>> {
+/// Returns the size of a regular file, or else 0.
+fn known_bytes(file: &File, bytes_max: u64) -> io::Result<u64> {
     let about = file.metadata()?;
-    let known = if about.is_file() { about.len() } else { 0 };
-    if known > bytes_max {
-        return Err(too_large(bytes_max));
+    match if about.is_file() { about.len() } else { 0 } {
+        known if known > bytes_max => Err(too_large(bytes_max)),
+        known => Ok(known),
     }
+}
+
+fn read_with_timeout(file: &File, bytes_max: u64, seconds: Option<i64>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    bytes.try_reserve_exact(known as usize)?;
+    bytes.try_reserve_exact(known_bytes(file, bytes_max)? as usize)?;
+    let take = |input: &mut io::Take<&File>| input.read_to_end(&mut bytes).map(drop);
+    drain(file, bytes_max, seconds, take)?;
+    Ok(bytes)
+}
+
+/// Lets `take` read the file to its end, and calls it again whenever it has had to stop for more data.
+fn drain(
+    file: &File,
+    bytes_max: u64,
+    seconds: Option<i64>,
+    mut take: impl FnMut(&mut io::Take<&File>) -> io::Result<()>,
+) -> io::Result<()> {
     let mut limited = file.take(bytes_max.saturating_add(1));
     loop {
         wait(file, seconds)?;
-        match limited.read_to_end(&mut bytes) {
+        match take(&mut limited) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-            Ok(_) if limited.limit() == 0 => return Err(too_large(bytes_max)),
-            Ok(_) => return Ok(bytes),
+            Ok(()) if limited.limit() == 0 => return Err(too_large(bytes_max)),
+            result => return result,
         }
     }
 }

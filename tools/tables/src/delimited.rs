@@ -1,30 +1,36 @@
 //! Reads the rows of a CSV file, after finding its header and its separator.
 
+use std::io::Read;
+
 use csv::{Reader, ReaderBuilder, StringRecord};
 
 use crate::events::Builder;
 use crate::fault::Fault;
 use crate::fields::{self, Event};
 use crate::numbers;
+use crate::text::Text;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The number of lines among which the header must be. Titles and notes may stand above it.
 const HEADER_LINES_MAX: usize = 100;
 
-fn reader(text: &str, separator: u8) -> Reader<&[u8]> {
+fn reader<R: Read>(text: R, separator: u8) -> Reader<R> {
     let mut builder = ReaderBuilder::new();
     builder
         .delimiter(separator)
         .has_headers(false)
         .flexible(true);
-    builder.from_reader(text.as_bytes())
+    builder.from_reader(text)
 }
 
 /// Guesses the separator of a header line. Among those that yield an id column, it picks the one
 /// that yields the most known field names.
 fn separator_of<T: Event>(line: &str) -> Option<u8> {
     let named = |separator: u8| {
-        let cells = reader(line, separator).into_records().next()?.ok()?;
+        let cells = reader(line.as_bytes(), separator)
+            .into_records()
+            .next()?
+            .ok()?;
         let known = Vec::from_iter(cells.iter().filter_map(fields::find::<T>));
         known
             .contains(&0)
@@ -100,7 +106,7 @@ fn find_row<T: Event>(lines: &str, separator: u8, columns: &[Option<usize>]) -> 
     let is_numeric = |field: &&usize| !T::FIELDS[**field].is_detail();
     let numbers_min = columns.iter().flatten().filter(is_numeric).count().min(3);
     lines.lines().position(|line| {
-        let cells = reader(line, separator).into_records().next();
+        let cells = reader(line.as_bytes(), separator).into_records().next();
         let cells = cells.and_then(Result::ok).unwrap_or_default();
         let cells = Vec::from_iter(&cells);
         let mut named = (columns.iter().zip(&cells)).filter(|(field, _)| field.is_some());
@@ -148,10 +154,37 @@ fn take_titles<T: Event>(
     Ok(())
 }
 
+/// The records of a file, from its header on.
+struct Records<'a> {
+    reader: Reader<Text<'a>>,
+    /// The offset and the line at which the last record ends. The reader's own count leaves out empty lines.
+    end: u64,
+    line: usize,
+}
+
+impl Records<'_> {
+    /// Reads the next record, and returns its line and its text.
+    fn next_into(&mut self, record: &mut StringRecord) -> Result<Option<(usize, &str)>, Fault> {
+        if !self.reader.read_record(record).unwrap_or(false) {
+            return self.reader.get_mut().fault.take().map_or(Ok(None), Err);
+        }
+        let start = std::mem::replace(&mut self.end, self.reader.position().byte());
+        let text = self.reader.get_mut().take_text((self.end - start) as usize);
+        let raw = text.trim_start_matches('\n');
+        let first = self.line + (text.len() - raw.len());
+        self.line = first + raw.matches('\n').count();
+        Ok(Some((first, raw)))
+    }
+}
+
 /// Passes all rows to the builder. An error ends the reading.
-pub(crate) fn read<T: Event>(text: &str, builder: &mut Builder<'_, T>) -> Result<(), Fault> {
+pub(crate) fn read<T: Event>(
+    mut text: Text<'_>,
+    builder: &mut Builder<'_, T>,
+) -> Result<(), Fault> {
+    text.extend_until(|text| text.matches('\n').nth(HEADER_LINES_MAX).is_some())?;
     let (mut start, mut line) = (0, 1);
-    let mut first_lines = text.split_inclusive('\n').take(HEADER_LINES_MAX);
+    let mut first_lines = text.rest().split_inclusive('\n').take(HEADER_LINES_MAX);
     let separator = first_lines.find_map(|one| {
         separator_of::<T>(one).or_else(|| {
             (start, line) = (start + one.len(), line + 1);
@@ -165,27 +198,26 @@ pub(crate) fn read<T: Event>(text: &str, builder: &mut Builder<'_, T>) -> Result
         );
         Fault::new("the file has no header with a column id", fix)
     })?;
-    let (above, text) = text.split_at(start);
-    let (mut reader, mut end) = (reader(text, separator), 0);
-    // Returns a record's line and text. The reader's own count leaves out empty lines.
-    let mut next = |record: &mut StringRecord| {
-        reader.read_record(record).ok().filter(|is_read| *is_read)?;
-        let start = std::mem::replace(&mut end, reader.position().byte() as usize);
-        let raw = text[start..end].trim_start_matches('\n');
-        let first = line + (end - start - raw.len());
-        line = first + raw.matches('\n').count();
-        Some((first, raw))
+    let above = text.take_text(start).to_owned();
+    let mut records = Records {
+        reader: reader(text, separator),
+        end: 0,
+        line,
     };
     let (mut header, mut row) = (StringRecord::new(), StringRecord::new());
-    let (header_line, _) = next(&mut header).expect("the header has been read before");
+    let (header_line, _) = records
+        .next_into(&mut header)?
+        .expect("the header has been read before");
     let columns = columns(&header, builder).map_err(|fault| fault.at(header_line))?;
-    take_titles(above, separator, &columns, builder)?;
+    take_titles(&above, separator, &columns, builder)?;
     let is_amount =
         |field: &Option<usize>| field.is_some_and(|at| T::FIELDS[at].name() == "amount");
     if let Some(at) = columns.iter().position(is_amount) {
         builder.amounts.name_column(&header[at]);
     }
-    while let Some((line, raw)) = next(&mut row).filter(|_| !builder.has_given_up()) {
+    while !builder.has_given_up()
+        && let Some((line, raw)) = records.next_into(&mut row)?
+    {
         // Files that were joined have the header several times.
         if row.iter().all(|cell| cell.trim().is_empty()) || row == header {
             continue;

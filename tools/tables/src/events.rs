@@ -17,6 +17,8 @@ use crate::units::AmountReader;
 
 /// The largest number of events in one request, and therefore in one chain.
 pub const BATCH_MAX: usize = 8_000;
+/// A part of a file ends with the first chain that gives it this many events.
+const PART_ROWS: usize = 4 * BATCH_MAX;
 /// The number of faults after which the rest of a file is not read.
 const FAULTS_MAX: usize = 10;
 /// The labels that identify a row of totals even if it also sums other columns, as pandas does.
@@ -50,8 +52,8 @@ pub struct Options {
     pub is_exact: bool,
 }
 
-/// The events of a file, in its order.
-#[derive(Debug)]
+/// The events of a file or of a part of it, in its order.
+#[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Events<T> {
     /// The accounts or transfers.
@@ -60,6 +62,17 @@ pub struct Events<T> {
     pub lines: Vec<usize>,
     /// The details of the events that have any, by their positions.
     pub details: BTreeMap<usize, Details>,
+    /// The remarks on a whole file. A part has none.
+    pub remarks: Remarks,
+}
+
+/// A function that takes the next part of a file, and returns whether the reading is to go on.
+pub type Parts<'a, T> = &'a mut dyn FnMut(Events<T>) -> bool;
+
+/// What a user should know of a file that has no fault.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Remarks {
     /// The lines that have text but are neither a header nor part of an event, each with what it is.
     pub ignored: Vec<(usize, &'static str)>,
     /// A warning that the amounts may be in the wrong unit.
@@ -76,6 +89,13 @@ pub fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> {
 }
 
 impl<T: Event> Events<T> {
+    pub(crate) fn append(&mut self, part: Self) {
+        let first = self.all.len();
+        (self.details).extend(part.details.into_iter().map(|(at, one)| (first + at, one)));
+        self.all.extend(part.all);
+        self.lines.extend(part.lines);
+    }
+
     /// Splits the events into requests of whole chains, never mixing imported events with others.
     #[must_use]
     pub fn batches(&self) -> Vec<Range<usize>> {
@@ -120,7 +140,14 @@ enum Rounding {
 /// Collects the events and the faults of a file.
 pub(crate) struct Builder<'a, T> {
     options: &'a Options,
+    /// The part that is being filled, and the function that takes it.
     events: Events<T>,
+    each: Parts<'a, T>,
+    /// True once that function has ended the reading.
+    is_stopped: bool,
+    /// The ledger of the last event.
+    last_ledger: Option<u32>,
+    remarks: Remarks,
     faults: Vec<Fault>,
     /// The evidence for each field.
     roundings: Vec<Rounding>,
@@ -130,16 +157,14 @@ pub(crate) struct Builder<'a, T> {
 }
 
 impl<'a, T: Event> Builder<'a, T> {
-    pub(crate) fn new(options: &'a Options) -> Self {
+    pub(crate) fn new(options: &'a Options, each: Parts<'a, T>) -> Self {
         Self {
             options,
-            events: Events {
-                all: Vec::new(),
-                lines: Vec::new(),
-                details: BTreeMap::new(),
-                ignored: Vec::new(),
-                warning: None,
-            },
+            events: Events::default(),
+            each,
+            is_stopped: false,
+            last_ledger: None,
+            remarks: Remarks::default(),
             faults: Vec::new(),
             roundings: vec![Rounding::NoLongNumber; T::FIELDS.len()],
             amounts: AmountReader::new(options),
@@ -167,7 +192,7 @@ impl<'a, T: Event> Builder<'a, T> {
     }
 
     pub(crate) const fn has_given_up(&self) -> bool {
-        self.faults.len() >= FAULTS_MAX
+        self.faults.len() >= FAULTS_MAX || self.is_stopped
     }
 
     pub(crate) fn refuse(&mut self, fault: Fault) {
@@ -176,7 +201,7 @@ impl<'a, T: Event> Builder<'a, T> {
 
     /// Notes a line that is ignored as `what`.
     pub(crate) fn ignore(&mut self, line: usize, what: &'static str) {
-        self.events.ignored.push((line, what));
+        self.remarks.ignored.push((line, what));
     }
 
     /// Checks a row of totals, and returns false for any other row. A row of totals has a label
@@ -206,11 +231,11 @@ impl<'a, T: Event> Builder<'a, T> {
                 .any(|word| label.to_lowercase().contains(word))
         };
         let is_total = others == 0 || label.is_some_and(is_called_so);
-        let (Some(cell), Some(last), true) = (amount, self.events.all.last(), is_total) else {
+        let (Some(cell), Some(ledger), true) = (amount, self.last_ledger, is_total) else {
             return false;
         };
         let (all, before) = self.sums;
-        match self.amounts.read(last.ledger(), cell) {
+        match self.amounts.read(ledger, cell) {
             Ok(total) if [all, all - before].contains(&total) => self.ignore(line, "a total"),
             // The total cannot be checked, because the running sum lacks the refused rows.
             _ if !self.faults.is_empty() => {}
@@ -247,8 +272,25 @@ impl<'a, T: Event> Builder<'a, T> {
                 );
                 self.events.all.push(event);
                 self.events.lines.push(line);
+                self.last_ledger = Some(event.ledger());
+                let rows = self.events.all.len();
+                // A chain that is certainly too long ends the part too.
+                if rows >= PART_ROWS && (!event.has("linked") || rows > 2 * PART_ROWS) {
+                    self.end_part();
+                }
             }
             Err(fault) => self.refuse(fault.at(line)),
+        }
+    }
+
+    /// Passes the events on, unless the file has a fault.
+    fn end_part(&mut self) {
+        let part = std::mem::take(&mut self.events);
+        if self.faults.is_empty() && !T::IS_LIST {
+            self.faults.extend(broken_chain(&part));
+        }
+        if self.faults.is_empty() && !part.all.is_empty() {
+            self.is_stopped = !(self.each)(part);
         }
     }
 
@@ -363,9 +405,11 @@ impl<'a, T: Event> Builder<'a, T> {
         }
     }
 
-    /// Returns the events, or all faults. `last` is the fault that ended the reading, if one did.
-    pub(crate) fn finish(mut self, last: Option<Fault>) -> Result<Events<T>, Vec<Fault>> {
-        if self.has_given_up() {
+    /// Passes the last part on, or returns all faults. `last` is the fault that ended the reading, if one did.
+    pub(crate) fn finish(mut self, last: Option<Fault>) -> Result<Remarks, Vec<Fault>> {
+        if self.is_stopped {
+            return Ok(self.remarks);
+        } else if self.has_given_up() {
             self.faults.push(Fault::new(
                 "the rest of the file was not checked",
                 "run the command again to see further faults",
@@ -380,25 +424,23 @@ impl<'a, T: Event> Builder<'a, T> {
                 .iter()
                 .any(|fault| fault.fix.contains("--exact"))
         {
-            self.faults.extend(
-                self.roundings
-                    .into_iter()
-                    .filter_map(|rounding| match rounding {
-                        Rounding::Likely(fault) => Some(fault),
-                        Rounding::NoLongNumber | Rounding::Disproved => None,
-                    }),
-            );
+            self.faults
+                .extend(
+                    std::mem::take(&mut self.roundings)
+                        .into_iter()
+                        .filter_map(|rounding| match rounding {
+                            Rounding::Likely(fault) => Some(fault),
+                            Rounding::NoLongNumber | Rounding::Disproved => None,
+                        }),
+                );
         }
         match self.amounts.finish() {
-            Ok(warning) => self.events.warning = warning,
+            Ok(warning) => self.remarks.warning = warning,
             Err(fault) => self.faults.push(fault),
         }
-        if self.faults.is_empty() && !T::IS_LIST {
-            self.faults
-                .extend(repeated_id(&self.events).or_else(|| broken_chain(&self.events)));
-        }
+        self.end_part();
         match self.faults.is_empty() {
-            true => Ok(self.events),
+            true => Ok(self.remarks),
             false => Err(self.faults),
         }
     }
@@ -427,17 +469,6 @@ fn store<T: Event>(event: &mut T, field: &Field, value: u128) -> Result<(), Faul
     let bytes = &mut event.as_mut_bytes()[field.offset..][..field.bytes];
     bytes.copy_from_slice(&value.to_le_bytes()[..field.bytes]);
     Ok(())
-}
-
-/// Finds an id that two rows have. The ledger would take the second row for a retry of the first.
-fn repeated_id<T: Event>(events: &Events<T>) -> Option<Fault> {
-    let mut ids = Vec::from_iter(events.all.iter().map(T::id).zip(&events.lines));
-    ids.sort_unstable();
-    let repeated = ids.windows(2).filter(|pair| pair[0].0 == pair[1].0);
-    let pair = repeated.min_by_key(|pair| pair[1].1)?;
-    let cause = format!("line {} has the id {} too", pair[0].1, pair[0].0);
-    let fault = Fault::new(cause, "give every row its own id, or remove the copy");
-    Some(fault.at(*pair[1].1).in_column("id"))
 }
 
 fn broken_chain<T: Event>(events: &Events<T>) -> Option<Fault> {

@@ -1,5 +1,6 @@
 //! The names of the fields and flags of accounts and transfers.
 
+use std::io::Read;
 use std::mem::offset_of;
 
 use ledger::account::Account;
@@ -7,7 +8,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::little_endian::{U32, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-use crate::events::{Events, Options};
+use crate::events::{Events, Options, Parts, Remarks};
 use crate::fault::Fault;
 use crate::{numbers, plausibility};
 
@@ -55,8 +56,21 @@ pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     ///
     /// # Errors
     /// Returns the first few faults.
+    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
+        crate::read_whole(bytes, crate::text::PIECE_BYTES, options)
+    }
+
+    /// Acts as [`Self::read`], but passes the events on in parts of whole chains, up to the first fault. It does not
+    /// look for [repeated ids](crate::repeats).
+    ///
+    /// # Errors
+    /// Returns the first few faults.
     // A default body would be compiled in the caller's crate, which is not optimized for speed.
-    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>>;
+    fn read_parts(
+        input: &mut dyn Read,
+        options: &Options,
+        each: Parts<'_, Self>,
+    ) -> Result<Remarks, Vec<Fault>>;
 
     /// Returns the id.
     fn id(&self) -> u128;
@@ -99,8 +113,12 @@ impl Event for Account {
         "closed",
     ];
 
-    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
-        crate::read(bytes, options)
+    fn read_parts(
+        input: &mut dyn Read,
+        options: &Options,
+        each: Parts<'_, Self>,
+    ) -> Result<Remarks, Vec<Fault>> {
+        crate::read_parts(input, options, each)
     }
 
     fn id(&self) -> u128 {
@@ -145,8 +163,12 @@ impl Event for Count {
         fields!(Self: id 16, account_id 16 "account", ledger 4, amount 16,);
     const FLAGS: &'static [&'static str] = &[];
 
-    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
-        crate::read(bytes, options)
+    fn read_parts(
+        input: &mut dyn Read,
+        options: &Options,
+        each: Parts<'_, Self>,
+    ) -> Result<Remarks, Vec<Fault>> {
+        crate::read_parts(input, options, each)
     }
 
     fn id(&self) -> u128 {
@@ -183,8 +205,12 @@ impl<const IS_OWNER: bool> Event for Customer<IS_OWNER> {
     const IS_LIST: bool = true;
     const FLAGS: &'static [&'static str] = &[];
 
-    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
-        crate::read(bytes, options)
+    fn read_parts(
+        input: &mut dyn Read,
+        options: &Options,
+        each: Parts<'_, Self>,
+    ) -> Result<Remarks, Vec<Fault>> {
+        crate::read_parts(input, options, each)
     }
 
     fn id(&self) -> u128 {
@@ -223,8 +249,12 @@ impl Event for Transfer {
         "imported",
     ];
 
-    fn read(bytes: &[u8], options: &Options) -> Result<Events<Self>, Vec<Fault>> {
-        crate::read(bytes, options)
+    fn read_parts(
+        input: &mut dyn Read,
+        options: &Options,
+        each: Parts<'_, Self>,
+    ) -> Result<Remarks, Vec<Fault>> {
+        crate::read_parts(input, options, each)
     }
 
     fn id(&self) -> u128 {

@@ -2,8 +2,9 @@
 
 use ledger::account::Account;
 use ledger::transfer::Transfer;
+use zerocopy::IntoBytes;
 
-use crate::events::{BATCH_MAX, Options};
+use crate::events::{BATCH_MAX, Events, Options};
 use crate::fields::Event;
 
 /// Reads the bytes as accounts and as transfers, and panics if an invariant fails.
@@ -17,12 +18,26 @@ pub fn check(bytes: &[u8]) {
 
 fn check_as<T: Event>(bytes: &[u8], options: &Options) {
     let lines = 1..=bytes.split(|byte| b"\n\r".contains(byte)).count();
-    match crate::read::<T>(bytes, options) {
+    let whole = T::read(bytes, options);
+    // The ends of the pieces in which a file is decoded must not matter.
+    let rows = |events: &Events<T>| (events.all.as_bytes().to_vec(), events.lines.clone());
+    let in_pieces = crate::read_whole::<T>(bytes, 4 + bytes.len() % 7, options);
+    assert_eq!(
+        in_pieces.as_ref().ok().map(rows),
+        whole.as_ref().ok().map(rows)
+    );
+    match whole {
         Ok(events) => {
             assert!(events.lines.is_sorted() && events.lines.iter().all(|one| lines.contains(one)));
             let is_elsewhere =
                 |line| lines.contains(line) && events.lines.binary_search(line).is_err();
-            assert!(events.ignored.iter().all(|(line, _)| is_elsewhere(line)));
+            assert!(
+                events
+                    .remarks
+                    .ignored
+                    .iter()
+                    .all(|(line, _)| is_elsewhere(line))
+            );
             let batches = events.batches();
             assert!(batches.iter().cloned().flatten().eq(0..events.all.len()));
             for batch in batches {

@@ -10,6 +10,7 @@ use crate::events::{Builder, VERBATIM};
 use crate::fault::Fault;
 use crate::fields::{Event, is_same_name};
 use crate::numbers::EXACT_MAX;
+use crate::text::Text;
 
 /// The members of an object, including those whose name is repeated.
 struct Object(Vec<(String, Value)>);
@@ -107,31 +108,37 @@ fn cells<T: Event>(
 
 /// The text that has not been read yet, and the line on which it begins.
 struct Rest<'a> {
-    text: &'a str,
+    text: Text<'a>,
     line: usize,
 }
 
 impl<'a> Rest<'a> {
-    fn of(text: &'a str) -> Self {
+    fn of(text: Text<'a>) -> Result<Self, Fault> {
         let mut rest = Self { text, line: 1 };
-        rest.advance(0);
-        rest
+        rest.advance(0).map(|()| rest)
     }
 
-    /// Moves past this many bytes, and past the white space after them.
-    fn advance(&mut self, bytes: usize) {
-        let later = self.text[bytes..].trim_start();
-        self.line += self.text[..self.text.len() - later.len()]
-            .matches('\n')
-            .count();
-        self.text = later;
+    /// Moves past this many bytes, and past the white space after them. The text is then empty only at the file's end.
+    fn advance(&mut self, mut bytes: usize) -> Result<(), Fault> {
+        loop {
+            let rest = self.text.rest();
+            let passed = rest.len() - rest[bytes..].trim_start().len();
+            self.line += self.text.take_text(passed).matches('\n').count();
+            if !self.is_empty() || !self.text.extend()? {
+                return Ok(());
+            }
+            bytes = 0;
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.text.rest().is_empty()
     }
 
     /// Moves past this character if it is the next one, and returns whether it was.
-    fn take(&mut self, wanted: char) -> bool {
-        let is_next = self.text.starts_with(wanted);
-        self.advance(is_next.into());
-        is_next
+    fn take(&mut self, wanted: char) -> Result<bool, Fault> {
+        let is_next = self.text.rest().starts_with(wanted);
+        self.advance(is_next.into()).map(|()| is_next)
     }
 
     fn invalid(&self, cause: impl fmt::Display) -> Fault {
@@ -141,10 +148,19 @@ impl<'a> Rest<'a> {
 
     /// Passes the next object to the builder.
     fn read_row<T: Event>(&mut self, builder: &mut Builder<'_, T>) -> Result<(), Fault> {
-        let mut objects = serde_json::Deserializer::from_str(self.text).into_iter::<Object>();
-        let object = objects
-            .next()
-            .ok_or_else(|| self.invalid("the file ends too early"))?;
+        let (object, bytes) = loop {
+            let mut objects =
+                serde_json::Deserializer::from_str(self.text.rest()).into_iter::<Object>();
+            let (object, bytes) = (objects.next(), objects.byte_offset());
+            // The parser calls a number that is cut off invalid.
+            let may_end_in_number = self.text.rest().ends_with(['.', '-', '+', 'e', 'E']);
+            let is_cut_off =
+                matches!(&object, Some(Err(error)) if error.is_eof() || may_end_in_number);
+            if !is_cut_off || !self.text.extend()? {
+                break (object, bytes);
+            }
+        };
+        let object = object.ok_or_else(|| self.invalid("the file ends too early"))?;
         let object = object.map_err(|error| {
             // The parser has counted its lines and columns from the start of the object.
             let (text, line) = (error.to_string(), self.line + error.line().max(1) - 1);
@@ -160,34 +176,39 @@ impl<'a> Rest<'a> {
             ),
             Err(fault) => builder.refuse(fault.at(self.line)),
         }
-        self.advance(objects.byte_offset());
-        Ok(())
+        self.advance(bytes)
     }
 }
 
 /// Passes all rows of JSON lines to the builder. An error ends the reading.
-pub(crate) fn read_lines<T: Event>(text: &str, builder: &mut Builder<'_, T>) -> Result<(), Fault> {
-    let mut rest = Rest::of(text);
-    while !rest.text.is_empty() && !builder.has_given_up() {
+pub(crate) fn read_lines<T: Event>(
+    text: Text<'_>,
+    builder: &mut Builder<'_, T>,
+) -> Result<(), Fault> {
+    let mut rest = Rest::of(text)?;
+    while !rest.is_empty() && !builder.has_given_up() {
         rest.read_row(builder)?;
     }
     Ok(())
 }
 
 /// Passes all rows of a JSON array to the builder. An error ends the reading.
-pub(crate) fn read_array<T: Event>(text: &str, builder: &mut Builder<'_, T>) -> Result<(), Fault> {
-    let mut rest = Rest::of(text);
-    let mut has_more = rest.take('[') && !rest.text.starts_with(']');
+pub(crate) fn read_array<T: Event>(
+    text: Text<'_>,
+    builder: &mut Builder<'_, T>,
+) -> Result<(), Fault> {
+    let mut rest = Rest::of(text)?;
+    let mut has_more = rest.take('[')? && !rest.text.rest().starts_with(']');
     while has_more {
         if builder.has_given_up() {
             return Ok(());
         }
         rest.read_row(builder)?;
-        has_more = rest.take(',');
+        has_more = rest.take(',')?;
     }
-    match rest.take(']') {
+    match rest.take(']')? {
         false => Err(rest.invalid("expected a comma, or the end of the array")),
-        true if !rest.text.is_empty() => Err(rest.invalid("the file goes on after the array")),
+        true if !rest.is_empty() => Err(rest.invalid("the file goes on after the array")),
         true => Ok(()),
     }
 }

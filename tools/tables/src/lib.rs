@@ -1,7 +1,7 @@
 //! Reads accounts and transfers from CSV and JSON, as people and spreadsheets save them.
 //!
-//! - A file is read whole before anything is booked. One *fault* (an error in its content) refuses all
-//!   of it.
+//! - A file is checked whole before anything is booked. One *fault* (an error in its content) refuses all
+//!   of it. It is read in parts, and as often as its reader needs, so it need not fit into memory.
 //! - Nothing is guessed. A value with two readings, or one that a spreadsheet may have rounded, is a
 //!   fault that names its line, its column and the fix.
 //! - No line vanishes. Each is part of a row, a header, empty, listed as ignored, or a fault.
@@ -20,48 +20,74 @@ mod json;
 pub mod notation;
 pub mod numbers;
 pub mod plausibility;
+pub mod repeats;
 pub mod spreadsheet;
+mod text;
 pub mod units;
 
-use std::borrow::Cow;
+use std::io::Read;
 
-use crate::events::{Builder, Events, Options};
+use crate::events::{Builder, Events, Options, Parts, Remarks};
 use crate::fault::Fault;
 use crate::fields::Event;
+use crate::repeats::IdHashes;
+use crate::text::{PIECE_BYTES, Text};
 
-fn read<T: Event>(bytes: &[u8], options: &Options) -> Result<Events<T>, Vec<Fault>> {
-    let text = decode(bytes, options).map_err(|fault| vec![fault])?;
-    let mut builder = Builder::new(options);
-    let start = text.trim_start();
+fn read_parts<T: Event>(
+    input: &mut dyn Read,
+    options: &Options,
+    each: Parts<'_, T>,
+) -> Result<Remarks, Vec<Fault>> {
+    read_pieces(input, PIECE_BYTES, options, each)
+}
+
+fn read_pieces<T: Event>(
+    input: &mut dyn Read,
+    piece_bytes: usize,
+    options: &Options,
+    each: Parts<'_, T>,
+) -> Result<Remarks, Vec<Fault>> {
+    let mut text = Text::open(input, options, piece_bytes).map_err(|fault| vec![fault])?;
+    // The first two characters that are not white space decide the format.
+    let shows_format = |text: &str| {
+        text.chars()
+            .filter(|one| !one.is_whitespace())
+            .nth(1)
+            .is_some()
+    };
+    text.extend_until(shows_format)
+        .map_err(|fault| vec![fault])?;
+    let mut builder = Builder::new(options, each);
+    let start = text.rest().trim_start();
     let read = match start.strip_prefix('[').map(str::trim_start) {
-        Some(rest) if rest.starts_with(['{', ']']) => json::read_array(&text, &mut builder),
-        _ if start.starts_with('{') => json::read_lines(&text, &mut builder),
-        _ => delimited::read(&text, &mut builder),
+        Some(rest) if rest.starts_with(['{', ']']) => json::read_array(text, &mut builder),
+        _ if start.starts_with('{') => json::read_lines(text, &mut builder),
+        _ => delimited::read(text, &mut builder),
     };
     builder.finish(read.err())
 }
 
-fn decode<'a>(bytes: &'a [u8], options: &Options) -> Result<Cow<'a, str>, Fault> {
-    const FIX: &str = "save it as CSV UTF-8, or name its encoding, as in  --encoding windows-1252  or  --encoding utf-16le";
-    match bytes {
-        [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
-            let cause = "the file is a workbook or a zip archive";
-            return Err(Fault::new(cause, "save the sheet as CSV"));
-        }
-        [0x1f, 0x8b, ..] => return Err(Fault::new("the file is compressed", "run gunzip on it")),
-        _ => {}
-    }
-    let text =
-        foundation::text::decode_as(bytes, options.encoding.unwrap_or(foundation::text::UTF_8));
-    let text = text.map_err(|error| {
-        let cause = format!("the text is not in {}", error.encoding.name());
-        Fault::new(cause, FIX).at(error.line)
+/// Joins the parts of a file that is decoded in pieces of this size, and checks that its ids differ.
+fn read_whole<T: Event>(
+    mut bytes: &[u8],
+    piece_bytes: usize,
+    options: &Options,
+) -> Result<Events<T>, Vec<Fault>> {
+    let mut events = Events::default();
+    let remarks = read_pieces(&mut bytes, piece_bytes, options, &mut |part| {
+        events.append(part);
+        true
     })?;
-    match text.contains('\0') {
-        true => Err(Fault::new(
-            "the file has zero bytes, so it is not text in this encoding",
-            FIX,
-        )),
-        false => Ok(text),
+    events.remarks = remarks;
+    if !T::IS_LIST {
+        let mut hashes = IdHashes::default();
+        events.all.iter().for_each(|event| hashes.add(event.id()));
+        let mut suspects = hashes.suspects();
+        for (event, line) in events.all.iter().zip(&events.lines) {
+            suspects
+                .check(event.id(), *line)
+                .map_err(|fault| vec![fault])?;
+        }
     }
+    Ok(events)
 }

@@ -241,7 +241,7 @@ fn in_euros() -> Options {
 fn amounts(file: &[u8], options: &Options) -> Result<(Vec<u128>, Option<String>), String> {
     let events = Transfer::read(file, options).map_err(|faults| faults[0].cause.clone())?;
     let amounts = events.all.iter().map(|one| one.amount.get());
-    Ok((amounts.collect(), events.warning))
+    Ok((amounts.collect(), events.remarks.warning))
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn the_files_of_excel_pandas_and_r_have_the_same_amounts() {
     let events = Transfer::read(with_totals.as_bytes(), &in_euros()).expect("it adds up");
     assert_eq!(events.lines, [4, 6]);
     assert_eq!(
-        events.ignored,
+        events.remarks.ignored,
         [
             (1, "a title"),
             (5, "a total"),
@@ -395,6 +395,30 @@ fn a_request_holds_whole_chains_that_are_all_imported_or_not() {
         Vec::from_iter(batches.iter().map(|one| one.len())),
         [BATCH_MAX - 1, 2, 2]
     );
+}
+
+#[test]
+fn a_long_file_comes_in_parts_of_whole_chains_until_its_reader_stops() {
+    let row = |id: usize| {
+        format!(
+            "{id},1,1,{}\r\n",
+            if id.is_multiple_of(3) { "" } else { "linked" }
+        )
+    };
+    let text = "id,ledger,code,flags\r\n".to_owned() + &String::from_iter((1..=75_000).map(row));
+    for (parts_max, rows) in [(usize::MAX, 75_000), (1, 32_001)] {
+        let (mut parts, mut lines) = (0, Vec::new());
+        let read = Account::read_parts(&mut text.as_bytes(), &Options::default(), &mut |part| {
+            assert!(part.all.len() < 5 * BATCH_MAX && part.all.len().is_multiple_of(3));
+            lines.extend(part.lines);
+            parts += 1;
+            parts < parts_max
+        });
+        assert!(
+            read.is_ok() && lines.into_iter().eq(2..rows + 2),
+            "{read:?}"
+        );
+    }
 }
 
 proptest! {

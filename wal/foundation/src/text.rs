@@ -33,7 +33,64 @@ pub fn decode_as<'a>(
     bytes: &'a [u8],
     encoding: &'static Encoding,
 ) -> Result<Cow<'a, str>, NotText> {
-    let (mut text, encoding, is_malformed) = encoding.decode(bytes);
+    let (text, encoding, is_malformed) = encoding.decode(bytes);
+    checked(text, encoding, is_malformed)
+}
+
+/// Acts as [`decode_as`] for a file that arrives in pieces.
+pub struct Decoder {
+    inner: encoding_rs::Decoder,
+    /// The number of line ends so far, and whether the text so far ends with a carriage return.
+    line_ends: usize,
+    ends_with_return: bool,
+}
+
+impl Decoder {
+    /// Begins a file that is in this encoding, unless it has a byte order mark.
+    #[must_use]
+    pub fn new(encoding: &'static Encoding) -> Self {
+        Self {
+            inner: encoding.new_decoder(),
+            line_ends: 0,
+            ends_with_return: false,
+        }
+    }
+
+    /// Appends the text of the next piece to `out`. No piece may follow the last one.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not valid in the file's encoding.
+    pub fn push(&mut self, piece: &[u8], is_last: bool, out: &mut String) -> Result<(), NotText> {
+        let most = self.inner.max_utf8_buffer_length(piece.len());
+        let mut text = String::with_capacity(most.expect("a piece is far smaller than the memory"));
+        let (_, _, is_malformed) = self.inner.decode_to_string(piece, &mut text, is_last);
+        let is_counted = self.ends_with_return && text.starts_with('\n');
+        if !text.is_empty() {
+            self.ends_with_return = text.ends_with('\r');
+        }
+        let text = Cow::from(&text[usize::from(is_counted)..]);
+        let text = checked(text, self.inner.encoding(), is_malformed).map_err(|error| NotText {
+            line: self.line_ends + error.line,
+            ..error
+        })?;
+        self.line_ends += text.bytes().filter(|byte| *byte == b'\n').count();
+        out.push_str(&text);
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for Decoder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.inner.encoding().name())
+    }
+}
+
+/// Gives a decoded text uniform line ends, or finds the line of its first replaced bytes.
+fn checked<'a>(
+    mut text: Cow<'a, str>,
+    encoding: &'static Encoding,
+    is_malformed: bool,
+) -> Result<Cow<'a, str>, NotText> {
     if text.contains('\r') {
         text = text.replace("\r\n", "\n").replace('\r', "\n").into();
     }
@@ -47,7 +104,7 @@ pub fn decode_as<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Encoding, decode, decode_as};
+    use super::{Decoder, Encoding, UTF_8, decode, decode_as};
 
     #[test]
     fn byte_order_marks_and_line_ends_leave_the_same_text() {
@@ -56,6 +113,11 @@ mod tests {
         let big = Vec::from_iter(saved.encode_utf16().flat_map(u16::to_be_bytes));
         for bytes in [saved.as_bytes(), &saved.as_bytes()[3..], &little, &big] {
             assert_eq!(decode(bytes).as_deref(), Ok("é\n€\n𝄞\n"));
+            let (mut decoder, mut text) = (Decoder::new(UTF_8), String::new());
+            for piece in bytes.chunks(1).chain([&[][..]]) {
+                assert_eq!(decoder.push(piece, piece.is_empty(), &mut text), Ok(()));
+            }
+            assert_eq!(text, "é\n€\n𝄞\n");
         }
     }
 

@@ -1,7 +1,16 @@
 //! `quorate account load` and `quorate transfer load` book the rows of a file, in its order.
+//!
+//! The file is read several times, and only one part of it is in memory:
+//!
+//! 1. The first reading checks the file on its own.
+//! 2. If it has posts or voids, or ids that may be repeated, a second one finds the rows that those concern.
+//! 3. The next one checks it against the cluster, and plays it through on the present balances. If those would not cover a
+//!    row, it is repeated with a search for spent ids, because such rows move no money.
+//! 4. The last one sends the rows.
 
 mod balances;
 mod checks;
+mod input;
 mod rejections;
 mod stored;
 
@@ -13,12 +22,15 @@ use clap::Args;
 use foundation::text::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use rulebook::words;
-use tables::events::{Events, Options, chains};
+use tables::events::{Events, Options, Remarks};
 use tables::fault::Fault;
 use tables::fields::Event;
+use tables::repeats::IdHashes;
 
 use self::balances::Refusal;
-use self::rejections::Rejection;
+use self::checks::{InCluster, InFile};
+use self::input::Input;
+use self::rejections::{Rejection, Rejections};
 use self::stored::Pendings;
 use super::booking::{self, Booked, Outcome};
 use super::{Amounts, Connection};
@@ -29,8 +41,6 @@ use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::table::{self, Cell, Table};
 
-/// The size limit of a file, which is read into memory. It holds about twenty million transfers.
-const FILE_BYTES_MAX: u64 = 2 << 30;
 /// The number of ignored lines that a warning names.
 const IGNORED_NAMED_MAX: usize = 10;
 
@@ -106,26 +116,19 @@ struct LoadReport {
 }
 
 pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
-    let Checked {
-        events,
-        ledger,
-        refusals,
-    } = read_and_check::<T>(arguments)?;
-    let mut report = LoadReport {
-        ledgers: BTreeMap::new(),
-        refused: Table::new(&["line", "id", "status"]),
-        statuses: BTreeSet::new(),
-    };
-    for event in &events.all {
-        let totals = report.ledgers.entry(event.ledger()).or_default();
-        totals.rows += 1;
-        if let Some(amount) = event.stated_amount() {
-            totals.amount = Some(amount.saturating_add(totals.amount.unwrap_or(0)));
-        }
-    }
+    let mut input = Input::open(&arguments.file)?;
+    let checked = check::<T>(arguments, &mut input)?;
+    let (ledger, mut report) = (
+        checked.ledger,
+        LoadReport {
+            ledgers: checked.totals,
+            refused: Table::new(&["line", "id", "status"]),
+            statuses: BTreeSet::new(),
+        },
+    );
     match ledger.as_ref().filter(|_| !arguments.dry_run) {
-        Some(ledger) => send(ledger, &events, &mut report)?,
-        None => report.foresee(&events, &refusals),
+        Some(ledger) => send::<T>(ledger, &mut input, &checked.options, &mut report)?,
+        None => checked.refusals.iter().for_each(|one| report.foresee(one)),
     }
     let (totals, refused) = (report.totals(arguments.dry_run), &report.refused);
     let text = match format {
@@ -168,8 +171,10 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
 }
 
 /// A file that may be sent.
-struct Checked<'a, T> {
-    events: Events<T>,
+struct Checked<'a> {
+    /// The options with which its rows are to be read.
+    options: Options,
+    totals: BTreeMap<u32, Totals>,
     /// The connection to the cluster, which only a dry run may lack.
     ledger: Option<Ledger<'a>>,
     refusals: Vec<Refusal>,
@@ -182,107 +187,139 @@ fn connect(arguments: &Arguments) -> Result<Option<Ledger<'_>>, Failure> {
     }
 }
 
-/// Reads the file, and fails if the ledger is certain to refuse a row, or if the rows are in the wrong order.
-fn read_and_check<T: Booked>(arguments: &Arguments) -> Result<Checked<'_, T>, Failure> {
+/// Fails if the file has a fault, if the ledger is certain to refuse a row, or if the rows are in the wrong order.
+fn check<'a, T: Booked>(
+    arguments: &'a Arguments,
+    input: &mut Input,
+) -> Result<Checked<'a>, Failure> {
     let mut options = arguments.amounts.options(&arguments.connection)?;
     (options.ledger, options.code) = (arguments.ledger, arguments.code);
     (options.is_exact, options.encoding) = (arguments.exact, arguments.text.encoding);
     options.ignored.clone_from(&arguments.ignore);
-    let (bytes, name) = (bytes_of(&arguments.file)?, name_of(&arguments.file));
     let (has_decimals, mut ledger) = (!arguments.amounts.decimals.is_empty(), None);
     if has_decimals {
         ledger = connect(arguments)?;
         let definitions = ledger.as_ref().map(super::details::definitions);
         options.definitions = definitions.transpose()?.unwrap_or_default();
     }
-    // A transfer that posts a hold may omit its ledger, so the scale of its amount is not known yet. This first pass
-    // accepts the largest scale, and the file is parsed again once those ledgers have been looked up.
+    // A transfer that posts a hold may omit its ledger, so the scale of its amount is not known yet. The first readings
+    // accept the largest scale, until those ledgers have been looked up.
     let mut lenient = options.clone();
-    if arguments
-        .amounts
-        .decimals
-        .contains(&super::Decimals::Defined)
-    {
-        lenient.decimals_by_ledger.extend(
-            options
-                .decimals_by_ledger
-                .values()
-                .max()
-                .map(|scale| (0, *scale)),
-        );
+    if (arguments.amounts.decimals).contains(&super::Decimals::Defined) {
+        let largest = options.decimals_by_ledger.values().max();
+        (lenient.decimals_by_ledger).extend(largest.map(|scale| (0, *scale)));
     }
-    let mut events = parse::<T>(&bytes, &lenient, &name)?;
-    rejections::refuse(&checks::in_file(&events.all), &events, &name)?;
+    let mut pendings = check_alone::<T>(input, &lenient, has_decimals)?;
     if !has_decimals {
         ledger = connect(arguments)?;
     }
-    let pendings = Pendings::of(&events.all, ledger.as_ref())?;
-    if has_decimals {
-        // A post may leave out its ledger, on which the unit of its amount depends.
-        let posts = events.all.iter().filter(|event| event.ledger() == 0);
-        options.ledgers_by_id = posts
-            .filter_map(|post| Some((post.id(), pendings.find(post)?.ledger.get())))
-            .collect();
+    if let Some(ledger) = &ledger {
+        pendings.look_up(ledger)?;
     }
-    if has_decimals && events.all.iter().any(|event| event.ledger() == 0) {
-        events = parse(&bytes, &options, &name)?;
+    options.ledgers_by_id = pendings.take_ledgers_of_posts();
+    let mut judge =
+        |finds_spent_ids| judge::<T>(input, &options, &pendings, ledger.as_ref(), finds_spent_ids);
+    let mut judged = judge(arguments.dry_run)?;
+    if !judged.refusals.is_empty() && !arguments.dry_run && !arguments.exact {
+        judged = judge(true)?;
     }
-    drop(bytes);
-    let (mut found, refusals) = match &ledger {
-        Some(ledger) => checks::in_cluster(&events.all, &pendings, ledger, arguments.dry_run)?,
-        None => Default::default(),
-    };
-    let early = |one: &Refusal| Some((one.row, Rejection::CoveredLater(one.covered_later?)));
-    found.extend(
-        refusals
-            .iter()
-            .filter_map(early)
-            .filter(|_| !arguments.exact),
-    );
-    rejections::refuse(&found, &events, &name)?;
-    warn_of_doubts(&events, &name);
+    let mut early = Rejections::default();
+    for one in judged.refusals.iter().filter(|_| !arguments.exact) {
+        early.extend(
+            one.covered_later
+                .map(|id| (one.line, Rejection::CoveredLater(id))),
+        );
+    }
+    early.refuse::<T>(&input.name)?;
+    warn_of_doubts(&judged.remarks, &input.name);
     Ok(Checked {
-        events,
+        options,
+        totals: judged.totals,
         ledger,
-        refusals,
+        refusals: judged.refusals,
     })
 }
 
-fn is_standard_input(file: &Path) -> bool {
-    file.as_os_str() == "-"
-}
-
-fn name_of(file: &Path) -> String {
-    match is_standard_input(file) {
-        true => "standard input".to_owned(),
-        false => file.display().to_string(),
+/// Checks the file on its own, and returns its pending transfers that it also posts or voids. With `has_decimals`, the unit of a
+/// post's amount depends on its ledger.
+fn check_alone<T: Booked>(
+    input: &mut Input,
+    options: &Options,
+    has_decimals: bool,
+) -> Result<Pendings, Failure> {
+    let (mut in_file, mut hashes, mut pendings) =
+        (InFile::new(), IdHashes::default(), Pendings::default());
+    input.each_part::<T>(options, |part| {
+        in_file.take(part);
+        pendings.note_posts(&part.all, has_decimals);
+        part.all.iter().for_each(|event| hashes.add(event.id()));
+        Ok(())
+    })?;
+    let (mut suspects, name) = (hashes.suspects(), input.name.clone());
+    if !suspects.is_empty() || pendings.has_posts() {
+        input.each_part::<T>(options, |part| {
+            pendings.note_named(&part.all);
+            let mut rows = part.all.iter().zip(&part.lines);
+            let checked = rows.try_for_each(|(event, line)| suspects.check(event.id(), *line));
+            checked.map_err(|fault| refusal(&[fault], &name))
+        })?;
     }
+    in_file.rejections().refuse::<T>(&name)?;
+    Ok(pendings)
 }
 
-/// Reads the rows of a file, or of standard input if its name is `-`.
-pub(crate) fn read_file<T: Event>(file: &Path, options: &Options) -> Result<Events<T>, Failure> {
-    let name = name_of(file);
-    parse(&bytes_of(file)?, options, &name).inspect(|events| warn_of_doubts(events, &name))
+/// The result of a reading with the final options.
+struct Judged {
+    totals: BTreeMap<u32, Totals>,
+    /// The rows that the present balances would not cover.
+    refusals: Vec<Refusal>,
+    remarks: Remarks,
 }
 
-fn bytes_of(file: &Path) -> Result<Vec<u8>, Failure> {
-    let path = Some(file).filter(|file| !is_standard_input(file));
-    wal::whole_file::read_input(path, FILE_BYTES_MAX).map_err(|error| {
-        let fix = "check the path and its permissions, and split a file of more than 2 GiB";
-        Failure::new(&usage::FILE_REFUSED, error.to_string(), name_of(file))
-            .with_fix(vec![fix.to_owned()])
+/// Adds the file up, and checks it against the cluster if there is one.
+fn judge<T: Booked>(
+    input: &mut Input,
+    options: &Options,
+    pendings: &Pendings,
+    ledger: Option<&Ledger>,
+    finds_spent_ids: bool,
+) -> Result<Judged, Failure> {
+    let mut all = BTreeMap::<u32, Totals>::new();
+    let mut in_cluster = ledger.map(|ledger| InCluster::new(ledger, pendings, finds_spent_ids));
+    let remarks = input.each_part::<T>(options, |part| {
+        for event in &part.all {
+            let totals = all.entry(event.ledger()).or_default();
+            totals.rows += 1;
+            if let Some(amount) = event.stated_amount() {
+                totals.amount = Some(amount.saturating_add(totals.amount.unwrap_or(0)));
+            }
+        }
+        in_cluster
+            .as_mut()
+            .map_or(Ok(()), |checks| checks.take(part))
+    })?;
+    let refusals = in_cluster.map(|checks| checks.finish::<T>(&input.name));
+    Ok(Judged {
+        totals: all,
+        refusals: refusals.transpose()?.unwrap_or_default(),
+        remarks,
     })
 }
 
-fn parse<T: Event>(bytes: &[u8], options: &Options, name: &str) -> Result<Events<T>, Failure> {
-    T::read(bytes, options).map_err(|faults| refusal(&faults, name))
+/// Reads all rows of a file into memory, or those of standard input if its name is `-`.
+pub(crate) fn read_file<T: Event>(file: &Path, options: &Options) -> Result<Events<T>, Failure> {
+    let mut input = Input::open(file)?;
+    let events =
+        T::read(&input.bytes()?, options).map_err(|faults| refusal(&faults, &input.name))?;
+    warn_of_doubts(&events.remarks, &input.name);
+    Ok(events)
 }
 
 /// Warns of the lines that were ignored, and of amounts that may be in the wrong unit.
-fn warn_of_doubts<T>(events: &Events<T>, name: &str) {
-    let (named, others) = events
+fn warn_of_doubts(remarks: &Remarks, name: &str) {
+    let (named, others) = remarks
         .ignored
-        .split_at(events.ignored.len().min(IGNORED_NAMED_MAX));
+        .split_at(remarks.ignored.len().min(IGNORED_NAMED_MAX));
     if !named.is_empty() {
         let named = named
             .iter()
@@ -293,7 +330,7 @@ fn warn_of_doubts<T>(events: &Events<T>, name: &str) {
             words::joined(named.chain(others), "and")
         );
     }
-    events
+    remarks
         .warning
         .iter()
         .for_each(|warning| log::warn!("{warning}"));
@@ -326,34 +363,39 @@ fn file_refused(faults: impl Iterator<Item = (String, String)>, file: &str) -> F
 /// Sends one request at a time, because a row may depend on any earlier one.
 fn send<T: Booked>(
     ledger: &Ledger,
-    events: &Events<T>,
+    input: &mut Input,
+    options: &Options,
     report: &mut LoadReport,
 ) -> Result<(), Failure> {
     let style =
         ProgressStyle::with_template("{bar:40} {human_pos} of {human_len} rows, {eta} left");
-    let bar =
-        ProgressBar::new(events.all.len() as u64).with_style(style.expect("a valid template"));
-    for batch in events.batches() {
-        let details = Vec::from_iter(
-            batch
+    let count = report.ledgers.values().map(|totals| totals.rows).sum();
+    let bar = ProgressBar::new(count).with_style(style.expect("a valid template"));
+    let mut reached = None;
+    let sent = input.each_part::<T>(options, |part| {
+        for batch in part.batches() {
+            let details = batch
                 .clone()
-                .map(|at| events.details.get(&at).cloned().unwrap_or_default()),
-        );
-        let (rows, lines) = (&events.all[batch.clone()], &events.lines[batch]);
-        let outcomes = booking::send(ledger, rows, &details).map_err(|failure| {
-            bar.finish_and_clear();
-            let first = lines[0];
-            failure.leaving_open(&format!(
-                "the load has reached line {first}; run the same command again"
-            ))
-        })?;
-        for (chain, outcome) in outcomes {
-            report.count(rows, lines, chain, outcome);
+                .map(|at| part.details.get(&at).cloned().unwrap_or_default());
+            let (rows, lines) = (&part.all[batch.clone()], &part.lines[batch]);
+            reached = Some(lines[0]);
+            for (chain, outcome) in booking::send(ledger, rows, &Vec::from_iter(details))? {
+                report.count(rows, lines, chain, outcome);
+            }
+            bar.inc(rows.len() as u64);
         }
-        bar.inc(rows.len() as u64);
-    }
+        Ok(())
+    });
     bar.finish_and_clear();
-    Ok(())
+    sent.map(drop).map_err(|failure| match reached {
+        None => failure,
+        Some(line) if failure.is(&usage::FILE_REFUSED) => failure.with_fix(vec![format!(
+            "the rows up to the request that begins at line {line} were sent; run the same command again, which books nothing twice"
+        )]),
+        Some(line) => failure.leaving_open(&format!(
+            "the load has reached line {line}; run the same command again"
+        )),
+    })
 }
 
 impl LoadReport {
@@ -374,24 +416,21 @@ impl LoadReport {
             }
         }
         if let Outcome::Refused(at, status) = outcome {
-            self.refused.push([
-                Cell::of(lines[at] as u64),
-                Cell::of(rows[at].id()),
-                Cell::Word(status),
-            ]);
-            self.statuses.insert(status);
+            self.list(lines[at], rows[at].id(), status);
         }
     }
 
-    /// Counts the refusals that a dry run expects.
-    fn foresee<T: Booked>(&mut self, events: &Events<T>, refusals: &[Refusal]) {
-        let mut refusals = refusals.iter().peekable();
-        for chain in chains(&events.all) {
-            if let Some(one) = refusals.next_if(|one| chain.contains(&one.row)) {
-                let outcome = Outcome::Refused(one.row, one.status.name());
-                self.count(&events.all, &events.lines, chain, outcome);
-            }
+    /// Counts a refusal that a dry run expects.
+    fn foresee(&mut self, refusal: &Refusal) {
+        for ledger in &refusal.ledgers {
+            self.ledgers.entry(*ledger).or_default().refused += 1;
         }
+        self.list(refusal.line, refusal.id, refusal.status.name());
+    }
+
+    fn list(&mut self, line: usize, id: u128, status: &'static str) {
+        (self.refused).push([Cell::of(line as u64), Cell::of(id), Cell::Word(status)]);
+        self.statuses.insert(status);
     }
 
     fn totals(&self, is_dry: bool) -> Table {

@@ -15,17 +15,27 @@ use crate::verbs::books::booking::ById;
 
 /// A row that would be refused, and with it the rest of its chain.
 pub(super) struct Refusal {
-    pub(super) row: usize,
+    pub(super) line: usize,
+    pub(super) id: u128,
     pub(super) status: Status,
-    /// The account that the row would overdraw, if the file as a whole would not. The rows are then probably in the
-    /// wrong order.
+    /// The ledger of each row of the chain.
+    pub(super) ledgers: Vec<u32>,
+    /// The account that the row would overdraw.
+    overdrawn: Key,
+    /// That account, if the file as a whole would not overdraw it. The rows are then probably in the wrong order.
     pub(super) covered_later: Option<u128>,
 }
 
-/// The rows of a file, and what the cluster has of them.
-pub(super) struct Forecast<'a> {
+/// A part of a file, which has whole chains.
+pub(super) struct Part<'a> {
     pub(super) rows: &'a [Transfer],
+    pub(super) lines: &'a [usize],
     pub(super) is_booked: &'a [bool],
+}
+
+/// What the cluster has of the rows so far.
+#[derive(Clone, Copy)]
+pub(super) struct Stored<'a> {
     pub(super) accounts: &'a ById<Account>,
     pub(super) pendings: &'a Pendings,
     pub(super) ledger: &'a Ledger<'a>,
@@ -34,87 +44,70 @@ pub(super) struct Forecast<'a> {
 /// An account's id and its ledger.
 type Key = (u128, u32);
 
+/// Plays the parts of a file through.
+pub(super) struct Forecast {
+    limited: Run,
+    /// The same rows without any limit. Like the search for spent ids, which takes further requests, it is needed only if the
+    /// refusals are shown, or decide whether the file is sent.
+    unlimited: Option<Run>,
+    refusals: Vec<Refusal>,
+}
+
 /// The balances that the rows so far would leave.
-struct Run<'a> {
-    forecast: &'a Forecast<'a>,
+#[derive(Default)]
+struct Run {
     changed: BTreeMap<Key, Account>,
-    /// The pending transfers of the file with the amounts that they would reserve, or `None` if they would be refused.
+    /// The pending transfers that the file makes and also posts or voids, with the amounts that they would reserve, or `None` if
+    /// they would be refused.
     holds: BTreeMap<u128, Option<Transfer>>,
     /// The credit limits that were needed so far. Without this map, no limit is enforced.
     limits: Option<BTreeMap<Key, u128>>,
 }
 
-impl Forecast<'_> {
-    /// Returns the refusals in the order of the file. Looking for spent ids takes further requests, so unless the result
-    /// `is_shown`, that is done only if it can decide whether the file is sent.
-    pub(super) fn refusals(&self, is_shown: bool) -> Result<Vec<Refusal>, Failure> {
-        if !is_shown && self.run(&BTreeSet::new(), true)?.0.is_empty() {
-            return Ok(Vec::new());
+impl Forecast {
+    /// Without `finds_spent_ids`, the forecast only says whether any row may be refused.
+    pub(super) fn new(finds_spent_ids: bool) -> Self {
+        Self {
+            limited: Run {
+                limits: Some(BTreeMap::new()),
+                ..Run::default()
+            },
+            unlimited: finds_spent_ids.then(Run::default),
+            refusals: Vec::new(),
         }
-        // An id also counts as used if its transfer is booked in a ledger that the client may not read.
-        let is_open = |(row, is_booked): &(&Transfer, &bool)| {
-            let id = row.debit_account_id.get();
-            !**is_booked && (id == 0 || self.accounts.contains_key(&id))
-        };
-        let open = self.rows.iter().zip(self.is_booked).filter(is_open);
-        let spent = used_ids::<Transfer>(self.ledger, open.map(|(row, _)| row.id.get()))?;
-        let (refused, mut limited) = self.run(&spent, true)?;
-        if refused.is_empty() {
-            return Ok(Vec::new());
-        }
-        let (_, unlimited) = self.run(&spent, false)?;
-        let mut all = Vec::new();
-        for (row, status) in refused {
-            let transfer = &self.rows[row];
-            let id = match status {
-                Status::ExceedsCredits => transfer.debit_account_id.get(),
-                Status::ExceedsDebits => transfer.credit_account_id.get(),
-                _ => 0,
-            };
-            let is_covered = match unlimited.account((id, transfer.ledger.get())) {
-                Some(at_the_end) => !limited.is_overdrawn(&at_the_end)?,
-                None => false,
-            };
-            all.push(Refusal {
-                row,
-                status,
-                covered_later: is_covered.then_some(id),
-            });
-        }
-        Ok(all)
     }
 
-    /// Goes through the chains, and returns the rows that fail.
-    fn run(
-        &self,
-        spent: &BTreeSet<u128>,
-        has_limits: bool,
-    ) -> Result<(Vec<(usize, Status)>, Run<'_>), Failure> {
-        let mut run = Run {
-            forecast: self,
-            changed: BTreeMap::new(),
-            holds: BTreeMap::new(),
-            limits: has_limits.then(BTreeMap::new),
-        };
-        let (mut refused, mut undo) = (Vec::new(), Vec::new());
-        for chain in chains(self.rows).filter(|chain| !self.is_booked[chain.start]) {
-            undo.clear();
-            for row in chain.clone() {
-                let status = match spent.contains(&self.rows[row].id.get()) {
-                    true => Status::IdAlreadyFailed,
-                    false => run.book(&self.rows[row], &mut undo)?,
-                };
-                if status != Status::Created {
-                    refused.push((row, status));
-                    run.changed.extend(undo.drain(..).rev());
-                    let holds = self.rows[chain].iter();
-                    let holds = holds.filter(|one| one.flags().has(Flags::PENDING));
-                    run.holds.extend(holds.map(|one| (one.id.get(), None)));
-                    break;
-                }
+    pub(super) fn take(&mut self, part: &Part<'_>, stored: Stored<'_>) -> Result<(), Failure> {
+        let mut spent = BTreeSet::new();
+        if let Some(unlimited) = &mut self.unlimited {
+            // An id also counts as used if its transfer is booked in a ledger that the client may not read.
+            let is_open = |(row, is_booked): &(&Transfer, &bool)| {
+                let id = row.debit_account_id.get();
+                !**is_booked && (id == 0 || stored.accounts.contains_key(&id))
+            };
+            let open = part.rows.iter().zip(part.is_booked).filter(is_open);
+            spent = used_ids::<Transfer>(stored.ledger, open.map(|(row, _)| row.id.get()))?;
+            unlimited.take(part, &spent, stored)?;
+        } else if !self.refusals.is_empty() {
+            return Ok(());
+        }
+        self.refusals
+            .extend(self.limited.take(part, &spent, stored)?);
+        Ok(())
+    }
+
+    /// Returns the refusals in the order of the file.
+    pub(super) fn finish(mut self, stored: Stored<'_>) -> Result<Vec<Refusal>, Failure> {
+        for one in &mut self.refusals {
+            let at_the_end =
+                (self.unlimited.as_ref()).and_then(|run| run.account(one.overdrawn, stored));
+            if let Some(account) = at_the_end
+                && !self.limited.is_overdrawn(&account, stored.ledger)?
+            {
+                one.covered_later = Some(one.overdrawn.0);
             }
         }
-        Ok((refused, run))
+        Ok(self.refusals)
     }
 }
 
@@ -146,27 +139,72 @@ fn amount_of(row: &Transfer, hold: Option<&Transfer>, sides: &[Option<Account>; 
     amount
 }
 
-impl Run<'_> {
+impl Run {
+    /// Goes through the chains of a part, and returns the rows that fail.
+    fn take(
+        &mut self,
+        part: &Part<'_>,
+        spent: &BTreeSet<u128>,
+        stored: Stored<'_>,
+    ) -> Result<Vec<Refusal>, Failure> {
+        let (mut refusals, mut undo) = (Vec::new(), Vec::new());
+        for chain in chains(part.rows).filter(|chain| !part.is_booked[chain.start]) {
+            undo.clear();
+            let rows = &part.rows[chain.clone()];
+            for (row, line) in rows.iter().zip(&part.lines[chain]) {
+                let status = match spent.contains(&row.id.get()) {
+                    true => Status::IdAlreadyFailed,
+                    false => self.book(row, &mut undo, stored)?,
+                };
+                let account = match status {
+                    Status::Created => continue,
+                    Status::ExceedsCredits => row.debit_account_id.get(),
+                    Status::ExceedsDebits => row.credit_account_id.get(),
+                    _ => 0,
+                };
+                refusals.push(Refusal {
+                    line: *line,
+                    id: row.id.get(),
+                    status,
+                    ledgers: rows.iter().map(|one| one.ledger.get()).collect(),
+                    overdrawn: (account, row.ledger.get()),
+                    covered_later: None,
+                });
+                self.changed.extend(undo.drain(..).rev());
+                let is_hold = |one: &&Transfer| {
+                    one.flags().has(Flags::PENDING) && stored.pendings.is_named(one)
+                };
+                (self.holds).extend(rows.iter().filter(is_hold).map(|one| (one.id.get(), None)));
+                break;
+            }
+        }
+        Ok(refusals)
+    }
+
     /// Returns an account as it would be now, unless the client may not read it.
-    fn account(&self, key: Key) -> Option<Account> {
-        let stored =
-            || (self.forecast.accounts.get(&key.0)?.iter()).find(|one| one.ledger == key.1);
-        self.changed.get(&key).or_else(stored).copied()
+    fn account(&self, key: Key, stored: Stored<'_>) -> Option<Account> {
+        let unchanged = || (stored.accounts.get(&key.0)?.iter()).find(|one| one.ledger == key.1);
+        self.changed.get(&key).or_else(unchanged).copied()
     }
 
     /// Applies a row to its accounts, and returns its status. `undo` gets the accounts as they were.
-    fn book(&mut self, row: &Transfer, undo: &mut Vec<(Key, Account)>) -> Result<Status, Failure> {
+    fn book(
+        &mut self,
+        row: &Transfer,
+        undo: &mut Vec<(Key, Account)>,
+        stored: Stored<'_>,
+    ) -> Result<Status, Failure> {
         let flags = row.flags();
         let hold = match self.holds.get(&row.pending_id.get()) {
             _ if !flags.has(Flags::RESOLVING) => None,
             Some(None) => return Ok(Status::PendingTransferNotFound),
             Some(made) => *made,
-            None => self.forecast.pendings.find(row).copied(),
+            None => stored.pendings.find(row).copied(),
         };
         let named = hold.as_ref().unwrap_or(row);
         let keys = [named.debit_account_id, named.credit_account_id]
             .map(|id| (id.get(), named.ledger.get()));
-        let mut sides = keys.map(|key| self.account(key));
+        let mut sides = keys.map(|key| self.account(key, stored));
         let amount = amount_of(row, hold.as_ref(), &sides);
         let (released, is_hold) = (
             hold.map_or(0, |one| one.amount.get()),
@@ -193,18 +231,21 @@ impl Run<'_> {
                     Status::ExceedsDebits,
                 ),
             ][at];
-            if hold.is_none() && account.flags().has(limit) && self.is_overdrawn(account)? {
+            if hold.is_none()
+                && account.flags().has(limit)
+                && self.is_overdrawn(account, stored.ledger)?
+            {
                 return Ok(status);
             }
         }
-        if is_hold {
+        if is_hold && stored.pendings.is_named(row) {
             (self.holds).insert(row.id.get(), Some(row.with_amount(amount)));
         }
         Ok(Status::Created)
     }
 
     /// Returns whether an account with a limit is beyond it. Its credit limit is read only if that decides.
-    fn is_overdrawn(&mut self, account: &Account) -> Result<bool, Failure> {
+    fn is_overdrawn(&mut self, account: &Account, ledger: &Ledger) -> Result<bool, Failure> {
         let [debits, credits] = committed(account);
         let overdraft = match (account.flags()).has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS) {
             true => debits.saturating_sub(account.credits_posted.get()),
@@ -215,12 +256,9 @@ impl Run<'_> {
         };
         let limit = match limits.entry((account.id.get(), account.ledger.get())) {
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => {
-                let ledger = self.forecast.ledger;
-                *new.insert(
-                    ledger.read(async |client| api::books::credit_limit(client, account).await)?,
-                )
-            }
+            Entry::Vacant(new) => *new.insert(
+                ledger.read(async |client| api::books::credit_limit(client, account).await)?,
+            ),
         };
         Ok(overdraft > limit)
     }

@@ -13,108 +13,174 @@ use ledger::account::AccountFlags;
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::transfer::TransferFlags;
+use tables::events::Events;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use super::balances::{Forecast, Refusal};
-use super::rejections::{Found, Rejection};
+use super::balances::{Forecast, Part, Refusal, Stored};
+use super::rejections::{Found, Rejection, Rejections};
 use super::stored::{self, Pendings};
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::verbs::books::booking::{Booked, ById, IDS_AT_ONCE, lookup};
 
-/// Returns the rejections that can be found without a cluster.
-pub(super) fn in_file<T: Booked>(events: &[T]) -> Vec<Found> {
-    let now = SystemClock.wall();
-    let status = |event: &T| match (event.has("imported"), event.timestamp()) {
-        (false, 1..) => Some("timestamp_must_be_zero"),
-        (true, 0) => Some("imported_event_timestamp_out_of_range"),
-        (true, time) if time >= now => Some("imported_event_timestamp_must_not_advance"),
-        (true, _) if event.as_transfer().is_some_and(|one| one.timeout != 0) => {
-            Some("imported_event_timeout_must_be_zero")
-        }
-        _ => event.flaw_name(),
-    };
-    let rows = events.iter().enumerate();
-    let found = Vec::from_iter(
-        rows.filter_map(|(at, event)| Some((at, Rejection::Status(status(event)?)))),
-    );
-    match found.is_empty() {
-        true => out_of_order(events, |event| {
-            (event.ledger() != 0).then(|| event.ledger().into())
-        }),
-        false => found,
-    }
+/// The checks that need no cluster.
+pub(super) struct InFile {
+    now: u64,
+    flawed: Rejections,
+    order: ImportOrder,
+    misordered: Rejections,
 }
 
-/// Finds the imported rows whose timestamp is not later than that of a preceding row of the same group.
-/// A row whose group is not known is left out.
-fn out_of_order<T: Booked>(events: &[T], group_of: impl Fn(&T) -> Option<u64>) -> Vec<Found> {
-    let (mut latest, mut found) = (BTreeMap::new(), Vec::new());
-    for (at, event) in events.iter().enumerate() {
-        let Some(group) = group_of(event) else {
-            continue;
+impl InFile {
+    pub(super) fn new() -> Self {
+        Self {
+            now: SystemClock.wall(),
+            flawed: Rejections::default(),
+            order: ImportOrder::default(),
+            misordered: Rejections::default(),
+        }
+    }
+
+    /// Checks the next part of the file.
+    pub(super) fn take<T: Booked>(&mut self, part: &Events<T>) {
+        let status = |event: &T| match (event.has("imported"), event.timestamp()) {
+            (false, 1..) => Some("timestamp_must_be_zero"),
+            (true, 0) => Some("imported_event_timestamp_out_of_range"),
+            (true, time) if time >= self.now => Some("imported_event_timestamp_must_not_advance"),
+            (true, _) if event.as_transfer().is_some_and(|one| one.timeout != 0) => {
+                Some("imported_event_timeout_must_be_zero")
+            }
+            _ => event.flaw_name(),
         };
-        // A row that is not imported gets the present time.
-        let time = Some(event.timestamp()).filter(|time| *time != 0);
-        match (time, latest.get(&group)) {
-            (Some(time), Some(&(earlier, row))) if time <= earlier => {
-                found.push((at, Rejection::NotAfterRow(row)))
-            }
-            _ => _ = latest.insert(group, (time.unwrap_or(u64::MAX), at)),
+        let rows = part.all.iter().zip(&part.lines);
+        let flawed = Vec::from_iter(
+            rows.filter_map(|(event, line)| Some((*line, Rejection::Status(status(event)?)))),
+        );
+        self.flawed.extend(flawed);
+        let found = (self.order).take(part, |event| {
+            (event.ledger() != 0).then(|| event.ledger().into())
+        });
+        (self.misordered).extend(found.into_iter().map(|(at, why)| (part.lines[at], why)));
+    }
+
+    pub(super) fn rejections(self) -> Rejections {
+        match self.flawed.is_empty() {
+            true => self.misordered,
+            false => self.flawed,
         }
     }
-    found
 }
 
-/// Returns the rejections that follow from the cluster's accounts and transfers. Rows that are
-/// already stored unchanged, or whose id is spent (used up by a failed transfer), are not rejected,
-/// so that a file can be loaded a second time. If no row is rejected, it also returns those that the present balances
-/// would not cover.
-pub(super) fn in_cluster<T: Booked>(
-    events: &[T],
-    pendings: &Pendings,
-    ledger: &Ledger,
-    is_dry: bool,
-) -> Result<(Vec<Found>, Vec<Refusal>), Failure> {
-    let directory = ledger.directory()?;
-    let group = |event: &T| {
-        Some(pendings.ledger_of(event))
-            .filter(|own| *own != 0)
-            .map(|own| directory.group_of(own))
-    };
-    let (mut is_booked, mut differing) = (vec![false; events.len()], Vec::new());
-    for (first, rows) in (0..).step_by(IDS_AT_ONCE).zip(events.chunks(IDS_AT_ONCE)) {
-        let booked = lookup::<T>(ledger, rows.iter().map(T::id))?;
-        let with_stored = |(at, row): (usize, _)| Some((at, row, booked.get(&T::id(row))?));
-        for (at, row, same_id) in (first..).zip(rows).filter_map(with_stored) {
-            is_booked[at] = true;
-            if same_id.iter().all(|one| row.contradicts(one)) {
-                differing.push((at, Rejection::StoredDifferently(same_id[0].ledger())));
+/// The timestamp and the line of the latest row of each group. A row that is not imported has no timestamp, and gets
+/// the present time.
+#[derive(Default)]
+struct ImportOrder(BTreeMap<u64, (u64, usize)>);
+
+impl ImportOrder {
+    /// Finds the imported rows of the next part whose timestamp is not later than that of a preceding row of the same
+    /// group. A row whose group is not known is left out.
+    fn take<T: Booked>(
+        &mut self,
+        part: &Events<T>,
+        group_of: impl Fn(&T) -> Option<u64>,
+    ) -> Vec<Found> {
+        let mut found = Vec::new();
+        for (at, event) in part.all.iter().enumerate() {
+            let Some(group) = group_of(event) else {
+                continue;
+            };
+            match (event.timestamp(), self.0.get(&group).copied()) {
+                (1.., Some((0, line))) => found.push((at, Rejection::AfterOrdinary(line))),
+                (time @ 1.., Some((earlier, line))) if time <= earlier => {
+                    found.push((at, Rejection::NotAfterImport(line)))
+                }
+                (time, _) => _ = self.0.insert(group, (time, part.lines[at])),
             }
         }
+        found
     }
-    let mut found = BTreeMap::from_iter(misplaced_imports(events, pendings, ledger)?);
-    found.extend(out_of_order(events, group));
-    let transfers = events.iter().filter_map(T::as_transfer).enumerate();
-    let unbooked = transfers.filter(|(at, _)| !is_booked[*at]);
-    let (wrong, accounts) = wrong_references(unbooked, pendings, ledger)?;
-    found.extend(wrong);
-    found.retain(|at, _| !is_booked[*at]);
-    let used = stored::used_ids::<T>(ledger, found.keys().map(|at| events[*at].id()))?;
-    found.retain(|at, _| !used.contains(&events[*at].id()));
-    found.extend(differing);
-    let has_transfers = events.first().and_then(T::as_transfer).is_some();
-    if !found.is_empty() || !has_transfers {
-        return Ok((Vec::from_iter(found), Vec::new()));
+}
+
+/// The checks against the cluster's accounts and transfers. Rows that are already stored unchanged, or whose id is spent
+/// (used up by a failed transfer), are not rejected, so that a file can be loaded a second time.
+pub(super) struct InCluster<'a> {
+    ledger: &'a Ledger<'a>,
+    order: ImportOrder,
+    books: Books<'a>,
+    rejections: Rejections,
+    forecast: Forecast,
+}
+
+impl<'a> InCluster<'a> {
+    pub(super) fn new(
+        ledger: &'a Ledger<'a>,
+        pendings: &'a Pendings,
+        finds_spent_ids: bool,
+    ) -> Self {
+        Self {
+            ledger,
+            order: ImportOrder::default(),
+            books: Books {
+                accounts: ById::new(),
+                pendings,
+                hidden_accounts: BTreeSet::new(),
+                hidden_pendings: BTreeSet::new(),
+                closed: BTreeSet::new(),
+                made: BTreeSet::new(),
+                ended: BTreeMap::new(),
+            },
+            rejections: Rejections::default(),
+            forecast: Forecast::new(finds_spent_ids),
+        }
     }
-    let forecast = Forecast {
-        rows: <[Transfer]>::ref_from_bytes(events.as_bytes()).expect("they are transfers"),
-        is_booked: &is_booked,
-        accounts: &accounts,
-        pendings,
-        ledger,
-    };
-    Ok((Vec::new(), forecast.refusals(is_dry)?))
+
+    /// Checks the next part of the file.
+    pub(super) fn take<T: Booked>(&mut self, part: &Events<T>) -> Result<(), Failure> {
+        let (events, ledger, pendings) = (&part.all[..], self.ledger, self.books.pendings);
+        let directory = ledger.directory()?;
+        let group = |event: &T| {
+            Some(pendings.ledger_of(event))
+                .filter(|own| *own != 0)
+                .map(|own| directory.group_of(own))
+        };
+        let (mut is_booked, mut differing) = (vec![false; events.len()], Vec::new());
+        for (first, rows) in (0..).step_by(IDS_AT_ONCE).zip(events.chunks(IDS_AT_ONCE)) {
+            let booked = lookup::<T>(ledger, rows.iter().map(T::id))?;
+            let with_stored = |(at, row): (usize, _)| Some((at, row, booked.get(&T::id(row))?));
+            for (at, row, same_id) in (first..).zip(rows).filter_map(with_stored) {
+                is_booked[at] = true;
+                if same_id.iter().all(|one| row.contradicts(one)) {
+                    differing.push((at, Rejection::StoredDifferently(same_id[0].ledger())));
+                }
+            }
+        }
+        let mut found = BTreeMap::from_iter(misplaced_imports(events, pendings, ledger)?);
+        found.extend(self.order.take(part, group));
+        let transfers = events.iter().filter_map(T::as_transfer).enumerate();
+        let unbooked = transfers.filter(|(at, _)| !is_booked[*at]);
+        (self.books).look_up(unbooked.clone().map(|(_, transfer)| transfer), ledger)?;
+        found.extend(unbooked.filter_map(|(at, transfer)| Some((at, self.books.take(transfer)?))));
+        found.retain(|at, _| !is_booked[*at]);
+        let used = stored::used_ids::<T>(ledger, found.keys().map(|at| events[*at].id()))?;
+        found.retain(|at, _| !used.contains(&events[*at].id()));
+        found.extend(differing);
+        (self.rejections).extend(found.into_iter().map(|(at, why)| (part.lines[at], why)));
+        if !self.rejections.is_empty() || events.first().and_then(T::as_transfer).is_none() {
+            return Ok(());
+        }
+        let part = Part {
+            rows: <[Transfer]>::ref_from_bytes(events.as_bytes()).expect("they are transfers"),
+            lines: &part.lines,
+            is_booked: &is_booked,
+        };
+        self.forecast.take(&part, self.books.stored(ledger))
+    }
+
+    /// Fails if a row was rejected. Otherwise returns the rows that the present balances would not cover.
+    pub(super) fn finish<T: Booked>(self, file: &str) -> Result<Vec<Refusal>, Failure> {
+        self.rejections.refuse::<T>(file)?;
+        self.forecast.finish(self.books.stored(self.ledger))
+    }
 }
 
 /// The accounts and pending transfers as they will be when a row is booked.
@@ -125,49 +191,10 @@ struct Books<'a> {
     hidden_accounts: BTreeSet<u128>,
     hidden_pendings: BTreeSet<u128>,
     closed: BTreeSet<(u128, u32)>,
-    /// The pending transfers that earlier rows create. `ended` has those that are already posted or
+    /// The pending transfers that earlier rows create, if a row names them. `ended` has those that are already posted or
     /// voided, each with the status that another attempt would get.
     made: BTreeSet<u128>,
     ended: BTreeMap<(u128, u32), &'static str>,
-}
-
-/// Finds the rows that would be refused because of the accounts or the pending transfers that they
-/// refer to. Also returns those accounts.
-fn wrong_references<'a>(
-    rows: impl Iterator<Item = (usize, &'a Transfer)> + Clone,
-    pendings: &Pendings,
-    ledger: &Ledger,
-) -> Result<(Vec<Found>, ById<Account>), Failure> {
-    let transfers = || rows.clone().map(|(_, transfer)| transfer);
-    let ids = BTreeSet::from_iter(transfers().flat_map(sides).filter(|id| *id != 0));
-    let accounts = lookup::<Account>(ledger, ids.iter().copied())?;
-    let unseen = transfers().filter(|one| one.pending_id != 0 && pendings.find(*one).is_none());
-    let closed = accounts
-        .values()
-        .flatten()
-        .filter(|one| one.flags().has(AccountFlags::CLOSED));
-    let mut books = Books {
-        hidden_accounts: stored::used_ids::<Account>(
-            ledger,
-            ids.into_iter().filter(|id| !accounts.contains_key(id)),
-        )?,
-        hidden_pendings: stored::used_ids::<Transfer>(
-            ledger,
-            unseen.map(|one| one.pending_id.get()),
-        )?,
-        closed: closed.map(|one| (one.id.get(), one.ledger.get())).collect(),
-        accounts,
-        pendings,
-        made: BTreeSet::new(),
-        ended: BTreeMap::new(),
-    };
-    if let Some(id) = books.hidden_accounts.first() {
-        log::warn!(
-            "this client may not read account {id} and others like it, so only their existence was checked"
-        );
-    }
-    let found = rows.filter_map(|(at, transfer)| Some((at, books.take(transfer)?)));
-    Ok((found.collect(), books.accounts))
 }
 
 fn sides(transfer: &Transfer) -> [u128; 2] {
@@ -190,6 +217,44 @@ fn closed_by(transfer: &Transfer) -> impl Iterator<Item = (u128, u32)> {
 }
 
 impl Books<'_> {
+    /// Looks up the accounts and the pending transfers to which these rows refer, unless earlier rows have.
+    fn look_up<'r>(
+        &mut self,
+        rows: impl Iterator<Item = &'r Transfer> + Clone,
+        ledger: &Ledger,
+    ) -> Result<(), Failure> {
+        let is_new = |id: &u128| {
+            *id != 0 && !self.accounts.contains_key(id) && !self.hidden_accounts.contains(id)
+        };
+        let ids = BTreeSet::from_iter(rows.clone().flat_map(sides).filter(is_new));
+        let mut accounts = lookup::<Account>(ledger, ids.iter().copied())?;
+        let closed =
+            (accounts.values().flatten()).filter(|one| one.flags().has(AccountFlags::CLOSED));
+        (self.closed).extend(closed.map(|one| (one.id.get(), one.ledger.get())));
+        let missing = ids.into_iter().filter(|id| !accounts.contains_key(id));
+        let hidden = stored::used_ids::<Account>(ledger, missing)?;
+        if let Some(id) = hidden.first().filter(|_| self.hidden_accounts.is_empty()) {
+            log::warn!(
+                "this client may not read account {id} and others like it, so only their existence was checked"
+            );
+        }
+        self.hidden_accounts.extend(hidden);
+        accounts.values_mut().for_each(Vec::shrink_to_fit);
+        self.accounts.extend(accounts);
+        let unseen = rows.filter(|one| one.pending_id != 0 && self.pendings.find(*one).is_none());
+        let hidden = stored::used_ids::<Transfer>(ledger, unseen.map(|one| one.pending_id.get()))?;
+        self.hidden_pendings.extend(hidden);
+        Ok(())
+    }
+
+    const fn stored<'s>(&'s self, ledger: &'s Ledger<'s>) -> Stored<'s> {
+        Stored {
+            accounts: &self.accounts,
+            pendings: self.pendings,
+            ledger,
+        }
+    }
+
     /// Takes the next row, and returns the reason why it would be refused.
     fn take(&mut self, transfer: &Transfer) -> Option<Rejection> {
         let flags = transfer.flags();
@@ -199,11 +264,8 @@ impl Books<'_> {
         let rejection = sides(transfer)
             .into_iter()
             .find_map(|id| self.of_account(transfer, id));
-        self.made.extend(
-            flags
-                .has(TransferFlags::PENDING)
-                .then_some(transfer.id.get()),
-        );
+        let is_made = flags.has(TransferFlags::PENDING) && self.pendings.is_named(transfer);
+        self.made.extend(is_made.then_some(transfer.id.get()));
         self.closed.extend(closed_by(transfer));
         rejection
     }

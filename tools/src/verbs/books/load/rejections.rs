@@ -1,7 +1,5 @@
 //! The reasons why the ledger would refuse a row, and the error that lists them.
 
-use tables::events::Events;
-
 use super::file_refused;
 use crate::failure::Failure;
 use crate::instants::display_instant;
@@ -16,8 +14,10 @@ const LISTED_MAX: usize = 10;
 pub(super) enum Rejection {
     /// The row would get this status.
     Status(&'static str),
-    /// An imported row is not later than the row with this index.
-    NotAfterRow(usize),
+    /// An imported row is not later than the imported row on this line.
+    NotAfterImport(usize),
+    /// An imported row follows the row on this line, which is not imported.
+    AfterOrdinary(usize),
     /// An imported row is not later than the newest one of its group, which has this timestamp.
     NotAfterNewest(u64),
     /// An imported transfer has the timestamp of a stored account, or the other way round.
@@ -33,35 +33,48 @@ pub(super) enum Rejection {
     StoredDifferently(u32),
 }
 
-/// The index of a row, and the reason why it would be refused.
+/// The index of a row in its part of the file, and the reason why it would be refused.
 pub(super) type Found = (usize, Rejection);
 
-/// Fails if any row would be refused, and lists the first such rows with their lines.
-pub(super) fn refuse<T: Booked>(
-    found: &[Found],
-    events: &Events<T>,
-    file: &str,
-) -> Result<(), Failure> {
-    if found.is_empty() {
-        return Ok(());
+/// The first rejections of a file with their lines, and the number of the others.
+#[derive(Default)]
+pub(super) struct Rejections {
+    listed: Vec<(usize, Rejection)>,
+    others: usize,
+}
+
+impl Rejections {
+    pub(super) fn extend(&mut self, with_lines: impl IntoIterator<Item = (usize, Rejection)>) {
+        let mut all = with_lines.into_iter();
+        let room = LISTED_MAX - self.listed.len();
+        self.listed.extend(all.by_ref().take(room));
+        self.others += all.count();
     }
-    let (listed, others) = found.split_at(found.len().min(LISTED_MAX));
-    let mut faults = Vec::from_iter(listed.iter().map(|(at, rejection)| {
-        let (cause, fix) = rejection.explained(events);
-        (format!("line {}: {cause}", events.lines[*at]), fix)
-    }));
-    if !others.is_empty() {
-        faults.push((
-            format!("{} further rows would be refused", others.len()),
-            faults[0].1.clone(),
-        ));
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.listed.is_empty()
     }
-    Err(file_refused(faults.into_iter(), file))
+
+    /// Fails if any row would be refused.
+    pub(super) fn refuse<T: Booked>(&self, file: &str) -> Result<(), Failure> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let mut faults = Vec::from_iter(self.listed.iter().map(|(line, rejection)| {
+            let (cause, fix) = rejection.explained::<T>();
+            (format!("line {line}: {cause}"), fix)
+        }));
+        if self.others > 0 {
+            let cause = format!("{} further rows would be refused", self.others);
+            faults.push((cause, faults[0].1.clone()));
+        }
+        Err(file_refused(faults.into_iter(), file))
+    }
 }
 
 impl Rejection {
     /// Returns the cause and the fix.
-    fn explained<T: Booked>(self, events: &Events<T>) -> (String, String) {
+    fn explained<T: Booked>(self) -> (String, String) {
         const ORDER: &str =
             "import the history before anything newer, in the order of its timestamps";
         const UNIQUE: &str =
@@ -74,18 +87,12 @@ impl Rejection {
                 let (meaning, fix) = status.map(|one| (one.meaning, one.fix)).unwrap_or_default();
                 return (format!("the ledger would answer {name}. {meaning}"), fix);
             }
-            Self::NotAfterRow(at) if events.all[at].timestamp() == 0 => (
-                format!(
-                    "an imported row cannot follow line {}, which is not imported",
-                    events.lines[at]
-                ),
+            Self::AfterOrdinary(line) => (
+                format!("an imported row cannot follow line {line}, which is not imported"),
                 ORDER,
             ),
-            Self::NotAfterRow(at) => (
-                format!(
-                    "the timestamp is not later than that of line {}",
-                    events.lines[at]
-                ),
+            Self::NotAfterImport(line) => (
+                format!("the timestamp is not later than that of line {line}"),
                 UNIQUE,
             ),
             Self::NotAfterNewest(time) => (

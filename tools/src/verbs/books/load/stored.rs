@@ -33,24 +33,59 @@ pub(super) fn used_ids<T: Booked>(
 
 /// The pending transfers that a file's posts and voids name, if they are stored or are in the file
 /// itself.
+#[derive(Default)]
 pub(super) struct Pendings {
+    /// The ids that the posts and voids name.
+    named: BTreeSet<u128>,
+    /// The id and the pending transfer's id of each post or void whose ledger must be found.
+    without_ledger: Vec<[u128; 2]>,
     pub(super) stored: ById<Transfer>,
     in_file: BTreeMap<u128, Transfer>,
 }
 
 impl Pendings {
-    pub(super) fn of<T: Booked>(events: &[T], ledger: Option<&Ledger>) -> Result<Self, Failure> {
-        let transfers = || events.iter().filter_map(T::as_transfer);
-        let resolving = transfers().filter(|one| one.flags().has(TransferFlags::RESOLVING));
-        let ids = BTreeSet::from_iter(resolving.map(|one| one.pending_id.get()));
-        let named = transfers().filter(|one| ids.contains(&one.id.get()));
-        Ok(Self {
-            in_file: named.map(|one| (one.id.get(), *one)).collect(),
-            stored: ledger
-                .map(|ledger| lookup(ledger, ids))
-                .transpose()?
-                .unwrap_or_default(),
-        })
+    /// Takes a part of the file in its first reading.
+    pub(super) fn note_posts<T: Booked>(&mut self, events: &[T], needs_ledgers: bool) {
+        let transfers = events.iter().filter_map(T::as_transfer);
+        for post in transfers.filter(|one| one.flags().has(TransferFlags::RESOLVING)) {
+            self.named.insert(post.pending_id.get());
+            if needs_ledgers && post.ledger == 0 {
+                self.without_ledger
+                    .push([post.id.get(), post.pending_id.get()]);
+            }
+        }
+    }
+
+    pub(super) fn has_posts(&self) -> bool {
+        !self.named.is_empty()
+    }
+
+    pub(super) fn is_named(&self, transfer: &Transfer) -> bool {
+        self.named.contains(&transfer.id.get())
+    }
+
+    /// Takes a part of the file in its second reading.
+    pub(super) fn note_named<T: Booked>(&mut self, events: &[T]) {
+        for transfer in events.iter().filter_map(T::as_transfer) {
+            if self.is_named(transfer) {
+                self.in_file.insert(transfer.id.get(), *transfer);
+            }
+        }
+    }
+
+    pub(super) fn look_up(&mut self, ledger: &Ledger) -> Result<(), Failure> {
+        self.stored = lookup(ledger, self.named.iter().copied())?;
+        Ok(())
+    }
+
+    /// Returns the ledgers that were needed for posts and voids, by their ids.
+    pub(super) fn take_ledgers_of_posts(&mut self) -> BTreeMap<u128, u32> {
+        let posts = std::mem::take(&mut self.without_ledger).into_iter();
+        let with_ledger = |[id, pending_id]: [u128; 2]| {
+            let pending = self.find(&Transfer::new(id, 0, 0).posting(pending_id))?;
+            Some((id, pending.ledger.get()))
+        };
+        posts.filter_map(with_ledger).collect()
     }
 
     /// Returns the transfer that a post or a void names, if possible the one in its own ledger.
