@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use zerocopy::{FromZeros, IntoBytes};
 
+use crate::chapter::balance_stream::STRIDE;
 use crate::chapter::balances::{Both, Side};
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::memory::account_state::AccountState;
@@ -51,9 +52,8 @@ pub(crate) fn of_period(
         {
             let event = slice.books.transfers.event(row);
             if event.kind() != RowKind::Spent && permit.shows(event.fields().ledger.get()) {
-                slice
-                    .reply
-                    .extend_from_slice(change(slice.books, row).as_bytes());
+                let change = change(slice.books, &event, || slice.books.transfers.balances(row));
+                slice.reply.extend_from_slice(change.as_bytes());
                 left -= 1;
             }
             if !(slice.spend)(ROW) {
@@ -71,13 +71,42 @@ const RUNS_MAX: usize = 1_024;
 /// The length at which a run ends the reply with a bookmark, so that the request does not time out.
 const RUN_ROWS_MAX: usize = 1 << 16;
 
-fn numbered(books: &Books, row: TransferRow, event: &EventRow) -> Change {
+/// The rows of a chapter that a scan has decoded last, each with the balances after it. To read a single row's
+/// balances, a chapter must skip those of up to [`STRIDE`] others, so a scan decodes them together.
+#[derive(Default)]
+struct Decoded {
+    first: usize,
+    rows: Vec<(EventRow, Both)>,
+}
+
+impl Decoded {
+    /// Returns a row with its balances, if it is in a mapped chapter. The scan expects to read `wanted` rows from it on.
+    fn get(&mut self, books: &Books, row: usize, wanted: usize) -> Option<(EventRow, Both)> {
+        let table = books.transfers.rows();
+        (table.chapter_set().first_row()..table.attached())
+            .contains(&row)
+            .then_some(())?;
+        if !(self.first..self.first + self.rows.len()).contains(&row) {
+            let end = (row + 1).next_multiple_of(STRIDE).min(table.attached());
+            self.first = row;
+            self.rows.clear();
+            table.read_whole(row..end.min(row + wanted), |event, both| {
+                self.rows.push((*event, both))
+            });
+        }
+        self.rows.get(row - self.first).copied()
+    }
+}
+
+fn numbered(books: &Books, row: TransferRow, event: &EventRow, both: Option<Both>) -> Change {
     match is_placeholder(event) {
         true => Change::placeholder(row.0),
         false => Change {
             number: row.0.into(),
             reserved: u64::from(event.is_detailed()).into(),
-            event: change(books, row),
+            event: change(books, event, || {
+                both.unwrap_or_else(|| books.transfers.balances(row))
+            }),
         },
     }
 }
@@ -201,7 +230,7 @@ impl Scan {
     }
 
     fn scan(&mut self, slice: &mut Slice<'_>) -> bool {
-        let old = slice.books.transfers.rows().old();
+        let (old, mut decoded) = (slice.books.transfers.rows().old(), Decoded::default());
         while self.left > 0
             && let Some(row) = self.rows.next()
         {
@@ -209,7 +238,7 @@ impl Scan {
                 (self.rows.start, self.placeholders_from) = (end, None);
                 continue;
             }
-            if let Some(change) = self.read(slice.books, row) {
+            if let Some(change) = self.read(slice.books, row, &mut decoded) {
                 slice.reply.extend_from_slice(change.as_bytes());
                 (self.left, self.unshown_from) = (self.left - 1, row + 1);
             } else if let Some(bookmark) = self.final_bookmark(slice.books, row) {
@@ -224,8 +253,11 @@ impl Scan {
     }
 
     /// Returns what the reader is shown of a row.
-    fn read(&mut self, books: &Books, row: usize) -> Option<Change> {
-        let event = books.transfers.event(TransferRow::new(row));
+    fn read(&mut self, books: &Books, row: usize, decoded: &mut Decoded) -> Option<Change> {
+        let (event, both) = match decoded.get(books, row, self.left) {
+            Some((event, both)) => (event, Some(both)),
+            None => (*books.transfers.event(TransferRow::new(row)), None),
+        };
         if event.is_padding() {
             self.rows.start = (books.transfers.rows().end_of_padding(row)).min(self.rows.end);
             return None;
@@ -246,7 +278,7 @@ impl Scan {
         // The reader's cursor may rest at the first row.
         let is_at_cursor = self.wants_bookmarks && row == self.start && (is_internal || !is_shown);
         let at_cursor = is_at_cursor.then(|| bookmark(books, row)).flatten();
-        at_cursor.or_else(|| is_shown.then(|| numbered(books, TransferRow::new(row), &event)))
+        at_cursor.or_else(|| is_shown.then(|| numbered(books, TransferRow::new(row), &event, both)))
     }
 
     /// Returns the bookmark with which the reply ends after this skipped row, if it ends there.
@@ -261,14 +293,13 @@ impl Scan {
     }
 }
 
-fn change(books: &Books, row: TransferRow) -> ChangeEvent {
-    let event = &*books.transfers.event(row);
+fn change(books: &Books, event: &EventRow, balances: impl FnOnce() -> Both) -> ChangeEvent {
     let (kind, transfer) = match event.kind() {
         RowKind::Transfer => (kind_of(&event.transfer()), event.transfer()),
         RowKind::Expiry => (ChangeKind::Expired, ended(books, event)),
         RowKind::Spent => return spent(event),
     };
-    let both = books.transfers.balances(row);
+    let both = balances();
     let (debit, debit_timestamp) = account(books, event, &both, Side::Debit);
     let (credit, credit_timestamp) = account(books, event, &both, Side::Credit);
     ChangeEvent {
