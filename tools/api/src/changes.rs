@@ -77,6 +77,7 @@ pub(crate) async fn serve(
         client: client.acting_for(caller_of(holder)),
         scales: Arc::clone(&handler.scales),
         is_behind: false,
+        has_skipped_chain_end: false,
     };
     // When this channel closes, the thread knows that the request was dropped.
     let (begun, has_begun) = oneshot::channel();
@@ -152,6 +153,8 @@ struct Feed {
     scales: Arc<Scales>,
     /// True if the last search for a selected event was interrupted before the end of the stream.
     is_behind: bool,
+    /// True if that search has skipped an event after which the stream was between chains.
+    has_skipped_chain_end: bool,
 }
 
 impl Feed {
@@ -176,13 +179,14 @@ impl Feed {
         client: &mut Client,
         until: u64,
     ) -> Result<Option<(GroupId, Event)>, Problem> {
-        self.is_behind = false;
+        (self.is_behind, self.has_skipped_chain_end) = (false, false);
         while !self.is_behind
             && let Some((group, event)) = self.stream.read(client).map_err(problem)?
         {
             if self.selects(&event) {
                 return Ok(Some((group, event)));
             }
+            self.has_skipped_chain_end |= self.stream.is_between_chains();
             self.is_behind = SystemClock.now().0 >= until;
         }
         Ok(None)
@@ -216,6 +220,8 @@ impl Feed {
 }
 
 /// Returns the response with the next changes. If there is none, it waits while `may_wait` allows that.
+///
+/// A page that ends before the stream does leaves out its last chain if that is incomplete, unless the page has no other.
 fn page(
     client: &mut Client,
     mut feed: Feed,
@@ -225,24 +231,48 @@ fn page(
     let (limit, mut count, mut text) = (feed.options.limit.get(), 0, Vec::new());
     reply.push(b"{\"changes\":[")?;
     let mut until = SystemClock.now().plus(SEARCH_NS);
+    // The length of the reply when the stream was last between chains.
+    let (mut whole_bytes, mut is_at_end) = (None, false);
     while count < limit {
-        match feed.next(client, until.0)? {
+        let next = feed.next(client, until.0)?;
+        if feed.has_skipped_chain_end {
+            whole_bytes = Some(reply.bytes());
+        }
+        match next {
             Some((group, event)) => {
                 text.extend((count > 0).then_some(b','));
                 feed.write(&mut text, group, &event)?;
                 reply.push(&text)?;
                 text.clear();
                 count += 1;
+                if feed.stream.is_between_chains() {
+                    whole_bytes = Some(reply.bytes());
+                }
             }
             None if count == 0 && may_wait() => {
                 thread::park_timeout(POLL);
                 until = SystemClock.now().plus(SEARCH_NS);
             }
-            None => break,
+            None => {
+                is_at_end = !feed.is_behind;
+                break;
+            }
         }
     }
-    let more = if feed.is_behind { ",\"more\":true" } else { "" };
-    _ = write!(text, "],\"cursor\":\"{}\"{more}}}", feed.stream.position());
+    let cut = whole_bytes.filter(|_| !is_at_end && !feed.stream.is_between_chains());
+    let position = match cut {
+        Some(bytes) => {
+            reply.truncate(bytes);
+            feed.stream.position_between_chains()
+        }
+        None => feed.stream.position().clone(),
+    };
+    let more = if feed.is_behind || cut.is_some() {
+        ",\"more\":true"
+    } else {
+        ""
+    };
+    _ = write!(text, "],\"cursor\":\"{position}\"{more}}}");
     drop(feed);
     reply.push(&text)?;
     reply.finish()

@@ -131,6 +131,14 @@ impl Reply {
         Ok(())
     }
 
+    pub(crate) const fn bytes(&self) -> usize {
+        self.text.len()
+    }
+
+    pub(crate) fn truncate(&mut self, bytes: usize) {
+        self.text.truncate(bytes);
+    }
+
     pub(crate) fn push_value(&mut self, value: &Value) -> Result<(), Problem> {
         struct Sink<'a>(&'a mut Reply, Result<(), Problem>);
 

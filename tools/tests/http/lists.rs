@@ -177,3 +177,25 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
     let (_, results) = http.request("POST /v1/transfers", JSON, &with("flags", Value::Null));
     assert_eq!(results[0]["status"], "created");
 }
+
+#[test]
+fn a_page_of_changes_ends_between_chains_unless_one_exceeds_the_limit() {
+    let (_cluster, mut http) = alone("");
+    open_accounts(&mut http);
+    let start = http.get("/v1/changes")["cursor"].take();
+    let leg = |id: u64| match id % 3 {
+        0 => transfer(id, 1, 2, 1, 1),
+        _ => flagged(transfer(id, 1, 2, 1, 1), "linked"),
+    };
+    http.pay(&Vec::from_iter((10..=18).map(leg)));
+    for (limit, expected) in [(5, &[3, 3, 3][..]), (8, &[6, 3]), (2, &[2, 1, 2, 1, 2, 1])] {
+        let (mut cursor, mut sizes) = (start.clone(), Vec::new());
+        while sizes.iter().sum::<usize>() < 9 && sizes.len() < 9 {
+            let after = cursor.as_str().expect("a cursor");
+            let mut page = http.get(&format!("/v1/changes?limit={limit}&after={after}"));
+            sizes.push(page["changes"].as_array().map_or(0, Vec::len));
+            cursor = page["cursor"].take();
+        }
+        assert_eq!(sizes, expected, "limit {limit}");
+    }
+}

@@ -4,11 +4,12 @@
 //!   every change that names it.
 //! - Among the groups, the oldest event that has been read comes first. An idle group is not waited
 //!   for, so the timestamps of different groups can go back.
+//! - The stream remembers its last position between chains, at which a reader can end a page.
 //! - An event stays in the stream of the group that has made it, even if its ledger is split off.
 //! - Every read of a group starts at the last event that was returned, and fails if that is gone.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use ledger::account::{Account, AccountFlags};
 use ledger::change::{AttachmentChange, Change, ChangeEvent, ChangeKind};
@@ -19,6 +20,7 @@ use ledger::filter::QueryFilter;
 use ledger::instruction::operation::QUERY_ACCOUNTS;
 use ledger::limits::CHANGES_MAX;
 use ledger::pieces::Subject;
+use ledger::transfer::TransferFlags;
 use net::request::Status;
 use raft::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
@@ -71,6 +73,19 @@ impl Event {
         }
     }
 
+    /// Returns whether the event is an account or a transfer that was sent with a further one linked to it.
+    #[must_use]
+    pub fn is_linked(&self) -> bool {
+        match &self.0 {
+            Happened::Account(account) => account.flags().has(AccountFlags::LINKED),
+            // An expiry shows the flags of its pending transfer.
+            Happened::Change(Change { event, .. }, _) => {
+                event.kind() != Some(ChangeKind::Expired)
+                    && TransferFlags(event.transfer_flags.get()).has(TransferFlags::LINKED)
+            }
+        }
+    }
+
     /// Returns the event's timestamp, or 0 for the spent id of a failed transfer.
     #[must_use]
     pub const fn timestamp(&self) -> u64 {
@@ -103,6 +118,18 @@ struct Page {
 }
 
 impl Page {
+    /// Returns whether the group's next change may belong to the same chain as `event`, which was just taken from the page. The
+    /// rows of a chain follow each other, apart from their details, and a hidden row ends a group's part of a longer chain.
+    fn may_continue(&self, event: &Event) -> bool {
+        let Some(change) = event.numbered_change().filter(|_| event.is_linked()) else {
+            return false;
+        };
+        let next = self.events.iter().find_map(Event::numbered_change);
+        next.map_or(self.is_full, |next| {
+            change.has_details() || next.number.get() == change.number.get() + 1
+        })
+    }
+
     /// Reads the details that the page's events do not have in their own rows: the attachments that its accounts have
     /// now, and those of its expired holds. They come from the groups that have those ledgers now.
     fn read_attachments(
@@ -152,6 +179,15 @@ impl Page {
     }
 }
 
+/// The events that were returned since the stream was last between chains.
+#[derive(Debug, Default)]
+struct OpenChains {
+    /// The groups whose last change may be followed by a further one of its chain.
+    groups: BTreeSet<u64>,
+    /// The former position in each group that has had an event since.
+    before: BTreeMap<u64, Option<InGroup>>,
+}
+
 /// A reader of the events of all groups of a cluster.
 #[derive(Debug)]
 pub struct Stream {
@@ -172,6 +208,7 @@ pub struct Stream {
     reads_details: bool,
     /// True if the stream has only the changes of group 0 and of its descendants.
     is_of_first_family: bool,
+    open_chains: OpenChains,
 }
 
 impl Stream {
@@ -200,6 +237,7 @@ impl Stream {
             full_pages: 0,
             reads_details: false,
             is_of_first_family: false,
+            open_chains: OpenChains::default(),
         }
     }
 
@@ -235,6 +273,42 @@ impl Stream {
         &self.position
     }
 
+    /// Returns whether the last event has ended its chain, and no group is in the middle of one. With several groups,
+    /// other groups' parts of a chain may still follow, because two groups can post two chains in opposite orders.
+    #[must_use]
+    pub fn is_between_chains(&self) -> bool {
+        self.open_chains.before.is_empty()
+    }
+
+    /// Returns the position at which the stream was last [between chains](Self::is_between_chains).
+    #[must_use]
+    pub fn position_between_chains(&self) -> Position {
+        let mut position = self.position.clone();
+        for (&group, before) in &self.open_chains.before {
+            match before {
+                Some(seen) => position.0.insert(group, *seen),
+                None => position.0.remove(&group),
+            };
+        }
+        position
+    }
+
+    /// Notes an event that was taken from its page, before the position moves past it.
+    fn follow_chains(&mut self, group: u64, event: &Event) {
+        let OpenChains { groups, before } = &mut self.open_chains;
+        if self.pages[group as usize].may_continue(event) {
+            groups.insert(group);
+        } else if event.change().is_some() {
+            groups.remove(&group);
+        }
+        if groups.is_empty() && !event.is_linked() {
+            before.clear();
+        } else {
+            let seen = self.position.0.get(&group).copied();
+            before.entry(group).or_insert(seen);
+        }
+    }
+
     /// Returns the next event with its group, or `None` if no group had another one when it was last
     /// read. The next call then reads all groups again.
     ///
@@ -263,6 +337,7 @@ impl Stream {
         };
         let event = self.pages[group].events.pop_front();
         let event = event.expect("a group is ready while its page has events");
+        self.follow_chains(group as u64, &event);
         let seen = self.position.0.entry(group as u64).or_default();
         seen.is_split_off = group as u64 >= self.directory.founding_groups();
         match &event.0 {
@@ -285,6 +360,7 @@ impl Stream {
         *self = Self {
             reads_details: self.reads_details,
             is_of_first_family: self.is_of_first_family,
+            open_chains: std::mem::take(&mut self.open_chains),
             ..Self::under(directory, std::mem::take(&mut self.position), self.ahead)
         };
         Ok(true)
@@ -342,7 +418,10 @@ impl Stream {
                 self.due.push(group);
                 self.full_pages += 1;
             }
-            None => self.idle.push(group),
+            None => {
+                self.idle.push(group);
+                self.open_chains.groups.remove(&(group as u64));
+            }
         }
         // Read the idle groups again regularly, so that a group with a backlog cannot starve them.
         if self.full_pages >= self.pages.len() {

@@ -203,3 +203,42 @@ fn a_position_moves_past_rows_that_are_no_changes_and_still_detects_a_restore() 
         Err(ChangesError::UnknownPosition(GroupId(0)))
     ));
 }
+
+#[test]
+fn the_position_between_chains_is_in_no_chain_of_any_group() {
+    let mut bank = Bank::new();
+    for group in 0..2 {
+        (0..2).for_each(|_| bank.add(group, true));
+        // Both groups book 10 chains of three at the same time, so the stream alternates between them.
+        let transfer = |at: u128| {
+            let (ids, id) = (&bank.accounts[group], 100 * (1 + group as u128) + at);
+            let flags = TransferFlags(TransferFlags::LINKED.0 * u16::from(at % 3 < 2));
+            Transfer::new(id, 1, 1)
+                .between(ids[0], ids[1])
+                .with_flags(flags)
+        };
+        let transfers = Vec::from_iter((0..30).map(transfer));
+        let command = Command {
+            index: Index(9),
+            time: 1_000_000,
+            operation: CREATE_TRANSFERS,
+            payload: transfers.as_bytes(),
+        };
+        bank.ledgers[group].apply(command, &mut Vec::new());
+    }
+    let (mut stream, mut ends) = (
+        Stream::new(GROUPS, Position::default(), 1).expect("the start"),
+        0,
+    );
+    while stream.read(&mut bank).expect("it can be read").is_some() {
+        let position = stream.position_between_chains();
+        let mut changes = position.0.values().filter_map(|seen| seen.change);
+        assert!(
+            changes.all(|cursor| cursor.next().is_multiple_of(3)),
+            "{position}"
+        );
+        assert_eq!(stream.is_between_chains(), position == *stream.position());
+        ends += usize::from(stream.is_between_chains());
+    }
+    assert!(ends >= 4 + 10, "{ends}");
+}
