@@ -14,9 +14,10 @@
 //! - If a chain waits for an intent of another client request, the later chains of its own request release their
 //!   intents, so client requests cannot deadlock.
 //! - After such a wait, a request opens only few intents at a time. Many open intents would make the
-//!   results of all requests on those accounts uncertain.
+//!   results of all requests on those accounts uncertain. Long requests that keep waiting take turns.
 //! - Every choice follows from the groups' records, so several coordinators can run one request.
 
+mod contention;
 mod id_checks;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use ledger::status::CreateResult;
 use ledger::transaction::ID_EXISTS;
 use ledger::transfer::Transfer;
 
+use self::contention::Contention;
 use crate::attempt::{CommitAttempt, CommitStep};
 use crate::mutants::{Mutant, is_planted};
 use crate::regions::Regions;
@@ -42,9 +44,6 @@ const SPLIT_EVENTS_MIN: usize = 256;
 const SPLITS_MAX: usize = 3;
 /// The smallest window (the number of chains that a round may send) after some chains had to wait.
 const WINDOW_MIN: usize = 8;
-/// After a request has waited for another, its window starts at one chain, and grows by one whenever this
-/// many chains have ended.
-const CHAINS_PER_INTENT: usize = 4;
 /// The number of rounds for which a chain waits for another request before the later chains release
 /// their intents. The other request usually ends within that many rounds.
 const STALLS_MAX: u32 = 2;
@@ -129,8 +128,7 @@ pub struct IntentCoordinator {
     first: usize,
     /// The number of chains from `first` on that a round may send.
     window: usize,
-    /// The value of `first` when a chain last had to wait for another request.
-    contended_at: Option<usize>,
+    contention: Contention,
     /// The value of `first` when a chain last had to wait.
     blocked_at: Option<usize>,
     /// The number of waits since the last progress.
@@ -216,7 +214,7 @@ impl IntentCoordinator {
             request,
             members,
             first: 0,
-            contended_at: None,
+            contention: Contention::default(),
             blocked_at: None,
             stalls: 0,
             renewed_at: None,
@@ -404,10 +402,8 @@ impl IntentCoordinator {
             return self.yielding.clone();
         }
         let (mut due, mut outdated_routing) = (Vec::new(), usize::MAX);
-        let calm = self
-            .contended_at
-            .map_or(usize::MAX, |at| (self.first - at) / CHAINS_PER_INTENT);
-        for at in (self.first..self.chains.len()).take(self.window.min(calm.max(1))) {
+        let window = self.window.min(self.contention.window(self.first));
+        for at in (self.first..self.chains.len()).take(window) {
             let chain = &mut self.chains[at];
             // A chain must not reach a ledger's new group before an earlier one that still goes to the old group.
             if chain.is_blocked() || chain.is_unrouted() || chain.routing() > outdated_routing {
@@ -435,9 +431,6 @@ impl IntentCoordinator {
         let progress = self.first - self.blocked_at.unwrap_or(0);
         self.stalls = if progress == 0 { self.stalls + 1 } else { 0 };
         self.blocked_at = Some(self.first);
-        if self.stalls > 0 && !self.is_combined {
-            self.contended_at = Some(self.first);
-        }
         self.window = WINDOW_MIN.max(2 * progress);
         for chain in &mut self.chains[self.first..self.begun] {
             chain.unblock(false);
@@ -445,6 +438,9 @@ impl IntentCoordinator {
         if self.stalls >= STALLS_MAX {
             self.window = 1;
             self.yield_from(self.first + 1);
+        }
+        if self.stalls > 0 && !self.is_combined {
+            self.note_contention();
         }
     }
 
@@ -514,6 +510,7 @@ impl IntentCoordinator {
     /// Fails if the number of answers is wrong, or if an answer from the local cluster does not
     /// match its request.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
+        self.contention.pause_ns = 0;
         if self.is_alone
             && self.is_combined
             && self.chains[0].step() == CommitStep::Screen
@@ -546,10 +543,16 @@ impl IntentCoordinator {
         if let Some(restarted) = ended.first().filter(|_| self.yielding.is_empty()) {
             self.yield_from(restarted + 1);
         }
-        if ended.first() == Some(&self.first) && self.chains[self.first].restarts() >= STALLS_MAX {
-            self.window = 1;
+        if ended.first() == Some(&self.first) {
+            if self.chains[self.first].restarts() >= STALLS_MAX {
+                self.window = 1;
+            }
+            if self.chains[self.first].has_given_way() && self.is_long() {
+                self.note_contention();
+            }
         }
         self.pass_ended_chains();
+        self.rest_if_due();
         self.renew();
         Ok(())
     }
@@ -669,10 +672,10 @@ impl IntentCoordinator {
         std::mem::take(&mut self.news)
     }
 
-    /// Returns the nanoseconds that the next requests should wait, because a group was busy.
+    /// Returns the nanoseconds that the next requests should wait, because a group was busy or the request rests.
     #[must_use]
     pub const fn pause_ns(&self) -> u64 {
-        self.round.pause_ns
+        self.round.pause_ns + self.contention.pause_ns
     }
 
     /// Returns the latest timestamp that the client or an answer from the local region has

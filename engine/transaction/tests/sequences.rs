@@ -3,6 +3,7 @@
 
 mod cluster;
 mod concurrent;
+mod contention;
 mod cuts;
 mod escrow;
 mod events;

@@ -12,6 +12,7 @@
 //! reads             the memory and the windows of reads; `read_leases` decides which gateway executes each
 //! instants          the further rounds with which a read of several groups shows one instant
 //! sub_requests      retries and timeouts; its `routing` chooses the nodes
+//! turns             the order of long requests that contend for accounts
 //! rerouting         the versions of the directory, and ledgers that have moved
 //! replies, notes    the messages to clients, and the lines for the log
 //! ```
@@ -57,6 +58,7 @@ mod stale_reads;
 #[cfg(test)]
 mod strangers;
 mod sub_requests;
+mod turns;
 pub(crate) mod withdrawal;
 
 use std::sync::Arc;
@@ -86,6 +88,7 @@ use crate::service::gateway::coordinator::roster::Found;
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::stale_reads::StaleReads;
 use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequests};
+use crate::service::gateway::coordinator::turns::Turns;
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::origins::Origin;
@@ -149,6 +152,7 @@ pub struct Coordinator {
     read_leases: ReadLeases,
     stale_reads: StaleReads,
     sub_requests: SubRequests,
+    turns: Turns,
     replies: Replies,
     pub(super) notes: Notes,
     /// The outcomes of a background service's calls that the service has not collected yet.
@@ -179,6 +183,7 @@ impl Coordinator {
             read_leases: ReadLeases::default(),
             stale_reads: StaleReads::default(),
             sub_requests: SubRequests::new(Routing::new(layout, own), Arc::clone(&counters)),
+            turns: Turns::default(),
             replies: Replies::default(),
             notes: Notes::default(),
             outcomes: Vec::new(),

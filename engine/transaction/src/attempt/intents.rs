@@ -204,7 +204,17 @@ impl CommitAttempt {
             false if self.checks.has_raced => RACE_BACKOFF_NS_MAX,
             false => return 0,
         };
+        self.jitter_ns(longest)
+    }
+
+    /// Returns a time below `longest` that differs between attempts.
+    pub(crate) const fn jitter_ns(&self, longest: u64) -> u64 {
         (self.number >> 32) as u64 % longest
+    }
+
+    /// Returns whether an earlier attempt has restarted because it had to wait in a local group.
+    pub(crate) const fn has_given_way(&self) -> bool {
+        self.intents.contended.is_some()
     }
 
     pub(crate) const fn step(&self) -> CommitStep {
@@ -218,6 +228,11 @@ impl CommitAttempt {
     /// Returns whether the attempt is as it was before its first request.
     pub(crate) fn is_untouched(&self) -> bool {
         !self.is_blocked() && self.parts.iter().all(|part| part.answer.is_none())
+    }
+
+    pub(crate) fn holds_nothing(&self) -> bool {
+        self.is_done()
+            || self.step <= CommitStep::Reserve && !self.parts.iter().any(Part::is_reserved)
     }
 
     /// Enables the last-agent optimization, in which the deciding group votes last, for a combined

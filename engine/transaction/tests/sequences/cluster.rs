@@ -147,6 +147,10 @@ impl Coordinator {
         true
     }
 
+    pub(crate) fn pause_ns(&self) -> u64 {
+        self.sequence.pause_ns()
+    }
+
     pub(crate) fn finish(&mut self, cluster: &mut Cluster) -> Vec<CreateResult> {
         while self.step(cluster) {}
         self.sequence.results().concat()

@@ -25,7 +25,7 @@ use crate::service::region::remote::RemoteRegions;
 pub(super) struct Crossings {
     spread: Spread,
     answers: Vec<Bytes>,
-    coordinator: IntentCoordinator,
+    pub(super) coordinator: IntentCoordinator,
 }
 
 impl std::fmt::Debug for Crossings {

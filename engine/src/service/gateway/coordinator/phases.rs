@@ -98,7 +98,7 @@ impl Coordinator {
             }
             _ => Target::Leader,
         };
-        let (pause_ns, shows_session) = (phase.pause_ns(), phase.shows_session());
+        let (pause_ns, shows_session) = (self.turns.enter(id, &phase), phase.shows_session());
 
         let (is_read, mut reads) = (matches!(phase, Phase::Read(_)), VecDeque::new());
         let ids = (sub_requests.last_id + 1..).take(planned_requests.len());
@@ -256,6 +256,9 @@ impl Coordinator {
         self.read_leases.note_end(id, &ended);
         (self.reads).end(id, &ended.sub_requests, &mut self.sub_requests);
         self.sub_requests.remove_all(&ended.sub_requests);
+        if let Some(next) = self.turns.end(id) {
+            (self.sub_requests).hasten(&self.requests.get_mut(next).sub_requests);
+        }
         Some(ended)
     }
 }

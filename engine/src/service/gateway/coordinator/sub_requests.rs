@@ -313,6 +313,16 @@ impl SubRequests {
         }
     }
 
+    /// Lets the next tick send those of these sub-requests that are pausing.
+    pub(super) fn hasten(&mut self, ids: &[u64]) {
+        for &id in ids {
+            if let Some(SubRequestState::Waits(due)) = self.all.get(&id).map(|one| one.state) {
+                self.due.remove(&(due, id));
+                self.wait_until(id, Time(0));
+            }
+        }
+    }
+
     fn wait_until(&mut self, id: u64, due: Time) {
         let sub_request = self.all.get_mut(&id).expect("the caller has found it");
         sub_request.state = SubRequestState::Waits(due);
