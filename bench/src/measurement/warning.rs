@@ -37,11 +37,14 @@ pub enum Warning {
     Elections,
     /// There were fewer than five runs, so drift in the machine's speed cannot be excluded.
     FewRepeats,
+    /// The load's ids were not checked against the other groups, which makes it faster than an
+    /// application's default.
+    IdsUnchecked,
 }
 
 impl Warning {
     /// All warnings.
-    pub const ALL: [Warning; 15] = [
+    pub const ALL: [Warning; 16] = [
         Warning::NotDurable,
         Warning::InMemory,
         Warning::DurabilityUnstated,
@@ -57,6 +60,7 @@ impl Warning {
         Warning::NoStages,
         Warning::Elections,
         Warning::FewRepeats,
+        Warning::IdsUnchecked,
     ];
 }
 
@@ -85,6 +89,7 @@ impl Warning {
             Warning::NoStages => "the servers reported no latencies by stage",
             Warning::Elections => "leadership changed during the window",
             Warning::FewRepeats => "fewer than five runs: the machine's speed may have drifted",
+            Warning::IdsUnchecked => "numeric ids were unique only within their groups",
         }
     }
 }

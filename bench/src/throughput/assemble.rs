@@ -16,6 +16,7 @@ use crate::measurement::report::{
 use crate::measurement::stages::{SERVER_E2E, Stages};
 use crate::measurement::trend::Trend;
 use crate::measurement::verdict::Correctness;
+use crate::measurement::warning::Warning;
 use crate::nodes::target::Target;
 use crate::throughput::backup_age::BackupAge;
 use ledger::status::CreateTransferStatus;
@@ -33,6 +34,8 @@ pub(crate) struct Measured {
     pub(crate) is_secured: bool,
     /// True if the cluster was already running, so that the benchmark does not know its settings.
     pub(crate) is_existing: bool,
+    /// True if the cluster has several groups, and the load's ids were not checked against all of them.
+    pub(crate) skips_id_check: bool,
     pub(crate) run_id: u64,
     /// The age of the backup, if the replicas had an object store.
     pub(crate) backup: Option<BackupAge>,
@@ -130,6 +133,7 @@ pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
     judge_latency(&mut report);
     let in_memory = measured.disk.as_ref().is_some_and(Disk::in_memory);
     report.warnings = warnings(&report, in_memory);
+    (report.warnings).extend(measured.skips_id_check.then_some(Warning::IdsUnchecked));
     let rate = report.claim.tx_per_s;
     with_repeats(report, vec![rate])
 }

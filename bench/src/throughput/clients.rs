@@ -20,10 +20,12 @@ mod verification;
 
 use std::net::SocketAddr;
 
-use engine::LedgerClient;
 use engine::addresses::place::Place;
 use engine::client::discovery::Discovery;
 use engine::clock::SystemClock;
+use engine::{GroupId, LedgerClient};
+use ledger::id_check::UniqueIds;
+use ledger::instruction::operation::GET_UNIQUE_IDS;
 use net::tigerbeetle::client::{self, Client};
 
 use self::calls::{Attaching, Calls, HttpSession};
@@ -61,6 +63,17 @@ pub enum Existing {
 }
 
 impl Existing {
+    /// Returns whether an operator has exempted numeric ids from the check against all groups. Gateways are not
+    /// asked, because they may be TigerBeetle's replicas.
+    fn exempts_numeric_ids(&self) -> bool {
+        let Self::Nodes(discovery) = self else {
+            return false;
+        };
+        let mut client = engine::Client::discovered(discovery.clone(), SystemClock.wall().into());
+        let setting = client.request(GroupId(0), GET_UNIQUE_IDS, Vec::new());
+        setting.is_ok_and(|setting| UniqueIds::decode(&setting) == Some(UniqueIds::Names))
+    }
+
     /// Opens the sessions. Gateways do not report the numbers of cores and groups, so with them the
     /// returned `Target` has 0 for both.
     fn connect(&self, options: &Options) -> Result<(Target, Vec<Session>), BenchError> {
@@ -276,6 +289,7 @@ pub(crate) fn measure_existing(
     Ok(Measured {
         is_secured,
         is_existing: true,
+        skips_id_check: existing.exempts_numeric_ids(),
         ..measured
     })
 }
@@ -386,6 +400,7 @@ fn measure(
         target: target.target.clone(),
         is_secured: false,
         is_existing: false,
+        skips_id_check: false,
         run_id: mix.run,
         backup: None,
     })

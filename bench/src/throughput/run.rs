@@ -318,6 +318,8 @@ fn measure(
         target: target.target.clone(),
         is_secured: target.keys.is_some(),
         is_existing: false,
+        // This load goes straight to the groups.
+        skips_id_check: target.groups > 1,
         run_id: workload.run(),
         backup: None,
     })
