@@ -1,13 +1,13 @@
-//! Tests that an id which exists in two groups stays readable, and is reported as a duplicate.
+//! Tests when an id can come to exist in two groups, and that it then stays readable and is reported as a duplicate.
 
-use engine::{Account, Client, GroupId};
-use ledger::instruction::operation::CREATE_ACCOUNTS;
+use engine::{Account, Client, GroupId, Transfer};
+use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
 use super::client::column;
 use super::{alone, open_accounts, transfer};
-use crate::processes::{output_of, quorate};
+use crate::processes::{output_of, quorate, until};
 
 #[test]
 fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
@@ -20,12 +20,13 @@ fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
     );
     // A request sent directly to one group skips the check whether another group has the id.
     let (layout, address) = (cluster.layout(), cluster.address(0));
-    let body = Account::new(1, 2, 1).as_bytes().to_vec();
-    Client::new(layout, 1)
-        .request(GroupId(0), CREATE_ACCOUNTS, body)
-        .expect("an answer");
-    let both = json!([transfer(9, 1, 2, 70, 1), transfer(9, 1, 3, 5, 2)]);
-    assert_eq!(http.write("/v1/transfers", &both), ["created"; 2]);
+    let second = Transfer::new(9, 2, 1).between(1, 3).with_amount(5);
+    let mut client = Client::new(layout, 1);
+    let mut send = |operation, body: &[u8]| client.request(GroupId(0), operation, body.to_vec());
+    send(CREATE_ACCOUNTS, Account::new(1, 2, 1).as_bytes()).expect("an answer");
+    let first = json!([transfer(9, 1, 2, 70, 1)]);
+    assert_eq!(http.write("/v1/transfers", &first), ["created"]);
+    send(CREATE_TRANSFERS, second.as_bytes()).expect("an answer");
 
     for (path, field) in [
         ("accounts/1", "debits_posted"),
@@ -73,4 +74,35 @@ fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
         statement["lines"][1]["balance"].to_string().contains("-70"),
         "{statement}"
     );
+}
+
+#[test]
+fn an_id_is_paid_in_a_second_ledger_only_while_an_operator_exempts_numeric_ids() {
+    let (cluster, mut http) = alone("");
+    open_accounts(&mut http);
+    let setting = |flags: &str| {
+        let address = cluster.address(0);
+        let line = format!("cluster unique-ids --addresses {address} --output json {flags}");
+        let output = output_of(&mut quorate(&Vec::from_iter(line.split_whitespace())));
+        serde_json::from_slice::<Value>(&output.stdout).expect("JSON")["unique_ids"].clone()
+    };
+    let mut ids = 1..;
+    let mut second_status = || {
+        let id = ids.next().expect("they are endless");
+        let first = json!([transfer(id, 1, 2, 70, 1)]);
+        assert_eq!(http.write("/v1/transfers", &first), ["created"]);
+        let second = json!([transfer(id, 3, 4, 70, 2)]);
+        http.write("/v1/transfers", &second).remove(0)
+    };
+    let refused = "exists_with_different_debit_account_id";
+    assert_eq!(setting(""), "all");
+    assert_eq!(second_status(), refused);
+    for (flags, shown, status) in [
+        ("--only names", "names", "created"),
+        ("--all", "all", refused),
+    ] {
+        assert_eq!(setting(flags), shown);
+        // The node's client follows the setting when it next confirms its session.
+        until(flags, || second_status() == status);
+    }
 }
