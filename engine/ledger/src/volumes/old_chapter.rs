@@ -6,8 +6,8 @@ use core::ops::Range;
 use std::sync::Arc;
 
 use rows::{Block, HEADER_BYTES, ROW_BYTES, SLACK};
-use zerocopy::FromBytes;
 use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chapter::balance_stream::{self, STRIDE};
 use crate::chapter::balances::Both;
@@ -31,6 +31,10 @@ const WINDOWS_AHEAD: usize = 8;
 /// The number of a key's rows that one step of a search takes from the index.
 const LISTED_MAX: usize = 256;
 
+/// The number of a block's rows that are read singly before the block is copied. A lookup by id reads its row, and
+/// may try the next one.
+const ROWS_BEFORE_COPY: usize = 2;
+
 const ENTRY_BYTES: usize = size_of::<U32>();
 
 /// The positions of the sections in a footer.
@@ -39,6 +43,18 @@ const BALANCES: usize = 1;
 const BALANCE_STARTS: usize = 2;
 const IDS: usize = 3;
 const FIELDS: usize = 4;
+
+/// The block of rows that a reader has used last.
+#[derive(Default)]
+pub(super) struct LastBlock {
+    /// The block's file and number.
+    key: Option<(u64, usize)>,
+    /// The row that was read last, and how often the reader has moved on to another row of the block.
+    nth: usize,
+    moves: usize,
+    /// A copy of the block, or nothing.
+    pub(super) bytes: Vec<u8>,
+}
 
 /// A chapter (an immutable file of rows) that belongs to old history.
 pub(crate) struct OldChapter<'a> {
@@ -76,6 +92,38 @@ impl<'a> OldChapter<'a> {
 
     /// Returns a copy of a part of a section.
     fn bytes(&self, section: usize, part: Range<usize>) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        let (size, take) = (part.len(), &mut bytes);
+        self.pieces(section, part, |piece| {
+            take.reserve_exact(size + SLACK - take.len());
+            take.extend_from_slice(piece);
+        })?;
+        Some(bytes)
+    }
+
+    /// Fills a buffer with the bytes of a section from this offset on.
+    fn fill(&self, section: usize, offset: usize, buffer: &mut [u8]) -> Option<()> {
+        let mut filled = 0;
+        self.pieces(section, offset..offset + buffer.len(), |piece| {
+            buffer[filled..][..piece.len()].copy_from_slice(piece);
+            filled += piece.len();
+        })
+    }
+
+    /// Returns the number at this offset of a section.
+    fn number<T: FromBytes + IntoBytes>(&self, section: usize, offset: usize) -> Option<T> {
+        let mut number = T::new_zeroed();
+        self.fill(section, offset, number.as_mut_bytes())?;
+        Some(number)
+    }
+
+    /// Passes a part of a section to `take`, in one piece for each page.
+    fn pieces(
+        &self,
+        section: usize,
+        part: Range<usize>,
+        mut take: impl FnMut(&[u8]),
+    ) -> Option<()> {
         (part.start <= part.end && part.end <= self.section_bytes(section)).then_some(())?;
         let start = self.footer().sections[section].offset.get() as usize;
         let (mut at, end) = (start + part.start, start + part.end);
@@ -90,7 +138,6 @@ impl<'a> OldChapter<'a> {
                 reader.miss(self.head.volume, part, wanted);
             }
         };
-        let mut bytes = Vec::with_capacity(part.len() + SLACK);
         while at < end {
             let Some(page) = page(at / PAGE_BYTES) else {
                 let (first, last) = (at / PAGE_BYTES / WINDOW, (end - 1) / PAGE_BYTES / WINDOW);
@@ -100,27 +147,30 @@ impl<'a> OldChapter<'a> {
                 return None;
             };
             let from = at % PAGE_BYTES;
-            bytes.extend_from_slice(&page[from..PAGE_BYTES.min(from + end - at)]);
+            take(&page[from..PAGE_BYTES.min(from + end - at)]);
             at += PAGE_BYTES - from;
         }
         reader.hits.update(|hits| hits + 1);
-        Some(bytes)
+        Some(())
     }
 
     /// Returns the range between two neighbours in a table of offsets. The last one ends at `end`.
     fn between(&self, section: usize, table: usize, at: usize, end: usize) -> Option<Range<usize>> {
         let first = table + at * size_of::<U32>();
-        let last = self
-            .section_bytes(section)
-            .min(first + 2 * size_of::<U32>());
-        let bytes = self.bytes(section, first..last)?;
-        let offsets = <[U32]>::ref_from_bytes(&bytes).ok()?;
-        let offset = |at: usize| offsets.get(at).map(|offset| offset.get() as usize);
-        Some(offset(0)?..offset(1).unwrap_or(end))
+        if first + size_of::<[U32; 2]>() > self.section_bytes(section) {
+            return Some(self.number::<U32>(section, first)?.get() as usize..end);
+        }
+        let [start, end] = self.number::<[U32; 2]>(section, first)?;
+        Some(start.get() as usize..end.get() as usize)
     }
 
     /// Returns the row with this number, which must be one of the chapter's.
     pub(crate) fn row(&self, row: usize) -> Option<EventRow> {
+        self.row_of_block(row, ROWS_BEFORE_COPY)
+    }
+
+    /// Acts as [`Self::row`], and copies the row's block if the reader has just read `earlier` other rows of it.
+    fn row_of_block(&self, row: usize, earlier: usize) -> Option<EventRow> {
         let (position, row_bits) = (row - self.rows().start, self.reader.row_bits);
         if self.footer().version != CHAPTER_VERSION {
             let bytes = self.bytes(ROWS, position * ROW_BYTES..(position + 1) * ROW_BYTES)?;
@@ -128,14 +178,18 @@ impl<'a> OldChapter<'a> {
         }
         let rows = block_rows(row_bits);
         let (number, nth) = (position / rows, position % rows);
-        let key = (self.head.chapters[self.child].file.get(), number);
-        let (known, bytes) = &mut *self.reader.block.borrow_mut();
-        let is_repeated = core::mem::replace(known, key) == key;
-        if !is_repeated || bytes.is_empty() {
-            bytes.clear();
+        let key = Some((self.head.chapters[self.child].file.get(), number));
+        let last = &mut *self.reader.block.borrow_mut();
+        if core::mem::replace(&mut last.key, key) != key {
+            last.bytes.clear();
+            (last.nth, last.moves) = (nth, 0);
+        }
+        last.moves += usize::from(core::mem::replace(&mut last.nth, nth) != nth);
+        let (is_worthwhile, bytes) = (last.moves >= earlier, &mut last.bytes);
+        if bytes.is_empty() {
             let block = self.block(number)?;
-            // A block is worth copying only for several rows. A row never waits for the pages of others.
-            if !(is_repeated && self.is_cached(ROWS, &block)) {
+            // A row never waits for the pages of others.
+            if !(is_worthwhile && self.is_cached(ROWS, &block)) {
                 return self.single_row(block, nth);
             }
             *bytes = self.bytes(ROWS, block)?;
@@ -146,7 +200,8 @@ impl<'a> OldChapter<'a> {
 
     /// Passes the first of these rows to `take`, and as many of the others as need no further page.
     pub(crate) fn read(&self, rows: Range<usize>, mut take: impl FnMut(&EventRow)) {
-        let Some(first) = self.row(rows.start) else {
+        let earlier = if rows.len() > 1 { 1 } else { ROWS_BEFORE_COPY };
+        let Some(first) = self.row_of_block(rows.start, earlier) else {
             return;
         };
         take(&first);
@@ -154,8 +209,8 @@ impl<'a> OldChapter<'a> {
             rows.start - self.rows().start,
             block_rows(self.reader.row_bits),
         );
-        let (known, bytes) = &*self.reader.block.borrow();
-        let is_copied = *known == (self.head.chapters[self.child].file.get(), position / count);
+        let LastBlock { key, bytes, .. } = &*self.reader.block.borrow();
+        let is_copied = *key == Some((self.head.chapters[self.child].file.get(), position / count));
         if let Some(block) = is_copied.then(|| Block::parse(bytes, count)).flatten() {
             for nth in (position % count..count).take(rows.len()).skip(1) {
                 take(&EventRow::of_bytes(block.row(nth)));
@@ -181,22 +236,37 @@ impl<'a> OldChapter<'a> {
     /// Returns one row of a packed block, and reads only that row and the block's header.
     fn single_row(&self, block: Range<usize>, nth: usize) -> Option<EventRow> {
         let stride = block.len().checked_sub(HEADER_BYTES)? / block_rows(self.reader.row_bits);
-        let first_row = block.start + HEADER_BYTES;
+        let mut bytes = [0; HEADER_BYTES + ROW_BYTES + SLACK];
+        let (header, rest) = bytes.split_at_mut(HEADER_BYTES);
         // Both parts are requested before either is used, so that their pages are loaded together.
-        let header = self.bytes(ROWS, block.start..first_row);
-        let row = self.bytes(
-            ROWS,
-            first_row + nth * stride..first_row + (nth + 1) * stride,
-        );
-        let bytes = [&header?[..], &row?[..], &[0; SLACK]].concat();
+        let header = self.fill(ROWS, block.start, header);
+        let offset = block.start + HEADER_BYTES + nth * stride;
+        self.fill(ROWS, offset, rest[..ROW_BYTES].get_mut(..stride)?)
+            .and(header)?;
         Some(EventRow::of_bytes(Block::parse(&bytes, 1)?.row(0)))
     }
 
     /// Returns the balances of both accounts after the row with this number.
     pub(crate) fn balances(&self, row: usize) -> Option<Both> {
-        let (position, end) = (row - self.rows().start, self.section_bytes(BALANCES));
-        let part = self.between(BALANCE_STARTS, 0, position / STRIDE, end)?;
-        balance_stream::read(position % STRIDE, &self.bytes(BALANCES, part)?, &[0; 4])
+        let position = row - self.rows().start;
+        balance_stream::read(position % STRIDE, &self.stride(position)?, &[0; 4])
+    }
+
+    /// Appends the balances after this row, and after the further rows that are stored with it.
+    pub(crate) fn balances_from(&self, row: usize, balances: &mut Vec<Both>) {
+        let position = row - self.rows().start;
+        let stride = self.stride(position).unwrap_or_default();
+        let decoded = balance_stream::read_from(position % STRIDE, &stride, &[0; 4]);
+        balances.extend(decoded.into_iter().flatten());
+    }
+
+    /// Returns the encoded balances of the rows that share an entry in the table of offsets with this position.
+    fn stride(&self, position: usize) -> Option<Vec<u8>> {
+        let end = self.section_bytes(BALANCES);
+        self.bytes(
+            BALANCES,
+            self.between(BALANCE_STARTS, 0, position / STRIDE, end)?,
+        )
     }
 
     /// Returns the bytes of a section that hold the entries of a key's hash group.
@@ -205,8 +275,7 @@ impl<'a> OldChapter<'a> {
         let (slice, group) = shape.locate(key.hash());
         let directory = (shape.slices() + 1) * size_of::<U64>();
         let at = self.section_bytes(section).checked_sub(directory)? + slice * size_of::<U64>();
-        let slice = U64::read_from_bytes(&self.bytes(section, at..at + size_of::<U64>())?).ok()?;
-        let slice = slice.get() as usize;
+        let slice = self.number::<U64>(section, at)?.get() as usize;
         let entries = self.between(section, slice, group, 0)?;
         let at = |entry: usize| slice + (shape.slice_groups() + 1 + entry) * ENTRY_BYTES;
         Some(at(entries.start)..at(entries.end))
@@ -231,8 +300,7 @@ impl<'a> OldChapter<'a> {
         let Range { mut start, mut end } = entries;
         while start < end {
             let middle = start + (end - start) / ENTRY_BYTES / 2 * ENTRY_BYTES;
-            let entry = self.bytes(FIELDS, middle..middle + ENTRY_BYTES)?;
-            match u64::from(U32::read_from_bytes(&entry).ok()?.get()) < bound {
+            match u64::from(self.number::<U32>(FIELDS, middle)?.get()) < bound {
                 true => start = middle + ENTRY_BYTES,
                 false => end = middle,
             }
@@ -395,6 +463,21 @@ mod tests {
             chapter.read(wanted, |event| read.push(event.to_bytes()));
             assert_eq!(read, Vec::from_iter(given.map(row)));
         }
+    }
+
+    #[test]
+    fn a_lookup_that_reads_its_row_again_and_tries_the_next_copies_no_block() {
+        let (head, bytes) = chapter();
+        let reader = reader_with(&bytes, 0..17);
+        let chapter = OldChapter::new(&reader, head, 0);
+        for number in [40, 40, 40, 41, 42] {
+            assert!(reader.block.borrow().bytes.is_empty());
+            assert_eq!(
+                chapter.row(number).map(|it| it.to_bytes()),
+                Some(row(number))
+            );
+        }
+        assert!(!reader.block.borrow().bytes.is_empty());
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::volumes::id_filter::IdFilter;
 use crate::volumes::loader::{Loader, Missed, Wanted};
 use crate::volumes::losses::Losses;
 use crate::volumes::names::{CHILDREN, Table, Volume};
+use crate::volumes::old_chapter::LastBlock;
 pub(crate) use crate::volumes::old_chapter::OldChapter;
 use crate::volumes::pages::{Check, Page};
 use crate::volumes::table::{self, SLOTS};
@@ -62,9 +63,7 @@ pub(crate) struct Reader {
     /// The numbers of cache misses and of cache hits.
     misses: Cell<u64>,
     pub(super) hits: Cell<u64>,
-    /// The file and the number of the block of rows that was read last, and its bytes once a second row
-    /// of it was read.
-    pub(super) block: RefCell<((u64, usize), Vec<u8>)>,
+    pub(super) block: RefCell<LastBlock>,
 }
 
 impl Reader {
@@ -153,7 +152,7 @@ impl Reader {
     /// Begins an attempt that [`Self::afresh`] may repeat. It drops the copy of a block, whose pages may
     /// have left the cache, so that the repetition finds every row that the attempt has found.
     pub(crate) fn begin_repeatable(&self) {
-        self.block.borrow_mut().1.clear();
+        self.block.borrow_mut().bytes.clear();
     }
 
     /// Ends an attempt to read, and returns its cache misses.
