@@ -374,6 +374,13 @@ impl Chapter {
         balance_stream::read(position, self.section(1), self.section(2)).unwrap_or_default()
     }
 
+    /// Appends the balances after the row at this position, and after the further rows that are stored with it.
+    pub(crate) fn balances_from(&self, position: usize, balances: &mut Vec<Both>) {
+        let decoded = balance_stream::read_from(position, self.section(1), self.section(2));
+        let count = balance_stream::STRIDE - position % balance_stream::STRIDE;
+        balances.extend(decoded.into_iter().flatten().take(count));
+    }
+
     /// Passes a range of the chapter's rows to `take`, each with the balances after it.
     pub(crate) fn read_whole(
         &self,

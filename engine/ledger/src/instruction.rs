@@ -15,6 +15,7 @@ use crate::records::directory::NextVersion;
 use crate::records::payment::{Numbers, Since};
 use crate::records::regime::{EventId, Signed, Trail, VersionNumber};
 use crate::records::transaction::{Framed, Open, Reserves, Resolves, Seen};
+use crate::records::trial::TrialPage;
 
 /// The type of a parsed body.
 macro_rules! view {

@@ -14,4 +14,5 @@ pub(crate) mod id_runs;
 pub(crate) mod pages;
 pub(crate) mod prefetch;
 pub(crate) mod rows;
+pub(crate) mod segment_index;
 pub(crate) mod touched;

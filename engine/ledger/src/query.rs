@@ -6,6 +6,7 @@
 //!   single instant, but different results may reflect different instants.
 //! - A step takes a time that does not grow with the tables.
 
+mod account_changes;
 pub(crate) mod accounts;
 pub mod audit;
 pub(crate) mod changes;
@@ -20,6 +21,7 @@ pub(crate) mod periods;
 pub(crate) mod trail;
 pub(crate) mod transactions;
 pub(crate) mod transfers;
+pub(crate) mod trial;
 mod walk;
 
 use zerocopy::little_endian::U128;

@@ -31,4 +31,5 @@ pub mod selection;
 pub mod status;
 pub mod transaction;
 pub mod transfer;
+pub mod trial;
 pub mod value_dates;

@@ -224,6 +224,9 @@ impl Bank {
                 id.as_bytes().to_vec()
             }),
             op::GET_POSTED_PAYMENTS => ledger::payment::PostedFilter::default().as_bytes().to_vec(),
+            op::GET_TRIAL_BALANCE => crate::trial::at(u64::MAX, reversed == 1)
+                .request()
+                .expect("new"),
             op::GET_RESERVED => 1_u64.to_le_bytes().to_vec(),
             op::GET_ACCOUNT_TRANSFERS | op::GET_ACCOUNT_BALANCES => account.as_bytes().to_vec(),
             op::QUERY_ACCOUNTS | op::QUERY_TRANSFERS => find.query.as_bytes().to_vec(),
@@ -366,6 +369,8 @@ fn a_step_of_a_search_that_finds_nothing_reads_a_bounded_number_of_rows() {
         query.user_data_32 = 7.into();
         let mut of_code = query;
         of_code.code = 9.into();
+        // The index of accounts does not tell ledger 128 from ledger 1.
+        (query.user_data_32, query.ledger) = (0.into(), 128.into());
         for (operation, body) in [
             (op::GET_ACCOUNT_TRANSFERS, account.as_bytes()),
             (op::GET_ACCOUNT_BALANCES, account.as_bytes()),

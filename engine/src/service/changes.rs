@@ -173,7 +173,7 @@ pub trait Source {
         after: Option<Cursor>,
         most: usize,
     ) -> Result<Vec<(Change, Cursor)>, ChangesError> {
-        Ok(read_changes(self, group, after, most)?.0)
+        Ok(read_changes(self, group, after, most, None)?.0)
     }
 }
 
@@ -183,9 +183,19 @@ fn read_reply(
     group: GroupId,
     number: u64,
     limit: usize,
+    account: Option<u128>,
 ) -> Result<Vec<Change>, ClientError> {
     let mut filter = ChangesFilter::new_zeroed();
     (filter.number_min, filter.limit) = (number.into(), (limit as u32).into());
+    if let Some(id) = account {
+        let mut own = filter;
+        own.set_account(id);
+        let changes = source.records(group, GET_CHANGES, own.as_bytes())?;
+        // A node that has not been upgraded yet returns nothing, not even the first change.
+        if !changes.is_empty() {
+            return Ok(changes);
+        }
+    }
     filter.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
     source.records(group, GET_CHANGES, filter.as_bytes())
 }
@@ -193,14 +203,16 @@ fn read_reply(
 /// Changes with their cursors, and the cursor of the last bookmark if one follows them.
 type ChangesRead = (Vec<(Change, Cursor)>, Option<Cursor>);
 
-/// Acts as [`Source::changes_after`], and also returns how far the rows after the last change were skipped.
+/// Acts as [`Source::changes_after`], and also returns how far the rows after the last change were skipped. With an
+/// `account`, most changes that do not name it are skipped too.
 fn read_changes(
     source: &mut (impl Source + ?Sized),
     group: GroupId,
     after: Option<Cursor>,
     most: usize,
+    account: Option<u128>,
 ) -> Result<ChangesRead, ChangesError> {
-    let mut read = |number, limit| read_reply(source, group, number, limit);
+    let mut read = |number, limit| read_reply(source, group, number, limit, account);
     let (most, mut anchor) = (most.min(CHANGES_MAX), None);
     let (mut next, mut unverified) = (after.map_or(0, |after| after.next() - 1), after);
     let (mut changes, mut bookmark) = (Vec::new(), None);

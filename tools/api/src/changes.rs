@@ -130,7 +130,10 @@ fn stream_for(
     after: Position,
     ahead: usize,
 ) -> Result<Stream, Problem> {
-    let stream = Stream::new(groups, after, ahead).map_err(problem)?;
+    let mut stream = Stream::new(groups, after, ahead).map_err(problem)?;
+    if options.id != 0 {
+        stream = stream.of_account(options.id.get());
+    }
     Ok(if options.details == 0 {
         stream
     } else {

@@ -127,6 +127,7 @@ pub(super) fn bodies(row: &Operation) -> Vec<Vec<u8>> {
         ledger::instruction::operation::GET_POSTED_PAYMENTS => Some(vec![0; 16]),
         ledger::instruction::operation::LOOKUP_PAYMENTS => Some(number.as_bytes().to_vec()),
         ledger::instruction::operation::GET_CUT => Some(ledger::cut::candidates(FUTURE)),
+        ledger::instruction::operation::GET_TRIAL_BALANCE => Some(vec![0; 32]),
         GET_RULES => Some(vec![0; 8]),
         GET_MARKED => Some(vec![0; size_of::<ledger::customers::MarkedFilter>()]),
         GET_TOTALS => Some(vec![0; size_of::<ledger::customers::TotalsFilter>()]),

@@ -50,6 +50,9 @@ impl Subject {
             }
             // The bounds of this filter are times of creation, and its results have the present balances.
             Read::QueryAccounts(filter) => Some(Self::Ledger(filter.ledger.get())),
+            Read::GetTrialBalance(ref page) => {
+                is_open(page.head.time.get()).then(|| Self::Ledger(page.head.ledger.get()))
+            }
             Read::QueryTransfers(filter) => of_query(filter),
             Read::FindTransfers(filter) => of_query(&filter.query),
             _ => None,

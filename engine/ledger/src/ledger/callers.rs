@@ -58,6 +58,7 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
         | Read::GetAccountSums(_)
         | Read::GetCreditLimits(_)
         | Read::GetCut(_)
+        | Read::GetTrialBalance(_)
         | Read::GetMarked(_)
         | Read::GetTotals(_)
         | Read::GetMarks(())

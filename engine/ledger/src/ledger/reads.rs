@@ -20,7 +20,7 @@ use crate::ledger::callers::may_read;
 use crate::operations::{Body, Operation};
 use crate::query::{
     accounts, audit, changes, credit_limits, customers, cut, details, holds, id_check, known,
-    payments, periods, trail, transactions, transfers,
+    payments, periods, trail, transactions, transfers, trial,
 };
 use crate::records::customers::{MARKED_PAGE_ROWS, Marked, TotalUsage};
 use crate::records::mutants::{Mutant, is_planted};
@@ -70,6 +70,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
         (Read::GetTotals(_), _) => RULES_MAX * size_of::<TotalUsage>(),
         (Read::TracePayment(_), _) => 1,
         (Read::GetCut(step), _) => step.reply_bytes_max(),
+        (Read::GetTrialBalance(page), _) => page.reply_bytes_max(),
         (Read::LookupDetails(keys), _) => keys.len(),
         (Read::GetTransactionStates(requests), _) => requests.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
@@ -95,6 +96,7 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
                 | Read::GetBalancesAt(_)
                 | Read::GetPostedPayments(_)
                 | Read::GetTrail(_)
+                | Read::GetTrialBalance(_)
         );
     QueryCost::new(bytes.min(unknown.reply_bytes_max), is_scan)
 }
@@ -148,6 +150,7 @@ impl Ledger {
             }
             Read::LookupAccounts(_) => accounts::lookup(books, permit),
             Read::GetCut(step) => cut::begin(books, step, permit, self.timestamp),
+            Read::GetTrialBalance(page) => trial::begin(books, page, permit),
             Read::LookupDetails(_) => details::lookup(permit, self.group == 0),
             Read::GetOpenHolds(filter) => holds::open(books, **filter),
             Read::LookupTransfers(_) => transfers::lookup(books, permit),
@@ -210,16 +213,10 @@ impl Ledger {
                 spend: &mut |_| true,
             })
         });
-        debug_assert!(is_done, "a cursor stops only when its slice is over");
-        if !self
-            .books
-            .transfers
-            .rows()
-            .old()
-            .reader
-            .take_missed()
-            .is_empty()
-        {
+        let missed = self.books.transfers.rows().old().reader.take_missed();
+        if missed.is_empty() {
+            debug_assert!(is_done, "a cursor stops only when its slice is over");
+        } else {
             reply.truncate(start);
         }
     }

@@ -96,6 +96,8 @@ macro_rules! operation_table {
                     {query_transfers, quorate_query_transfers} by [Client Auditor];
                 /// Checks that debits equal credits, and returns counts and sums.
                 200 AUDIT Audit () => (Audit) {} by [Client Auditor];
+                /// Returns a page of the trial balance; see [`crate::trial`].
+                178 GET_TRIAL_BALANCE GetTrialBalance {TrialPage} => (u8) {} by [Client Auditor];
                 /// Returns the change stream from a given sequence number or timestamp on.
                 201 GET_CHANGES GetChanges (ChangesFilter) => (Change) {} by [Client Auditor];
                 /// Returns the balances of accounts at given points in time.

@@ -7,12 +7,13 @@ use zerocopy::little_endian::U128;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::memory::account_state::AccountState;
-use crate::query::known;
+use crate::memory::segment_index::SEGMENT_ROWS;
 use crate::query::walk::{STEP_ROWS, Walk};
+use crate::query::{ROW, known};
 use crate::records::filter::QueryFilter;
 use crate::records::limits::RESULTS_MAX;
 use crate::records::transaction::{ID_EXISTS, ID_INTENDED};
-use crate::tables::account_table::AccountRow;
+use crate::tables::account_table::{AccountRow, AccountTable};
 use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice, Table, View};
@@ -86,8 +87,7 @@ impl Cursor for Lookup {
     }
 }
 
-/// Begins `query_accounts`. Ledger and code are indexed, but a search by user data scans the
-/// accounts.
+/// Begins `query_accounts`.
 pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<dyn Cursor> {
     let mut filter = *filter;
     if filter.flags & QueryFilter::CREATED_HERE != 0 && books.ownership.own.is_some() {
@@ -107,6 +107,7 @@ pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<
         },
         left: RESULTS_MAX.min(filter.limit.get() as usize),
         copies: BTreeMap::new(),
+        searched_segment: None,
     })
 }
 
@@ -174,26 +175,48 @@ struct Query {
     /// began. Only the first `left` of them in scan order are kept, because the reply has no room for
     /// more.
     copies: BTreeMap<usize, AccountState>,
+    /// The segment in which the index of user data was searched last. What is left of it must be scanned.
+    searched_segment: Option<usize>,
+}
+
+impl Query {
+    /// Moves past the rows of one step, adds those that may match to `rows`, and returns the cost.
+    fn step(&mut self, accounts: &AccountTable, rows: &mut Vec<usize>) -> usize {
+        let (filter, next) = (self.filter, self.walk.next());
+        let values = [
+            filter.user_data_128.get(),
+            filter.user_data_64.get().into(),
+            filter.user_data_32.get().into(),
+        ];
+        let segment = next / SEGMENT_ROWS;
+        if self.searched_segment.replace(segment) != Some(segment)
+            && let Some(value) = values.into_iter().find(|value| *value != 0)
+            && let Some((listed, read)) = accounts.with_user_data(next, value)
+        {
+            let passed = self.walk.step_of(SEGMENT_ROWS);
+            rows.extend(listed.into_iter().filter(|row| passed.contains(row)));
+            return ROW + 2 * read + rows.len();
+        }
+        let step = self.walk.step();
+        let candidates = accounts.candidates(step, filter.ledger.get(), filter.code.get());
+        rows.extend(candidates.map(|(row, _)| row));
+        1 + rows.len()
+    }
 }
 
 impl Cursor for Query {
     fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
         let (accounts, filter) = (&slice.books.accounts, self.filter);
-        let mut found = Vec::new();
+        let mut rows = Vec::new();
         while !self.walk.rows.is_empty() && self.left > 0 {
-            let (rows, mut cost) = (self.walk.step(), 1);
-            found.extend(
-                accounts
-                    .candidates(rows, filter.ledger.get(), filter.code.get())
-                    .inspect(|_| cost = STEP_ROWS)
-                    .filter(|(_, account)| {
-                        filter.selects_account(account) && self.permit.shows(account.ledger)
-                    }),
-            );
+            let cost = self.step(accounts, &mut rows);
             if self.walk.reversed {
-                found.reverse();
+                rows.reverse();
             }
-            for (row, account) in found.drain(..).take(self.left) {
+            let found = (rows.drain(..))
+                .map(|row| (row, accounts.row(AccountRow(row as u32))))
+                .filter(|(_, one)| filter.selects_account(one) && self.permit.shows(one.ledger));
+            for (row, account) in found.take(self.left) {
                 let account = self.copies.remove(&row).unwrap_or(*account);
                 slice.reply.extend_from_slice(account.to_wire().as_bytes());
                 self.left -= 1;

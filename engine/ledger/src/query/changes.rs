@@ -12,10 +12,10 @@ use std::ops::Range;
 
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::chapter::balance_stream::STRIDE;
 use crate::chapter::balances::{Both, Side};
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::memory::account_state::AccountState;
+use crate::query::account_changes::OfAccount;
 use crate::query::{ROW, cursor, known};
 use crate::records::account::AccountFlags;
 use crate::records::change::{
@@ -29,6 +29,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
+use crate::tables::event_rows::BalancesAhead;
 
 /// Begins `get_change_events`, which returns the changes within the filter's time range, oldest
 /// first.
@@ -47,12 +48,13 @@ pub(crate) fn of_period(
     );
     let mut rows = (rows.start.max(first)..rows.end).map(TransferRow::new);
     cursor(move |slice| {
+        let mut ahead = BalancesAhead::default();
         while left > 0
             && let Some(row) = rows.next()
         {
             let event = slice.books.transfers.event(row);
             if event.kind() != RowKind::Spent && permit.shows(event.fields().ledger.get()) {
-                let change = change(slice.books, &event, || slice.books.transfers.balances(row));
+                let change = change(slice.books, row, &event, &mut ahead);
                 slice.reply.extend_from_slice(change.as_bytes());
                 left -= 1;
             }
@@ -71,42 +73,18 @@ const RUNS_MAX: usize = 1_024;
 /// The length at which a run ends the reply with a bookmark, so that the request does not time out.
 const RUN_ROWS_MAX: usize = 1 << 16;
 
-/// The rows of a chapter that a scan has decoded last, each with the balances after it. To read a single row's
-/// balances, a chapter must skip those of up to [`STRIDE`] others, so a scan decodes them together.
-#[derive(Default)]
-struct Decoded {
-    first: usize,
-    rows: Vec<(EventRow, Both)>,
-}
-
-impl Decoded {
-    /// Returns a row with its balances, if it is in a mapped chapter. The scan expects to read `wanted` rows from it on.
-    fn get(&mut self, books: &Books, row: usize, wanted: usize) -> Option<(EventRow, Both)> {
-        let table = books.transfers.rows();
-        (table.chapter_set().first_row()..table.attached())
-            .contains(&row)
-            .then_some(())?;
-        if !(self.first..self.first + self.rows.len()).contains(&row) {
-            let end = (row + 1).next_multiple_of(STRIDE).min(table.attached());
-            self.first = row;
-            self.rows.clear();
-            table.read_whole(row..end.min(row + wanted), |event, both| {
-                self.rows.push((*event, both))
-            });
-        }
-        self.rows.get(row - self.first).copied()
-    }
-}
-
-fn numbered(books: &Books, row: TransferRow, event: &EventRow, both: Option<Both>) -> Change {
+fn numbered(
+    books: &Books,
+    row: TransferRow,
+    event: &EventRow,
+    ahead: &mut BalancesAhead,
+) -> Change {
     match is_placeholder(event) {
         true => Change::placeholder(row.0),
         false => Change {
             number: row.0.into(),
             reserved: u64::from(event.is_detailed()).into(),
-            event: change(books, event, || {
-                both.unwrap_or_else(|| books.transfers.balances(row))
-            }),
+            event: change(books, row, event, ahead),
         },
     }
 }
@@ -164,7 +142,9 @@ pub(crate) fn from_number(
     let by_time = books.transfers.range_within(since).start;
     let by_number = usize::try_from(filter.number_min.get().max(first)).unwrap_or(usize::MAX);
     let start = by_time.max(by_number);
-    let wants_bookmarks = filter.reserved[0] == ChangesFilter::WITHOUT_PLACEHOLDERS;
+    let account = (filter.account()).map(|id| OfAccount::new(books, id, start, &permit));
+    let wants_bookmarks =
+        filter.reserved[0] == ChangesFilter::WITHOUT_PLACEHOLDERS || account.is_some();
     let mut scan = Scan {
         rows: start..books.transfers.len(),
         start,
@@ -175,6 +155,7 @@ pub(crate) fn from_number(
         placeholders_from: None,
         long_runs: BTreeMap::new(),
         unshown_from: start,
+        account,
         permit,
     };
     cursor(move |slice| scan.advance(slice))
@@ -197,6 +178,7 @@ struct Scan {
     long_runs: BTreeMap<usize, usize>,
     /// The row after the last one that is in the reply.
     unshown_from: usize,
+    account: Option<OfAccount>,
     permit: Permit,
 }
 
@@ -230,15 +212,26 @@ impl Scan {
     }
 
     fn scan(&mut self, slice: &mut Slice<'_>) -> bool {
-        let (old, mut decoded) = (slice.books.transfers.rows().old(), Decoded::default());
-        while self.left > 0
-            && let Some(row) = self.rows.next()
-        {
+        let old = slice.books.transfers.rows().old();
+        let mut ahead = BalancesAhead::default();
+        while self.left > 0 && !self.rows.is_empty() {
+            let before = self.rows.start;
+            if let Some(account) = self.account.as_ref().filter(|_| before > self.start) {
+                let may_go_on = account.skip(slice, &mut self.rows);
+                if self.rows.start > before {
+                    self.placeholders_from = None;
+                }
+                if !may_go_on {
+                    return false;
+                }
+            }
+            let row = self.rows.start;
+            self.rows.start += 1;
             if let Some(end) = old.end_of_loss(row).filter(|_| self.skips_lost_rows) {
                 (self.rows.start, self.placeholders_from) = (end, None);
                 continue;
             }
-            if let Some(change) = self.read(slice.books, row, &mut decoded) {
+            if let Some(change) = self.read(slice.books, row, &mut ahead) {
                 slice.reply.extend_from_slice(change.as_bytes());
                 (self.left, self.unshown_from) = (self.left - 1, row + 1);
             } else if let Some(bookmark) = self.final_bookmark(slice.books, row) {
@@ -253,11 +246,8 @@ impl Scan {
     }
 
     /// Returns what the reader is shown of a row.
-    fn read(&mut self, books: &Books, row: usize, decoded: &mut Decoded) -> Option<Change> {
-        let (event, both) = match decoded.get(books, row, self.left) {
-            Some((event, both)) => (event, Some(both)),
-            None => (*books.transfers.event(TransferRow::new(row)), None),
-        };
+    fn read(&mut self, books: &Books, row: usize, ahead: &mut BalancesAhead) -> Option<Change> {
+        let event = books.transfers.event(TransferRow::new(row));
         if event.is_padding() {
             self.rows.start = (books.transfers.rows().end_of_padding(row)).min(self.rows.end);
             return None;
@@ -275,10 +265,13 @@ impl Scan {
             ledger @ 1.. if !is_internal => self.permit.shows(ledger),
             _ => self.permit.shows_all(),
         };
-        // The reader's cursor may rest at the first row.
+        // The reader's cursor may rest at the first row, so that row is shown whichever account it names.
+        let is_foreign = |account: &OfAccount| row > self.start && !account.is_named_by(&event);
+        let is_shown = is_shown && !self.account.as_ref().is_some_and(is_foreign);
         let is_at_cursor = self.wants_bookmarks && row == self.start && (is_internal || !is_shown);
         let at_cursor = is_at_cursor.then(|| bookmark(books, row)).flatten();
-        at_cursor.or_else(|| is_shown.then(|| numbered(books, TransferRow::new(row), &event, both)))
+        at_cursor
+            .or_else(|| is_shown.then(|| numbered(books, TransferRow::new(row), &event, ahead)))
     }
 
     /// Returns the bookmark with which the reply ends after this skipped row, if it ends there.
@@ -293,13 +286,18 @@ impl Scan {
     }
 }
 
-fn change(books: &Books, event: &EventRow, balances: impl FnOnce() -> Both) -> ChangeEvent {
+fn change(
+    books: &Books,
+    row: TransferRow,
+    event: &EventRow,
+    ahead: &mut BalancesAhead,
+) -> ChangeEvent {
     let (kind, transfer) = match event.kind() {
         RowKind::Transfer => (kind_of(&event.transfer()), event.transfer()),
         RowKind::Expiry => (ChangeKind::Expired, ended(books, event)),
         RowKind::Spent => return spent(event),
     };
-    let both = balances();
+    let both = books.transfers.rows().balances_in_order(row, ahead);
     let (debit, debit_timestamp) = account(books, event, &both, Side::Debit);
     let (credit, credit_timestamp) = account(books, event, &both, Side::Credit);
     ChangeEvent {

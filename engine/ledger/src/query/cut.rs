@@ -38,7 +38,7 @@ pub(crate) fn begin(
 }
 
 /// Returns the numbers of the rows after a time.
-fn rows_after(books: &Books, time: u64) -> Range<usize> {
+pub(super) fn rows_after(books: &Books, time: u64) -> Range<usize> {
     books.transfers.range_within(Period {
         first: time.min(TIMESTAMP_MAX - 1) + 1,
         last: TIMESTAMP_MAX,

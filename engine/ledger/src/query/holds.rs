@@ -6,25 +6,25 @@ use std::collections::BTreeMap;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U128;
 
-use super::known;
-use super::walk::{STEP_ROWS, Walk};
+use super::walk::Walk;
+use super::{ROW, known};
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{Field, Key};
+use crate::memory::segment_index::SEGMENT_ROWS;
 use crate::records::detail_lookup::DetailPart;
 use crate::records::details::HoldState;
 use crate::records::filter::{AccountFilter, Period};
 use crate::records::limits::{RESULTS_MAX, TIMESTAMP_MAX};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 
-/// Begins `get_open_holds`. It scans the group's open pending transfers, which are all in memory.
+/// Begins `get_open_holds`. All open pending transfers are in memory.
 pub(crate) fn open(books: &Books, filter: AccountFilter) -> Box<dyn Cursor> {
-    let Some(mut period) = filter
-        .period()
-        .filter(|_| books.accounts.find(filter.account_id.get()).is_some())
-    else {
+    let account = books.accounts.find(filter.account_id.get());
+    let Some((mut period, account)) = filter.period().zip(account) else {
         return known(Vec::new());
     };
     // A hold that is created during the scan may take a slot that the scan has already passed. Exclude all such holds
@@ -36,6 +36,7 @@ pub(crate) fn open(books: &Books, filter: AccountFilter) -> Box<dyn Cursor> {
     };
     Box::new(OpenHolds {
         filter,
+        account,
         period,
         slots,
         found: BTreeMap::new(),
@@ -44,6 +45,7 @@ pub(crate) fn open(books: &Books, filter: AccountFilter) -> Box<dyn Cursor> {
 
 struct OpenHolds {
     filter: AccountFilter,
+    account: AccountRow,
     period: Period,
     slots: Walk,
     /// The matching holds that sort first among those scanned so far, up to the limit and in the order of the reply.
@@ -52,24 +54,27 @@ struct OpenHolds {
 
 impl Cursor for OpenHolds {
     fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
+        let (pendings, filter) = (&slice.books.pendings, self.filter);
+        let limit = RESULTS_MAX.min(filter.limit.get() as usize);
         while !self.slots.rows.is_empty() {
-            for hold in slice.books.pendings.in_slots(self.slots.step()) {
-                let time = hold.timestamp.get();
-                if self.filter.selects(hold)
-                    && (self.period.first..=self.period.last).contains(&time)
-                {
-                    let shown = Transfer {
-                        flags: hold.flags & !TransferFlags::OF_ROW.0,
-                        ..*hold
-                    };
-                    self.found
-                        .insert(if self.filter.reversed() { !time } else { time }, shown);
+            let slots = self.slots.step_of(SEGMENT_ROWS);
+            let cost = pendings.of_account(self.account, slots, |row, slot| {
+                let rank = if filter.reversed() { !row.0 } else { row.0 };
+                let last = self.found.last_key_value().map(|(last, _)| *last);
+                if self.found.len() == limit && Some(rank) > last {
+                    return;
                 }
-                if self.found.len() > RESULTS_MAX.min(self.filter.limit.get() as usize) {
+                let hold = pendings.transfer(slot);
+                let times = self.period.first..=self.period.last;
+                if filter.selects(hold) && times.contains(&hold.timestamp.get()) {
+                    let flags = hold.flags & !TransferFlags::OF_ROW.0;
+                    self.found.insert(rank, Transfer { flags, ..*hold });
+                }
+                if self.found.len() > limit {
                     self.found.pop_last();
                 }
-            }
-            if !(slice.spend)(STEP_ROWS) {
+            });
+            if !(slice.spend)(ROW + cost) {
                 return false;
             }
         }

@@ -7,6 +7,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::chapter::balances::Side;
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{Field, Key};
+use crate::memory::account_state::AccountState;
 use crate::query::walk::{Left, Walk};
 use crate::query::{SEARCH, cursor, known};
 use crate::records::filter::Period;
@@ -21,18 +22,27 @@ use crate::tables::cursors::{Cursor, Slice};
 /// the reply.
 pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let (accounts, rows) = (books.accounts.len(), books.transfers.len());
-    let (mut done, mut search) = (0, None);
+    let (mut done, mut search) = (0, None::<LastChange>);
     cursor(move |slice| {
         let instants = <[Moment]>::ref_from_bytes(slice.body).unwrap_or_default();
         for instant in instants.iter().skip(done) {
             search = search
                 .take()
                 .or_else(|| LastChange::of(slice.books, instant, accounts, rows, &permit));
-            if search
-                .as_mut()
-                .is_some_and(|one| !one.advance(slice, instant))
-            {
-                return false;
+            if let Some(search) = &mut search {
+                let Some((sums, changed)) = search.advance(slice) else {
+                    return false;
+                };
+                let balance = BalanceAt {
+                    account_id: instant.account_id,
+                    debits_pending: sums[0].into(),
+                    debits_posted: sums[1].into(),
+                    credits_pending: sums[2].into(),
+                    credits_posted: sums[3].into(),
+                    timestamp: instant.timestamp,
+                    changed: changed.into(),
+                };
+                slice.reply.extend_from_slice(balance.as_bytes());
             }
             (done, search) = (done + 1, None);
             if !(slice.spend)(SEARCH) {
@@ -45,7 +55,8 @@ pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
 
 /// The search for the last row that debits or credits an account before a given time.
 #[derive(Clone)]
-struct LastChange {
+pub(super) struct LastChange {
+    account: u128,
     walk: Walk,
     /// The timestamp of the account's creation.
     created: u64,
@@ -77,18 +88,31 @@ impl LastChange {
         {
             return None;
         }
-        let until = books.transfers.range_within(Period { first: 1, last });
+        let end = (books.transfers.range_within(Period { first: 1, last }).end).min(rows);
+        let needs_no_time = instant.reserved == Moment::WITHOUT_CHANGED;
+        Some(Self::before(
+            books,
+            books.accounts.row(row),
+            end,
+            needs_no_time,
+        ))
+    }
+
+    /// Begins the search among the rows before `end`. With `needs_no_time`, the time of the change may be left out.
+    pub(super) fn before(
+        books: &Books,
+        account: &AccountState,
+        end: usize,
+        needs_no_time: bool,
+    ) -> Self {
         let walk = Walk {
-            rows: until.start.min(rows)..until.end.min(rows),
+            rows: 0..end,
             reversed: true,
         };
-        let (table, account) = (books.transfers.rows(), books.accounts.row(row));
-        let is_near = walk.rows.end >= table.chapter_set().first_row()
-            || table.old().is_after_all_losses(walk.rows.end);
-        let later = (instant.reserved == Moment::WITHOUT_CHANGED && is_near).then(|| {
+        let later = (needs_no_time && is_near(books, end)).then(|| {
             // The current balances include the rows added since the read began, so the search must
             // cover those rows too.
-            let (rows, reversed) = (walk.rows.end..books.transfers.len(), true);
+            let (rows, reversed) = (end..books.transfers.len(), true);
             (
                 Walk { rows, reversed },
                 [
@@ -99,16 +123,17 @@ impl LastChange {
                 ],
             )
         });
-        Some(Self {
+        Self {
+            account: account.id,
             walk,
-            created,
+            created: account.timestamp,
             later,
-        })
+        }
     }
 
-    /// Continues the search. Returns true once it has appended the balances to the reply.
-    fn advance(&mut self, slice: &mut Slice<'_>, instant: &Moment) -> bool {
-        let (transfers, account) = (&slice.books.transfers, instant.account_id.get());
+    /// Continues the search. Once it has ended, it returns the four balances and the time of the change.
+    pub(super) fn advance(&mut self, slice: &mut Slice<'_>) -> Option<([u128; 4], u64)> {
+        let (transfers, account) = (&slice.books.transfers, self.account);
         let (mut sums, mut changed) = ([0; 4], self.created);
         let key = Key::new(Field::Account, account);
         if let Some((walk, current)) = &mut self.later {
@@ -118,7 +143,7 @@ impl LastChange {
                 has_changed
             });
             match (is_done, has_changed) {
-                (false, _) => return false,
+                (false, _) => return None,
                 (true, true) => self.later = None,
                 (true, false) => (sums, changed, self.walk.rows) = (*current, 0, 0..0),
             }
@@ -134,20 +159,15 @@ impl LastChange {
                 changed = event.fields().timestamp.get();
                 true
             });
-        if is_done {
-            let balance = BalanceAt {
-                account_id: instant.account_id,
-                debits_pending: sums[0].into(),
-                debits_posted: sums[1].into(),
-                credits_pending: sums[2].into(),
-                credits_posted: sums[3].into(),
-                timestamp: instant.timestamp,
-                changed: changed.into(),
-            };
-            slice.reply.extend_from_slice(balance.as_bytes());
-        }
-        is_done
+        is_done.then_some((sums, changed))
     }
+}
+
+/// Returns whether the rows from this one on are worth reading in place of earlier ones, because they
+/// are on this node or because earlier ones are lost.
+pub(super) fn is_near(books: &Books, row: usize) -> bool {
+    let table = books.transfers.rows();
+    row >= table.chapter_set().first_row() || table.old().is_after_all_losses(row)
 }
 
 /// Returns the side, debit or credit, on which the row has the account, or `None` if it is on neither.

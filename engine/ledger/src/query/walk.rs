@@ -63,7 +63,7 @@ pub(super) struct Walk {
 
 impl Walk {
     /// Returns the row that comes next. There must be one.
-    const fn next(&self) -> usize {
+    pub(super) const fn next(&self) -> usize {
         match self.reversed {
             true => self.rows.end - 1,
             false => self.rows.start,
@@ -106,8 +106,13 @@ impl Walk {
 
     /// Moves past the rows of one step of a scan, and returns them. There must be a row left.
     pub(super) fn step(&mut self) -> Range<usize> {
-        let first = self.next() / STEP_ROWS * STEP_ROWS;
-        let rows = self.within(first..first + STEP_ROWS);
+        self.step_of(STEP_ROWS)
+    }
+
+    /// Acts as [`Self::step`], for steps that end at the multiples of `size`.
+    pub(super) fn step_of(&mut self, size: usize) -> Range<usize> {
+        let first = self.next() / size * size;
+        let rows = self.within(first..first + size);
         self.pass(&rows);
         rows
     }

@@ -263,6 +263,21 @@ impl ChangesFilter {
     /// none of the last rows can be one.
     pub const LAST_BOOKMARK: u8 = 4;
 
+    /// The first reserved byte of a filter from [`Self::set_account`].
+    const OF_ACCOUNT: u8 = 5;
+
+    /// Acts as [`Self::WITHOUT_PLACEHOLDERS`], and also skips the changes after the first one that do not name this
+    /// account.
+    pub fn set_account(&mut self, id: u128) {
+        self.reserved[0] = Self::OF_ACCOUNT;
+        self.reserved[4..20].copy_from_slice(&id.to_le_bytes());
+    }
+
+    pub(crate) fn account(&self) -> Option<u128> {
+        let id = U128::read_from_prefix(&self.reserved[4..]).ok()?.0;
+        (self.reserved[0] == Self::OF_ACCOUNT).then(|| id.get())
+    }
+
     pub(crate) const fn has_inherited_rows(&self) -> bool {
         self.reserved[0] == Self::WITH_INHERITED_ROWS
     }
@@ -272,11 +287,12 @@ impl ChangesFilter {
     }
 
     pub(crate) fn is_sound(&self) -> bool {
-        let (none, reserved) = (
-            0.into(),
-            &self.reserved[usize::from(self.reserved[0] <= Self::LAST_BOOKMARK)..],
-        );
-        Period::of_filter(self.timestamp_min, none, self.limit, reserved).is_some()
+        let mut reserved = self.reserved;
+        if self.account().is_some() {
+            reserved[4..20].fill(0);
+        }
+        let reserved = &reserved[usize::from(reserved[0] <= Self::OF_ACCOUNT)..];
+        Period::of_filter(self.timestamp_min, 0.into(), self.limit, reserved).is_some()
     }
 }
 

@@ -24,6 +24,7 @@ use crate::memory::freezing::Freezing;
 use crate::memory::id_index::{IdHasher, IdIndex};
 use crate::memory::pages::{ChunkSource, Pages};
 use crate::memory::prefetch::prefetch;
+use crate::memory::segment_index::SegmentIndex;
 use crate::memory::touched::Touched;
 use crate::records::account::Account;
 use crate::records::filter::Period;
@@ -55,6 +56,7 @@ pub(crate) struct AccountTable {
     index: IdIndex,
     hasher: IdHasher,
     blocks: AccountBlocks,
+    by_user_data: SegmentIndex,
     /// The ledgers that have had accounts. The set stops growing once its size exceeds
     /// [`LEDGERS_LISTED`].
     ledgers: BTreeSet<u32>,
@@ -77,6 +79,7 @@ impl AccountTable {
             index: IdIndex::new(rows_max),
             hasher,
             blocks: AccountBlocks::default(),
+            by_user_data: SegmentIndex::default(),
             ledgers: BTreeSet::new(),
             touched: None,
             parked: Parked::default(),
@@ -208,6 +211,21 @@ impl AccountTable {
         rows.map(|row| (row, self.get(row)))
     }
 
+    /// Searches the segment around a row for a value in any field of user data; see [`SegmentIndex::search`].
+    pub(crate) fn with_user_data(&self, row: usize, value: u128) -> Option<(Vec<usize>, usize)> {
+        let hashes = |row| {
+            let one = self.get(row);
+            let values = [
+                one.user_data_128,
+                one.user_data_64.into(),
+                one.user_data_32.into(),
+            ];
+            let values = values.into_iter().filter(|value| *value != 0);
+            values.map(|value| self.hasher.hash(value))
+        };
+        (self.by_user_data).search(row, self.hasher.hash(value), self.len(), hashes)
+    }
+
     #[inline(always)]
     pub(crate) fn row(&self, row: AccountRow) -> &AccountState {
         self.get(row.0 as usize)
@@ -303,6 +321,7 @@ impl AccountTable {
         self.index.insert(self.hasher.hash(account.id), row);
         self.blocks.add(row as usize, account.ledger, account.code);
         list(&mut self.ledgers, account.ledger);
+        self.by_user_data.changed(row as usize);
         self.checksums.push(row as usize, &account);
         self.rows.push(account);
     }
@@ -337,6 +356,7 @@ impl AccountTable {
             AccountBlocks::default(),
             Parked::default(),
         );
+        self.by_user_data = SegmentIndex::default();
         self.ledgers.clear();
         let mut row = 0;
         self.rows.retain(|account| {
@@ -403,7 +423,8 @@ impl AccountTable {
             None => self.rows.bytes(),
             Some(touched) => self.rows.copied_bytes() + touched.bytes(),
         };
-        rows + self.index.bytes() + self.blocks.bytes() + self.checksums.bytes()
+        let indexes = self.index.bytes() + self.blocks.bytes() + self.by_user_data.bytes();
+        rows + indexes + self.checksums.bytes()
     }
 
     /// Implements [`raft::state_machine::StateMachine::scrub`] for the rows in memory and their index.

@@ -59,7 +59,7 @@ pub(crate) trait Cursor: Send {
     }
 
     /// Returns a copy, from which the read continues if this cursor has a cache miss in old history. A
-    /// cursor that reads no history needs none.
+    /// cursor needs none if it reads no history, or itself keeps nothing that follows a miss.
     fn fork(&self) -> Option<Box<dyn Cursor>> {
         None
     }

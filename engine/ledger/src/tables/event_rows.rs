@@ -54,6 +54,13 @@ impl LentRows {
     }
 }
 
+/// The balances after consecutive rows; see [`EventRows::balances_in_order`].
+#[derive(Default)]
+pub(crate) struct BalancesAhead {
+    first: usize,
+    balances: Vec<Both>,
+}
+
 pub(crate) struct EventRows {
     chapter_set: ChapterSet,
     old: OldRows,
@@ -278,6 +285,27 @@ impl EventRows {
         }
         self.balances
             .get(row.0, self.get(row).has(TransferFlags::WIDE))
+    }
+
+    /// Acts as [`Self::balances`] for a reader that goes through the rows in order. A chapter finds one row's
+    /// balances only by decoding those before it, so the following ones are decoded too, and kept in `ahead`.
+    pub(crate) fn balances_in_order(&self, row: TransferRow, ahead: &mut BalancesAhead) -> Both {
+        let number = row.0 as usize;
+        if number >= self.attached {
+            return self.balances(row);
+        }
+        if let Some(both) = ahead.balances.get(number.wrapping_sub(ahead.first)) {
+            return *both;
+        }
+        ahead.first = number;
+        ahead.balances.clear();
+        if number >= self.chapter_set.first_row() {
+            let (chapter, position) = self.chapter_set.locate_row(number);
+            chapter.balances_from(position, &mut ahead.balances);
+        } else if let Some(chapter) = self.old.reader.chapter_of_row(number) {
+            chapter.balances_from(number, &mut ahead.balances);
+        }
+        ahead.balances.first().copied().unwrap_or_default()
     }
 
     /// Passes each row of the range to `take` in order, together with the balances after it.

@@ -11,6 +11,7 @@
 //! - A small hash index finds a slot by the transfer's id. Callers supply the hash.
 //! - A min-heap holds the open transfers that have a timeout, except those that a prepared transaction
 //!   is about to post or void. Row numbers break ties, so expiry is deterministic.
+//! - The index by account is built by searches, and costs a write one store.
 //! - The assignment of slots depends only on the log, like everything else that a snapshot stores.
 
 use raft::state_machine::RestoreError;
@@ -18,8 +19,9 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::memory::freezing::{Freeze, Freezing};
-use crate::memory::id_index::{IdHasher, IdIndex};
+use crate::memory::id_index::{IdHasher, IdIndex, id_hash};
 use crate::memory::prefetch::prefetch;
+use crate::memory::segment_index::SegmentIndex;
 use crate::records::limits::{ROWS_MAX, TIMESTAMP_MAX};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -117,6 +119,7 @@ pub(crate) struct Pendings {
     /// The position of each slot's entry in `heap`.
     heap_positions: Vec<u32>,
     ids: IdIndex,
+    by_account: SegmentIndex,
     outcomes: ReservationOutcomes,
     open: usize,
     open_max: usize,
@@ -133,6 +136,7 @@ impl Pendings {
             heap: Vec::new(),
             heap_positions: Vec::new(),
             ids: IdIndex::new(open_max),
+            by_account: SegmentIndex::default(),
             outcomes: ReservationOutcomes::default(),
             open: 0,
             open_max,
@@ -184,6 +188,35 @@ impl Pendings {
         taken.map(|slot| &self.reserved.get(slot).0)
     }
 
+    /// Passes the row and the slot of each of an account's open pending transfers to `take`. The slots must lie in one
+    /// segment of the index. Returns the work done, in rows.
+    pub(crate) fn of_account(
+        &self,
+        account: AccountRow,
+        slots: core::ops::Range<usize>,
+        mut take: impl FnMut(TransferRow, Slot),
+    ) -> usize {
+        let slots = slots.start..slots.end.min(self.slots());
+        let accounts = |slot| {
+            let rows = Some(self.slot_rows.get(slot)).filter(|rows| rows.is_taken());
+            rows.into_iter().flat_map(|rows| [rows.debit, rows.credit])
+        };
+        let hash = |row: u32| id_hash(row.into());
+        let hashes = |slot| accounts(slot).map(hash);
+        let listed = (self.by_account).search(slots.start, hash(account.0), self.slots(), hashes);
+        let mut visit = |slot: usize| {
+            if slots.contains(&slot) && accounts(slot).any(|row| row == account.0) {
+                take(self.slot_rows.get(slot).row(), Slot(slot as u32));
+            }
+        };
+        let Some((listed, read)) = listed else {
+            slots.clone().for_each(&mut visit);
+            return slots.len() / 8;
+        };
+        listed.iter().copied().for_each(visit);
+        read + listed.len()
+    }
+
     /// Returns how the pending transfer at this row ended, or `None` if it is open or the row that
     /// ended it is old history.
     pub(crate) fn outcome(&self, row: TransferRow) -> Option<Ended> {
@@ -217,6 +250,7 @@ impl Pendings {
     fn enter(&mut self, slot: Slot, hash: u64) {
         self.open += 1;
         self.ids.insert(hash, slot.0);
+        self.by_account.changed(slot.index());
         self.schedule(slot);
     }
 
@@ -436,6 +470,7 @@ impl Pendings {
 
     /// Gives the accounts of all open pending transfers their new rows.
     pub(crate) fn renumber_accounts(&mut self, new_row: impl Fn(u32) -> u32) {
+        self.by_account = SegmentIndex::default();
         for slot in 0..self.slot_rows.len() {
             let rows = self.slot_rows.get_mut(slot);
             (rows.debit, rows.credit) = if rows.is_taken() {
@@ -615,6 +650,7 @@ impl Pendings {
             + self.heap_positions.capacity() * size_of::<u32>()
             + self.heap.capacity() * size_of::<Waiting>()
             + self.ids.bytes()
+            + self.by_account.bytes()
             + self.outcomes.bytes()
     }
 }

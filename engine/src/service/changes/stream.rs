@@ -17,7 +17,7 @@ use ledger::detail_lookup::DetailKey;
 use ledger::details::StoredDetails;
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
-use ledger::instruction::operation::QUERY_ACCOUNTS;
+use ledger::instruction::operation::{LOOKUP_ACCOUNTS, QUERY_ACCOUNTS};
 use ledger::limits::CHANGES_MAX;
 use ledger::pieces::Subject;
 use ledger::transfer::TransferFlags;
@@ -208,6 +208,7 @@ pub struct Stream {
     reads_details: bool,
     /// True if the stream has only the changes of group 0 and of its descendants.
     is_of_first_family: bool,
+    account: Option<u128>,
     open_chains: OpenChains,
 }
 
@@ -237,6 +238,7 @@ impl Stream {
             full_pages: 0,
             reads_details: false,
             is_of_first_family: false,
+            account: None,
             open_chains: OpenChains::default(),
         }
     }
@@ -253,6 +255,14 @@ impl Stream {
     #[must_use]
     pub const fn of_first_family(mut self) -> Self {
         self.is_of_first_family = true;
+        self
+    }
+
+    /// Lets the stream skip the events that do not name this account. It still returns a few of them, so the caller
+    /// must filter.
+    #[must_use]
+    pub const fn of_account(mut self, id: u128) -> Self {
+        self.account = Some(id);
         self
     }
 
@@ -360,6 +370,7 @@ impl Stream {
         *self = Self {
             reads_details: self.reads_details,
             is_of_first_family: self.is_of_first_family,
+            account: self.account,
             open_chains: std::mem::take(&mut self.open_chains),
             ..Self::under(directory, std::mem::take(&mut self.position), self.ahead)
         };
@@ -386,6 +397,7 @@ impl Stream {
                 rows,
                 (!self.is_of_first_family).then_some(flags),
                 self.reads_details,
+                self.account,
             )?;
             if self.reads_details {
                 self.pages[group].read_attachments(source, &self.directory)?;
@@ -440,9 +452,10 @@ fn read_page(
     rows: usize,
     account_flags: Option<u32>,
     reads_details: bool,
+    account: Option<u128>,
 ) -> Result<Page, ChangesError> {
     let unknown = ChangesError::UnknownPosition(group);
-    let (changes, bookmark) = match read_changes(source, group, seen.change, rows) {
+    let (changes, bookmark) = match read_changes(source, group, seen.change, rows, account) {
         Err(ChangesError::UnknownCursor(_)) => return Err(unknown),
         changes => changes?,
     };
@@ -460,9 +473,11 @@ fn read_page(
             .map(|(change, _)| change.event.timestamp.get());
         filter.timestamp_max = times.chain(first).fold(1, u64::max).into();
     }
-    let accounts: Vec<Account> = match account_flags {
-        Some(_) => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
-        None => Vec::new(),
+    let accounts: Vec<Account> = match (account_flags, account) {
+        // A lookup does not tell whether a group that took part in a split has created the account.
+        (Some(0), Some(id)) => read_one_account(source, group, filter, id)?,
+        (Some(_), _) => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
+        (None, _) => Vec::new(),
     };
     let mut accounts = &accounts[..];
     if seen.account.is_some() && accounts.split_off_first().map(AccountCursor::of) != seen.account {
@@ -495,6 +510,26 @@ fn read_page(
     }
     page.events.extend(accounts);
     Ok(page)
+}
+
+/// Returns the account at the filter's lower bound if it has one, and then the account with this id if it comes later
+/// within the bounds.
+fn read_one_account(
+    source: &mut impl Source,
+    group: GroupId,
+    mut filter: QueryFilter,
+    id: u128,
+) -> Result<Vec<Account>, ClientError> {
+    filter.limit.set(1);
+    let (first, last) = (filter.timestamp_min.get(), filter.timestamp_max.get());
+    let mut accounts: Vec<Account> = match first {
+        0 => Vec::new(),
+        _ => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
+    };
+    let own: Vec<Account> = source.records(group, LOOKUP_ACCOUNTS, &id.to_le_bytes())?;
+    let is_within = |time: u64| time > first && (last == 0 || time <= last);
+    accounts.extend(own.into_iter().filter(|one| is_within(one.timestamp.get())));
+    Ok(accounts)
 }
 
 #[cfg(test)]

@@ -242,3 +242,28 @@ fn the_position_between_chains_is_in_no_chain_of_any_group() {
     }
     assert!(ends >= 4 + 10, "{ends}");
 }
+
+#[test]
+fn a_stream_of_one_account_has_all_its_events_and_skips_most_others() {
+    let (mut bank, mut position) = (Bank::new(), Position::default());
+    let (mut own, mut others) = (Vec::new(), 0);
+    // Each transfer credits its group's newest account, so account 3 has the transfers 4 and 5.
+    for id in 1..=900 {
+        bank.add(if id < 300 { 1 } else { id % 3 }, id <= 3 || id % 6 < 2);
+        if id == 4 || id % 300 == 0 {
+            let stream = Stream::new(GROUPS, position, 1).expect("it has these groups");
+            let mut stream = stream.of_account(3);
+            while let Some((_, event)) = stream.read(&mut bank).expect("nothing is lost") {
+                let credited = event.change().map(|change| change.credit_account.id);
+                match event.account().map(|account| account.id).or(credited) {
+                    Some(named) if named == 3 => own.push(id_of(&event)),
+                    _ => others += 1,
+                }
+            }
+            position = stream.position;
+        }
+    }
+    assert_eq!(own, [3, 4, 5]);
+    assert!(others < 10, "{others}");
+    bank.read_all(&position).expect("the position is valid");
+}

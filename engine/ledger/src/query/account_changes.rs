@@ -1,0 +1,103 @@
+//! Lets a reader of the change stream skip the rows that do not name its account.
+//!
+//! The index of accounts finds transfers and expiries, and the changes of a credit limit link to each
+//! other. Nothing leads to the changes of an attachment, so the rows up to the last of those are scanned.
+
+use core::ops::{ControlFlow, Range};
+
+use crate::chapter::event_row::EventRow;
+use crate::chapter::find_blocks::{Field, Key};
+use crate::query::cut::rows_after;
+use crate::query::periods::side;
+use crate::query::walk::Walk;
+use crate::records::row::TransferRow;
+use crate::tables::active_rules::Permit;
+use crate::tables::books::Books;
+use crate::tables::cursors::Slice;
+use crate::tables::limit_table::NO_CHANGE;
+
+/// The most changes of a credit limit that are followed. The rows before them are scanned.
+const LINKS_MAX: usize = 64;
+
+#[derive(Clone)]
+pub(super) struct OfAccount {
+    id: u128,
+    /// False if the reader can be shown no change of the account.
+    is_known: bool,
+    /// The row up to which every row must be read.
+    scanned_end: usize,
+    /// The rows of the later changes of its credit limit, newest first.
+    limits: Vec<usize>,
+}
+
+impl OfAccount {
+    /// Prepares a read that begins at the row `start`.
+    pub(super) fn new(books: &Books, id: u128, start: usize, permit: &Permit) -> Self {
+        let (rows, account) = (books.transfers.len(), books.present_or_former(id));
+        let account = account.filter(|one| start < rows && permit.shows(one.ledger));
+        let mut own = Self {
+            id,
+            is_known: account.is_some(),
+            scanned_end: 0,
+            limits: Vec::new(),
+        };
+        let Some(account) = account else {
+            return own;
+        };
+        if books.accounts.find(id).is_none() {
+            // A split has taken the account's limit and details along.
+            own.scanned_end = rows;
+            return own;
+        }
+        let event = |row| books.transfers.event(TransferRow::new(row));
+        let changed_at = books.account_details.of(id).changed_at.get();
+        if changed_at > account.timestamp && changed_at >= event(start).fields().timestamp.get() {
+            own.scanned_end = rows_after(books, changed_at).start;
+        }
+        let newest = books.credit_limits.of(&account).map(|limit| limit.change);
+        let mut next = newest.filter(|row| *row != NO_CHANGE);
+        while let Some(row) = next.map(|row| row as usize)
+            && row >= start.max(own.scanned_end)
+        {
+            if own.limits.len() == LINKS_MAX {
+                own.scanned_end = row + 1;
+            } else {
+                own.limits.push(row);
+                next = event(row).limit_before().map(|before| before.0);
+            }
+        }
+        own
+    }
+
+    pub(super) fn is_named_by(&self, event: &EventRow) -> bool {
+        let has_one_account = event.as_limit().is_some() || event.is_attachment_change();
+        side(event, self.id).is_some()
+            || has_one_account && event.fields().debit_account_id == self.id
+    }
+
+    /// Moves the start of `rows` to the next row that may name the account, or else to their last one, at
+    /// which the reader's cursor can rest. Returns false if the slice is over.
+    pub(super) fn skip(&self, slice: &mut Slice<'_>, rows: &mut Range<usize>) -> bool {
+        let limit = self.limits.iter().rfind(|row| **row >= rows.start);
+        let end = limit.map_or(rows.end - 1, |row| *row);
+        if rows.start < self.scanned_end || rows.start == end {
+            return true;
+        }
+        if !self.is_known {
+            rows.start = end;
+            return true;
+        }
+        let mut walk = Walk {
+            rows: rows.start..end,
+            reversed: false,
+        };
+        let mut found = None;
+        let is_done = walk.by_key(slice, Key::new(Field::Account, self.id), |row, _| {
+            found = Some(row.0 as usize);
+            ControlFlow::Break(())
+        });
+        rows.start = found.unwrap_or(walk.rows.start);
+        // A search may end together with its slice.
+        found.is_some() || is_done && (slice.spend)(1)
+    }
+}
