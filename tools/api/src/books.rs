@@ -3,6 +3,8 @@
 //! The history is in the order of booking. A result by value date reads only those periods of it in which, by the
 //! account's [`ValueDates`], a transfer can count.
 
+pub(crate) mod date_index;
+
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,11 +12,12 @@ use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use engine::{
-    Account, LedgerClient, LedgerClientError, LedgerDefinition, StoredDetails, Transfer,
+    Account, Caller, LedgerClient, LedgerClientError, LedgerDefinition, StoredDetails, Transfer,
     TransferFlags,
 };
 use ledger::credit_limit::CreditLimitFilter;
@@ -27,6 +30,7 @@ use ledger::value_dates::ValueDates;
 use tables::attachment::Attachment;
 use zerocopy::FromZeros;
 
+use self::date_index::{DateIndex, Key, Owner};
 use crate::limits::ROW_BYTES;
 
 type Result<T> = std::result::Result<T, LedgerClientError>;
@@ -224,6 +228,12 @@ impl Posted {
         }
     }
 
+    /// Adds other sums, and saturates.
+    pub const fn add(&mut self, other: Self) {
+        self.debits = self.debits.saturating_add(other.debits);
+        self.credits = self.credits.saturating_add(other.credits);
+    }
+
     /// Compares the balances, which may need 129 bits.
     pub(crate) fn cmp_balance(&self, other: &Self) -> Ordering {
         let sum = |one: u128, other: u128| {
@@ -289,9 +299,9 @@ pub struct Line {
 pub struct StatementCursor {
     /// The timestamp of the account's latest change at the time when the statement's first page was read. Later
     /// transfers are left out, so that the pages add up.
-    until: u64,
+    pub(crate) until: u64,
     /// The highest sort key of a line before this point: its effective time, and then its transfer's timestamp.
-    after: (u64, u64),
+    pub(crate) after: (u64, u64),
     /// The sums after all lines before this point.
     pub posted: Posted,
 }
@@ -336,6 +346,62 @@ pub struct History {
     value_dates: ValueDates,
     /// The time of the last row that the account's group has lost.
     last_loss: Option<u64>,
+    /// The index that pages by value date share, and this history's place in it.
+    index: Option<(Arc<DateIndex>, Owner)>,
+}
+
+/// The lines that are nearest to a cursor among those that were seen so far.
+struct Nearest {
+    after: Key,
+    count: usize,
+    /// The times that can still matter. They narrow once enough lines are found.
+    selection: Selection,
+    /// The id of each line's transfer, and that transfer unless only the index has named it.
+    found: BTreeMap<Key, (u128, Option<Transfer>)>,
+}
+
+impl Nearest {
+    fn offer(&mut self, key: Key, id: u128, transfer: Option<Transfer>) {
+        let Selection {
+            first,
+            last,
+            is_reversed,
+        } = &mut self.selection;
+        if !(*first..=*last).contains(&key.0) || (key <= self.after) != *is_reversed {
+            return;
+        }
+        self.found.insert(key, (id, transfer));
+        if self.found.len() > self.count {
+            match is_reversed {
+                true => self.found.pop_first(),
+                false => self.found.pop_last(),
+            };
+        }
+        let (bound, farthest) = match is_reversed {
+            true => (first, self.found.first_key_value()),
+            false => (last, self.found.last_key_value()),
+        };
+        if let Some(((time, _), _)) = farthest.filter(|_| self.found.len() == self.count) {
+            *bound = *time;
+        }
+    }
+
+    /// Offers the nearest of a run's lines that were booked until `until`.
+    fn offer_run(&mut self, run: &date_index::Run, until: u64) {
+        let ([before, after], count) = (run.around(self.after), self.count);
+        let is_booked = |(key, _): &&(Key, u128)| key.1 <= until;
+        let is_reversed = self.selection.is_reversed;
+        let offer = |(key, id): &(Key, u128)| self.offer(*key, *id, None);
+        match is_reversed {
+            true => before
+                .iter()
+                .rev()
+                .filter(is_booked)
+                .take(count)
+                .for_each(offer),
+            false => after.iter().filter(is_booked).take(count).for_each(offer),
+        }
+    }
 }
 
 impl History {
@@ -352,6 +418,7 @@ impl History {
             account: *account,
             until: 0,
             value_dates: ValueDates::default(),
+            index: None,
         };
         history.until = history.booked_at(0).await?.1;
         // The value dates are read second, so that they cover every transfer up to the end.
@@ -364,6 +431,13 @@ impl History {
             history.value_dates = ValueDates::new(near.value_date_spread, &distant.attachment);
         }
         Ok(history)
+    }
+
+    /// Lets the pages that this caller reads use an index, and add to it.
+    pub(crate) fn with_index(self, index: &Arc<DateIndex>, caller: Option<Caller>) -> Self {
+        let owner = (self.account.id.get(), self.account.ledger.get(), caller);
+        let index = (!self.value_dates.is_empty()).then(|| (Arc::clone(index), owner));
+        Self { index, ..self }
     }
 
     /// Returns whether the account still has the change up to which a statement reaches. A restore may have removed it.
@@ -520,54 +594,89 @@ impl History {
         }
     }
 
-    /// Returns the next `count` transfers beyond the cursor, by their sort keys.
+    /// Finds the next `count` lines beyond the cursor.
     async fn nearest(
         &self,
         cursor: &StatementCursor,
         mut selection: Selection,
         count: usize,
-    ) -> Result<BTreeMap<(u64, u64), Transfer>> {
-        let is_reversed = selection.is_reversed;
+        index: Option<&(Arc<DateIndex>, Owner)>,
+    ) -> Result<Nearest> {
+        let (is_reversed, until) = (selection.is_reversed, cursor.until.min(self.until));
         match is_reversed {
             true => selection.last = cursor.after.0,
             false => selection.first = cursor.after.0,
         }
+        let mut nearest = Nearest {
+            after: cursor.after,
+            count,
+            selection,
+            found: BTreeMap::new(),
+        };
         // No transfer is older than its account, so a young account needs no old history.
-        let mut booked = self.account.timestamp.get().max(1)..=cursor.until.min(self.until);
-        let mut found = BTreeMap::new();
-        while let Some(mut period) = self.next_period(selection, &booked) {
-            let at_once = match self.value_dates.is_empty() {
-                true => PAGE.min(count + 1 - found.len()),
-                false => PAGE,
-            };
-            for (time, transfer) in self.read(&mut period, is_reversed, at_once).await? {
-                let key = (time, transfer.timestamp.get());
-                let is_selected = (selection.first..=selection.last).contains(&time);
-                if is_selected && (key <= cursor.after) == is_reversed {
-                    found.insert(key, transfer);
-                }
-                if found.len() > count {
-                    match is_reversed {
-                        true => found.pop_first(),
-                        false => found.pop_last(),
-                    };
-                }
-            }
-            // Once enough are found, only a nearer one can take the place of the farthest.
-            let full = Some(&found).filter(|found| found.len() == count);
-            if is_reversed {
-                booked = *booked.start()..=*period.end();
-                selection.first = full
-                    .and_then(BTreeMap::first_key_value)
-                    .map_or(selection.first, |(key, _)| key.0);
+        let (mut booked, mut open) = (self.account.timestamp.get().max(1)..=until, None);
+        while let Some(mut period) = self.next_period(nearest.selection, &booked) {
+            let (start, end) = (*period.start(), *period.end());
+            let edge = if is_reversed { end } else { start };
+            let passed = if let Some(run) = index.and_then(|(index, owner)| index.find(owner, edge))
+            {
+                nearest.offer_run(&run, until);
+                run.booked.clone()
             } else {
-                booked = *period.start()..=*booked.end();
-                selection.last = full
-                    .and_then(BTreeMap::last_key_value)
-                    .map_or(selection.last, |(key, _)| key.0);
-            }
+                let at_once = match self.value_dates.is_empty() {
+                    true => PAGE.min(count + 1 - nearest.found.len()),
+                    false => PAGE,
+                };
+                let transfers = self.read(&mut period, is_reversed, at_once).await?;
+                for (time, one) in &transfers {
+                    nearest.offer((*time, one.timestamp.get()), one.id.get(), Some(*one));
+                }
+                let passed = match is_reversed {
+                    true => period.end() + 1..=end,
+                    false => start..=period.start() - 1,
+                };
+                if let Some((index, owner)) = index {
+                    index.extend(&mut open, *owner, passed.clone(), &transfers);
+                }
+                passed
+            };
+            booked = match is_reversed {
+                true => *booked.start()..=passed.start() - 1,
+                false => passed.end() + 1..=*booked.end(),
+            };
         }
-        Ok(found)
+        if let Some((index, _)) = index {
+            index.insert(open);
+        }
+        Ok(nearest)
+    }
+
+    /// Returns the transfers of the next `count` lines, by their sort keys.
+    async fn next_transfers(
+        &self,
+        cursor: &StatementCursor,
+        selection: Selection,
+        count: usize,
+    ) -> Result<Vec<(Key, Transfer)>> {
+        let mut index = self.index.as_ref();
+        loop {
+            let found = self.nearest(cursor, selection, count, index).await?.found;
+            let lacking = found.values().filter(|(_, one)| one.is_none());
+            let (ids, mut read) = (Vec::from_iter(lacking.map(|(id, _)| *id)), Vec::new());
+            for part in ids.chunks(PAGE) {
+                read.extend(self.client.lookup_transfers(part)?.await?);
+            }
+            // Rows may have been lost since they were indexed. A read of the history then decides what that means.
+            if let Some((index, owner)) = index.take_if(|_| read.len() != ids.len()) {
+                index.forget(owner);
+                continue;
+            }
+            let mut read = read.into_iter();
+            let line = |(key, (_, one)): (Key, (u128, Option<Transfer>))| {
+                Some((key, one.or_else(|| read.next())?))
+            };
+            return Ok(found.into_iter().filter_map(line).collect());
+        }
     }
 
     /// Returns the next `limit` lines, and whether more follow. It moves the cursor past those lines.
@@ -577,9 +686,9 @@ impl History {
         selection: Selection,
         limit: usize,
     ) -> Result<(Vec<Line>, bool)> {
-        let found = self.nearest(cursor, selection, limit + 1).await?;
+        let found = self.next_transfers(cursor, selection, limit + 1).await?;
         let has_more = found.len() > limit;
-        let line = |((time, booked), transfer): ((u64, u64), Transfer)| {
+        let line = |((time, booked), transfer): (Key, Transfer)| {
             let before = cursor.posted;
             let posted = if selection.is_reversed {
                 cursor.after = (time, booked - 1);

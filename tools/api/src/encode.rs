@@ -173,6 +173,7 @@ pub fn change_with(
             member("transfer", &TRANSFER, changes::transfer(change).as_bytes());
             member("debit_account", &ACCOUNT, debit.as_bytes());
             member("credit_account", &ACCOUNT, credit.as_bytes());
+            _ = write!(out, ",\"ends_transaction\":{}", !event.is_linked());
         }
         (_, Some(change)) if name == changes::CREDIT_LIMIT => {
             let limit = CreditLimit {

@@ -30,6 +30,7 @@ use transaction::mutants::{Mutant, is_planted};
 
 use self::adorning::{List, send};
 use self::sent_write::SentWrite;
+use crate::books::date_index::DateIndex;
 use crate::budget::{Budget, Destination, Share};
 use crate::caller::Caller;
 use crate::changes;
@@ -57,6 +58,7 @@ pub(crate) struct Handler {
     pub(crate) stop: Stop,
     pub(crate) scales: Arc<Scales>,
     pub(crate) turns: Turns,
+    pub(crate) dates: Arc<DateIndex>,
     front_ends: FrontEnds,
     description: Bytes,
     reads: Arc<Budget>,
@@ -98,6 +100,7 @@ impl Handler {
             stop,
             scales: Arc::default(),
             turns: Turns::default(),
+            dates: Arc::default(),
             front_ends,
             description: format!("{:#}\n", openapi::description(has_tokens)).into(),
             reads: Budget::new(
@@ -380,7 +383,10 @@ impl Handler {
                 route.form,
                 Form::Query(..)
                     | Form::Resource(
-                        Resource::Statement | Resource::Extremes | Resource::TrialBalance
+                        Resource::Statement
+                            | Resource::Extremes
+                            | Resource::TrialBalance
+                            | Resource::Transactions
                     )
             ) =>
             {

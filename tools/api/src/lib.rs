@@ -15,6 +15,7 @@
 //! resources  ledgers, attachments, statements and trial balances, which take several calls of the ledger
 //! transactions  chains of transfers with one key and one outcome
 //! books      the computation of statements and of balances by value date
+//! trial_balance  the pages of a trial balance, also by value date
 //! extras     the fields of a request that need more than a parser: details, decimals and dates
 //! details    adds attachments, the states of holds and balances to a reply
 //! presentation  rewrites a reply's amounts, times and ids on request
@@ -68,6 +69,7 @@ mod tests;
 mod timing;
 mod tokens;
 mod transactions;
+pub mod trial_balance;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;

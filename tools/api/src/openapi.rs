@@ -350,6 +350,7 @@ impl Schemas {
             "type": self.named("ChangeType", json!({ "type": "string", "enum": types })),
             "group": { "type": "integer", "description": "The group in which it happened." },
             "timestamp": quantity("timestamp", "The time of the change. The type `id_failed` has none."),
+            "ends_transaction": { "type": "boolean", "description": "True for the last transfer of a chain, for a single one and for an expiry. With several groups, the chain's transfers in other groups may still follow." },
             "account": account,
             "transfer": self.record(&TRANSFER, ValueSite::Reply),
             "debit_account": account,
@@ -365,7 +366,7 @@ impl Schemas {
         let change = self.named("Change", object(properties, &["type", "group"]));
         let properties = json!({
             "changes": { "type": "array", "items": change },
-            "more": { "type": "boolean", "description": "True if the page is short only because its filter has skipped many changes." },
+            "more": { "type": "boolean", "description": "True if the page is short although changes follow." },
             "cursor": { "type": "string", "description": "The value of `after` for the next page." },
         });
         self.named("Changes", object(properties, &["changes", "cursor"]))

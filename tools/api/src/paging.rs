@@ -85,6 +85,11 @@ impl Page {
         }
     }
 
+    /// Returns the page that ends after this many of its rows.
+    pub(crate) const fn shortened(self, limit: usize) -> Self {
+        Self { limit, ..self }
+    }
+
     const fn direction(&self) -> char {
         if self.is_reversed { 'r' } else { 'f' }
     }

@@ -32,15 +32,16 @@ impl Quantity {
     /// Returns what the member with this name holds in a reply.
     pub(crate) fn named(name: &str) -> Option<Self> {
         match name {
-            "amount" | "balance" | "available" | "credit_limit" | "opening_balance"
-            | "closing_balance" | "lowest_balance" | "highest_balance" | "debit" | "credit" => {
-                Some(Self::Amount)
-            }
+            "amount" | "reversed_amount" | "balance" | "available" | "credit_limit"
+            | "opening_balance" | "closing_balance" | "lowest_balance" | "highest_balance"
+            | "debit" | "credit" => Some(Self::Amount),
             "debits_pending" | "debits_posted" | "debits_reserved" | "credits_pending"
             | "credits_posted" | "credits_reserved" => Some(Self::Amount),
             "timestamp" | "timestamp_first" | "timestamp_last" | "changed" | "next"
             | "value_date" | "ended_at" => Some(Self::Time),
-            "id" | "user_data_128" | "ended_by" | "reverses" | "reversed_by" => Some(Self::Id),
+            "id" | "user_data_128" | "ended_by" | "reverses" | "reversed_by" | "reversals" => {
+                Some(Self::Id)
+            }
             _ => name.ends_with("_id").then_some(Self::Id),
         }
     }
@@ -90,6 +91,13 @@ fn visit(value: &mut Value, ledger: u32, each: &mut dyn FnMut(Quantity, u32, &mu
             for (name, member) in members {
                 match (Quantity::named(name), member) {
                     (Some(quantity), Value::String(text)) => each(quantity, ledger, text),
+                    (Some(quantity), Value::Array(all)) => {
+                        for one in all {
+                            if let Value::String(text) = one {
+                                each(quantity, ledger, text);
+                            }
+                        }
+                    }
                     (_, other) => visit(other, ledger, each),
                 }
             }

@@ -275,6 +275,12 @@ record!(NEW_LEG "NewLeg" Transfer {
     user_data_32 "A value for the application's own use.";
 });
 
+// The parser of legs needs the layout of a transfer, whose timeout a reversal does not use.
+record!(NEW_REVERSAL_LEG "NewReversalLeg" Transfer {
+    timeout "The position of a leg in the reversed transaction, from 0." .named("leg") .required();
+    amount "The amount to pay back, or `max` for all that is left of that leg." .being(FieldKind::Amount) .required();
+});
+
 record!(NEW_TRANSACTION "NewTransaction" Id {
     id "The transaction's idempotency key, which is also the id of its first leg. The header `Idempotency-Key` may give it instead." .required();
 });
@@ -535,9 +541,19 @@ record!(STATEMENT_PERIOD "StatementPeriod" Options {
     reversed "Return the newest first." .being(FieldKind::Switch(1));
 });
 
+record!(TRANSACTION_FILTER "TransactionFilter" Options {
+    ledger "Select only the transactions with a leg in this ledger." .being(FieldKind::Between(1, u32::MAX - 1));
+    id "Select only the transactions with a leg of this account." .named("account_id");
+    timestamp_min "The earliest time to include.";
+    timestamp_max "The latest time to include.";
+    limit "The most transactions." .being(FieldKind::Between(1, 100)) .or(25);
+    reversed "Return the newest first." .being(FieldKind::Switch(1));
+});
+
 record!(TRIAL_BALANCE_OPTIONS "TrialBalanceOptions" Options {
     timestamp_max "The time, or 0 for the present." .named("timestamp");
     by_account "Give each account a line, and not each code." .being(FieldKind::Switch(1));
+    limit "The most lines of accounts in a page." .being(LIMIT) .or(ROWS_MAX as u32);
 });
 
 /// The value of `max_staleness_ms` for a read that goes to the leaders.

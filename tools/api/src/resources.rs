@@ -19,7 +19,8 @@ use crate::problem::{
 };
 use crate::records::{
     ATTACHMENT_OPTIONS, BY_VALUE_DATE, EXCLUSIVE_END, NEW_ATTACHMENT, OF_ACCOUNT, OF_ID, OF_LEDGER,
-    PRESENTATION, REVERSAL_OPTIONS, Record, STATEMENT_PERIOD, TIME_ZONE, TRIAL_BALANCE_OPTIONS,
+    PRESENTATION, REVERSAL_OPTIONS, Record, STATEMENT_PERIOD, TIME_ZONE, TRANSACTION_FILTER,
+    TRIAL_BALANCE_OPTIONS,
 };
 use crate::response::{Reply, Response};
 use crate::{books, decode, details, extras};
@@ -37,7 +38,9 @@ pub(crate) enum Resource {
     DefineLedger,
     CreateTransaction,
     Transaction,
+    Transactions,
     ReverseTransaction,
+    CreateReversal,
 }
 
 impl Resource {
@@ -45,7 +48,7 @@ impl Resource {
         match self {
             Self::ReplaceAttachment | Self::DefineLedger => "PUT",
             Self::EraseAttachment => "DELETE",
-            Self::CreateTransaction | Self::ReverseTransaction => "POST",
+            Self::CreateTransaction | Self::ReverseTransaction | Self::CreateReversal => "POST",
             _ => "GET",
         }
     }
@@ -53,7 +56,10 @@ impl Resource {
     pub(crate) const fn has_body(self) -> bool {
         matches!(
             self,
-            Self::ReplaceAttachment | Self::DefineLedger | Self::CreateTransaction
+            Self::ReplaceAttachment
+                | Self::DefineLedger
+                | Self::CreateTransaction
+                | Self::CreateReversal
         )
     }
 
@@ -68,7 +74,13 @@ impl Resource {
                 BY_VALUE_DATE,
                 PRESENTATION,
             ],
-            Self::TrialBalance => &[OF_LEDGER, TRIAL_BALANCE_OPTIONS, TIME_ZONE, PRESENTATION],
+            Self::TrialBalance => &[
+                OF_LEDGER,
+                TRIAL_BALANCE_OPTIONS,
+                TIME_ZONE,
+                BY_VALUE_DATE,
+                PRESENTATION,
+            ],
             Self::Ledger | Self::DefineLedger => &[OF_LEDGER, PRESENTATION],
             Self::Ledgers | Self::CreateTransaction => &[PRESENTATION],
             Self::ReplaceAttachment | Self::EraseAttachment => {
@@ -76,7 +88,8 @@ impl Resource {
             }
             Self::ReverseTransaction => &[OF_ID, REVERSAL_OPTIONS, PRESENTATION],
             Self::Available => &[OF_ACCOUNT, PRESENTATION],
-            Self::Transaction => &[OF_ID, PRESENTATION],
+            Self::Transaction | Self::CreateReversal => &[OF_ID, PRESENTATION],
+            Self::Transactions => &[TRANSACTION_FILTER, EXCLUSIVE_END, TIME_ZONE, PRESENTATION],
         }
     }
 }
@@ -163,7 +176,9 @@ impl Exchange {
             Resource::DefineLedger => self.define_ledger(ledger, body).await?,
             Resource::CreateTransaction => self.create_transaction(body).await?,
             Resource::Transaction => self.transaction(id).await?,
-            Resource::ReverseTransaction => self.reverse_transaction(id).await?,
+            Resource::ReverseTransaction => self.reverse_transaction().await?,
+            Resource::CreateReversal => self.create_reversal(body).await?,
+            Resource::Transactions => self.list_transactions().await?,
         };
         options
             .present(&self.reader, &self.handler.scales, &mut reply)

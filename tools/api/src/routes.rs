@@ -148,6 +148,10 @@ pub(crate) const ROUTES: &[Route] = routes! {
         "Returns a transaction with its outcome and its legs.";
     reverse_transaction "/v1/transactions/{id}/reversal" CREATE_TRANSFERS Form::Resource(Resource::ReverseTransaction),
         "Books the opposite of a transaction, at most once. A repetition gets the same outcome.";
+    create_reversal "/v1/transactions/{id}/reversals" CREATE_TRANSFERS Form::Resource(Resource::CreateReversal),
+        "Books the opposite of a part of a transaction, unless its reversals would exceed it. A repetition gets the same outcome.";
+    list_transactions "/v1/transactions" FIND_TRANSFERS Form::Resource(Resource::Transactions),
+        "Lists the booked transactions that match a filter, in order of time.";
     list_changes "/v1/changes" GET_CHANGES Form::Changes,
         "Returns the changes of all groups after a cursor, as a page or as an endless stream of events.";
     explain_refusals "/v1/refusals/{id}" GET_REFUSALS Form::Refusals(&ID),
@@ -229,7 +233,12 @@ impl Route {
             self.form,
             Form::Query(..)
                 | Form::Changes
-                | Form::Resource(Resource::Statement | Resource::Extremes)
+                | Form::Resource(
+                    Resource::Statement
+                        | Resource::Extremes
+                        | Resource::TrialBalance
+                        | Resource::Transactions
+                )
         )
     }
 

@@ -13,8 +13,11 @@
 //!   the request can still be booked.
 //! - Every step can be repeated at any node, and nothing is held between two steps.
 
+mod listing;
 mod outcome;
 mod reading;
+mod refused;
+mod reversal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,14 +29,14 @@ use serde_json::value::RawValue;
 use tables::notation::derived_id;
 use zerocopy::{FromBytes, IntoBytes};
 
-use self::reading::Reversal;
+use self::reversal::Original;
 use crate::decode::{self, Parsed};
 use crate::extras::{self, Given};
 use crate::handler::outcome_unknown;
 use crate::limits::{DETAILED_ROW_BYTES, ROWS_MAX};
 use crate::plausible;
 use crate::problem::{BUSY, CONFLICT, IMPLAUSIBLE, MALFORMED, Problem, UNAVAILABLE};
-use crate::records::{NEW_LEG, NEW_TRANSACTION, NEW_TRANSFER};
+use crate::records::{NEW_LEG, NEW_TRANSACTION, NEW_TRANSFER, Record};
 use crate::resources::Exchange;
 
 /// The most legs of a transaction. Even with the longest attachments they fit into one request.
@@ -43,7 +46,6 @@ pub(crate) const LEGS_MAX: usize = 128;
 const LEG: &str = "quorate transaction leg";
 const REQUEST_NOTE: &str = "quorate transaction request";
 const REFUSAL_NOTE: &str = "quorate transaction refusal";
-const REVERSAL: &str = "quorate transaction reversal";
 
 fn derived(purpose: &str, id: u128, number: usize) -> u128 {
     derived_id(
@@ -61,19 +63,8 @@ fn leg_id(id: u128, first_ledger: u32, index: usize) -> u128 {
     }
 }
 
-/// Returns the id of an attempt to reverse the transaction with this first leg. It depends on the leg's timestamp, so
-/// that a client which may not read the leg cannot take that id in advance.
-fn reversal_id(first_leg: &Transfer, attempt: usize) -> u128 {
-    let timestamp = first_leg.timestamp.get() as usize;
-    derived(
-        REVERSAL,
-        derived(REVERSAL, first_leg.id.get(), timestamp),
-        attempt,
-    )
-}
-
 /// The first note of a transaction.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct RequestNote {
     /// A hash of the legs and their details, without the version conditions, which a client may update when it repeats
     /// the request.
@@ -85,6 +76,9 @@ struct RequestNote {
     name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reverses: Option<u128>,
+    /// The amount that a reversal has for each leg of the reversed transaction, or nothing for the whole.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    reversed: Vec<u128>,
     /// The position, the accounts, the amount and the code of each leg in another region, which cannot be looked up here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     remote: Vec<(usize, u128, u128, u128, u16)>,
@@ -119,6 +113,8 @@ struct Chain {
     note: RequestNote,
     legs: Vec<Transfer>,
     details: Vec<Details>,
+    /// The transaction from which a reversal with a key of its own must claim its amounts.
+    original: Option<Original>,
 }
 
 impl Chain {
@@ -189,14 +185,19 @@ fn in_legs(problem: Problem) -> Problem {
     }
 }
 
-/// Parses the body of a request that has no header `Idempotency-Key`.
+/// Parses a body as that of a reversal, and then as that of a transaction.
 #[cfg(any(test, feature = "testing"))]
 pub(crate) fn parse(body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
-    parse_with(body, None)
+    drop(parse_with(body, None, &crate::records::NEW_REVERSAL_LEG));
+    parse_with(body, None, &NEW_LEG)
 }
 
-/// Parses a body into the transaction's id, its details and its legs. `key` is the id for a body that has none.
-fn parse_with(body: &[u8], key: Option<&RawValue>) -> Result<(u128, Given, Parsed), Problem> {
+/// Parses a body into the transaction's id, its details and its legs of the type `leg`. `key` is the id for a body that has none.
+fn parse_with(
+    body: &[u8],
+    key: Option<&RawValue>,
+    leg: &Record,
+) -> Result<(u128, Given, Parsed), Problem> {
     let (legs, mut others): (Vec<_>, Vec<_>) = decode::document::<Members<'_>>(body)?
         .0
         .into_iter()
@@ -217,13 +218,16 @@ fn parse_with(body: &[u8], key: Option<&RawValue>) -> Result<(u128, Given, Parse
             "give `legs` once, as a list of 1 to {LEGS_MAX} transfers"
         ))
     };
-    let [(_, legs)] = legs[..] else {
-        return Err(wrong_legs());
+    let legs = match legs[..] {
+        // A reversal without legs is one of all that is left.
+        [] if leg.name != NEW_LEG.name => Parsed::default(),
+        [(_, legs)] => {
+            let legs = decode::list(leg, ROWS_MAX, legs.get().as_bytes()).map_err(in_legs)?;
+            let is_valid = (1..=LEGS_MAX).contains(&(legs.records.len() / leg.bytes));
+            is_valid.then_some(legs).ok_or_else(wrong_legs)?
+        }
+        _ => return Err(wrong_legs()),
     };
-    let legs = decode::list(&NEW_LEG, ROWS_MAX, legs.get().as_bytes()).map_err(in_legs)?;
-    if !(1..=LEGS_MAX).contains(&(legs.records.len() / NEW_LEG.bytes)) {
-        return Err(wrong_legs());
-    }
     let given = extras::details(&NEW_TRANSACTION, &mut head)?.remove(0);
     match NEW_TRANSACTION.fields[0].get(&head.records) {
         0 | u128::MAX => Err(IMPLAUSIBLE.because("/id: use a name, or an id from 1 to 2^128 - 2")),
@@ -241,11 +245,11 @@ impl Exchange {
         let parameters = &self.admitted.parameters;
         let key = parameters.options.id.get();
         if key == 0 {
-            return parse_with(body, None);
+            return parse_with(body, None, &NEW_LEG);
         }
         let text = (parameters.name.as_ref()).map_or(key.to_string(), |name| format!("@{name}"));
         let json = serde_json::value::to_raw_value(&text).expect("it is a string");
-        let parsed = parse_with(body, Some(&json))?;
+        let parsed = parse_with(body, Some(&json), &NEW_LEG)?;
         match parsed.0 == key {
             true => Ok(parsed),
             false => Err(MALFORMED.because(
@@ -448,6 +452,7 @@ impl Exchange {
             ledgers,
             name,
             reverses,
+            reversed: Vec::new(),
             remote,
         };
         Ok(Chain {
@@ -455,6 +460,7 @@ impl Exchange {
             note,
             legs,
             details,
+            original: None,
         })
     }
 
@@ -474,7 +480,8 @@ impl Exchange {
         let refusal = self.book(chain).await?;
         let shown = async {
             let legs = if refusal.is_some() {
-                Vec::new()
+                let first = &chain.details[0];
+                refused::described(&chain.legs, &first.attachment, first.value_date)
             } else {
                 self.legs(chain.id, &chain.note).await?
             };
@@ -483,72 +490,5 @@ impl Exchange {
         shown
             .await
             .map_err(|problem: Problem| outcome_unknown(&problem.detail))
-    }
-
-    /// Books the opposite of a transaction. Each attempt is a transaction of its own, whose id is derived from the
-    /// attempt's number. An attempt is possible only after all earlier ones were refused, so at most one is ever booked.
-    pub(crate) async fn reverse_transaction(&self, id: u128) -> Result<Value, Problem> {
-        let note = self.request_note(id).await?;
-        let legs = self.legs(id, &note).await?;
-        let obstacle = match () {
-            () if !note.remote.is_empty() => {
-                Some("it has a leg in another region; let that region pay back")
-            }
-            () if legs.len() < note.ledgers.len() => {
-                Some("it was not booked, or this client may not read all its legs")
-            }
-            () if legs.iter().any(|(leg, _)| !crate::books::kind_of(leg).1) => {
-                Some("it makes or voids a hold; void that hold, or reverse its post")
-            }
-            () => None,
-        };
-        if let Some(obstacle) = obstacle {
-            return Err(CONFLICT.because(format!(
-                "the transaction cannot be reversed, because {obstacle}"
-            )));
-        }
-        let mut head = Given::default();
-        head.details.value_date = legs[0].1["value_date"]
-            .as_str()
-            .and_then(|date| date.parse().ok())
-            .unwrap_or(0);
-        head.attachment.description = Some(match legs[0].1["description"].as_str() {
-            Some(text) => format!("Reversal: {text:.500}"),
-            None => "Reversal".to_owned(),
-        });
-        let opposite = |(leg, _): &(Transfer, _)| Transfer {
-            flags: 0.into(),
-            pending_id: 0.into(),
-            timestamp: 0.into(),
-            ..leg.between(leg.credit_account_id.get(), leg.debit_account_id.get())
-        };
-        let (first_leg, legs) = (legs[0].0, legs.iter().rev().map(opposite).collect());
-        let attempt = self.admitted.parameters.options.attempt.get() as usize;
-        let (refused, reversal) = self.reversal(id, &note, &first_leg).await?;
-        if reversal == Reversal::Unknown {
-            return Err(CONFLICT.because(
-                "a reversal of this transaction may be among the rows that the cluster has lost; compare the \
-                 balances with your own records, and book the opposite legs as a new transaction if it is missing",
-            ));
-        }
-        // An earlier attempt whose refusal is lost would be executed again, and could be booked too.
-        if reversal == Reversal::Booked
-            && attempt < refused
-            && self
-                .refusal(reversal_id(&first_leg, attempt))
-                .await?
-                .is_none()
-        {
-            return Err(
-                CONFLICT.because(format!("the transaction was reversed by attempt {refused}"))
-            );
-        }
-        if attempt > refused {
-            return Err(CONFLICT.because(format!(
-                "attempt is {attempt}, but attempt {refused} has not been refused; give  attempt={refused}"
-            )));
-        }
-        let chain = self.chain(reversal_id(&first_leg, attempt), head, legs, Some(id))?;
-        self.book_and_show(&chain).await
     }
 }

@@ -34,7 +34,7 @@ fn imported(transfers: &[(&str, i64)]) -> (Cluster, Http) {
 }
 
 /// Returns the lines of all pages, and checks that each page begins with the balance at which the last one has ended.
-fn all_lines(http: &mut Http, path: &str) -> Value {
+pub(super) fn all_lines(http: &mut Http, path: &str) -> Value {
     let (mut lines, mut page) = (Vec::new(), http.get(path));
     let mut ends = ["opening_balance", "closing_balance"];
     if path.contains("reversed=true") {
@@ -103,6 +103,10 @@ fn routes_and_commands_read_a_period_alike() {
         http.get(&format!("/v1/ledgers/1/trial-balance?{end}"))["credit"],
         "7"
     );
+    check_wrong_periods(&mut http);
+}
+
+fn check_wrong_periods(http: &mut Http) {
     for (query, status, words) in [
         ("timestamp_max=2026-06-30+02:00", 422, "plus sign"),
         ("timestamp_max=1969-12-31", 422, "before 1970"),

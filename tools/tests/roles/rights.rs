@@ -9,6 +9,7 @@ use ledger::amendment::Amendment;
 use ledger::change::{ChangeEventsFilter, ChangesFilter};
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::customers::{MarkedFilter, Name, TotalsFilter};
+use ledger::cut::GroupCut;
 use ledger::detail_lookup::DetailKey;
 use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
 use ledger::instruction::operation::GET_DIRECTORY;
@@ -17,6 +18,7 @@ use ledger::operations::{Body, OPERATIONS, Operation};
 use ledger::period::{Moment, SumsFilter};
 use ledger::pieces;
 use ledger::transaction::Reserve;
+use ledger::trial::TrialBalance;
 use net::tls::name::Label;
 use rules::trail::Subject;
 use serde_json::json;
@@ -136,20 +138,13 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
         LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS | LOOKUP_LOCAL_TRANSFERS => {
             (HIDDEN.to_le_bytes().to_vec(), true)
         }
-        LOOKUP_DETAILS => (
-            [pieces::Subject::Account, pieces::Subject::Transfer]
-                .map(|of| DetailKey::new(of, HIDDEN, 0))
-                .as_bytes()
-                .to_vec(),
-            true,
-        ),
-        GET_CUT => {
-            let (time, late) = (u64::MAX, Vec::new());
-            (
-                ledger::cut::GroupCut { time, late }.accounts(&[HIDDEN]),
-                true,
-            )
+        LOOKUP_DETAILS => {
+            let subjects = [pieces::Subject::Account, pieces::Subject::Transfer];
+            let keys = subjects.map(|of| DetailKey::new(of, HIDDEN, 0));
+            (keys.as_bytes().to_vec(), true)
         }
+        GET_CUT => (NOW.accounts(&[HIDDEN]), true),
+        GET_TRIAL_BALANCE => (trial_balance_of_hidden_ledger(), true),
         PUT_ATTACHMENTS => write(&changes_of_details()),
         GET_OPEN_HOLDS | GET_ACCOUNT_TRANSFERS | GET_ACCOUNT_BALANCES => filter!(
             AccountFilter,
@@ -193,6 +188,16 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
         _ if !row.writes => write(&super::operations::bodies(row).swap_remove(0)),
         _ => panic!("{} needs a body in this test", row.name),
     }
+}
+
+const NOW: GroupCut = GroupCut {
+    time: u64::MAX,
+    late: Vec::new(),
+};
+
+fn trial_balance_of_hidden_ledger() -> Vec<u8> {
+    let trial = TrialBalance::new(NOW, 2, true);
+    trial.request().expect("it is new")
 }
 
 fn changes_of_details() -> Vec<u8> {
@@ -540,6 +545,7 @@ fn body_of(method: &str, path: &str) -> (&'static str, bool) {
             false,
         ),
         (_, "/v1/accounts/{id}/attachment" | "/v1/transactions/{id}/reversal") => ("{}", false),
+        (_, "/v1/transactions/{id}/reversals") => (r#"{"id":93}"#, false),
         (_, "/v1/ledgers/{ledger}") => (r#"{"name":"other","currency":"EUR","scale":2}"#, false),
         (_, "/v1/transactions") => (
             r#"{"id":96,"description":"text","legs":[{"debit_account_id":20,"credit_account_id":21,"amount":0,"ledger":2}]}"#,

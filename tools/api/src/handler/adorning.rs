@@ -451,7 +451,8 @@ impl Handler {
             Resource::Available | Resource::Ledger => false,
             Resource::Statement | Resource::Extremes => true,
             Resource::TrialBalance | Resource::Ledgers => true,
-            Resource::Transaction | Resource::ReverseTransaction => true,
+            Resource::Transaction | Resource::Transactions => true,
+            Resource::ReverseTransaction | Resource::CreateReversal => true,
             _ => body.len() > INLINE_RESOURCE_BYTES_MAX,
         };
         let exchange = Exchange {

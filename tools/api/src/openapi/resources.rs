@@ -4,7 +4,9 @@ use engine::{HoldState, LedgerDefinition};
 use serde_json::{Map, Value, json};
 
 use super::{Schemas, ValueSite, object, quantity};
-use crate::records::{BALANCE, NEW_ATTACHMENT, NEW_LEG, NEW_TRANSACTION, TRANSFER};
+use crate::records::{
+    BALANCE, NEW_ATTACHMENT, NEW_LEG, NEW_REVERSAL_LEG, NEW_TRANSACTION, TRANSFER,
+};
 use crate::resources::Resource;
 use crate::transactions::LEGS_MAX;
 
@@ -13,7 +15,7 @@ const OF_TRANSFER: &str = "value_date state ended_by ended_at";
 const BALANCES: &str = "debit_balance credit_balance";
 
 /// The members that are numbers of more than 32 bits, with their descriptions.
-const NUMBERS: [(&str, &str); 24] = [
+const NUMBERS: [(&str, &str); 25] = [
     ("id", "The id."),
     ("account_id", "The account."),
     ("counterparty_id", "The transfer's other account."),
@@ -22,7 +24,14 @@ const NUMBERS: [(&str, &str); 24] = [
         "The transaction whose leg the transfer is.",
     ),
     ("reverses", "The transaction that this one reverses."),
-    ("reversed_by", "The transaction that has reversed this one."),
+    (
+        "reversed_by",
+        "The transaction that has reversed this one, or the last of its parts.",
+    ),
+    (
+        "reversed_amount",
+        "The amount of a leg that the reversals of its transaction have paid back.",
+    ),
     (
         "ended_by",
         "The transfer that has posted or voided this hold.",
@@ -30,7 +39,7 @@ const NUMBERS: [(&str, &str); 24] = [
     ("ended_at", "The time at which this hold has ended."),
     (
         "timestamp",
-        "The time of booking. In a trial balance, it is that of the last transfer that counts.",
+        "The time of booking. In a trial balance, no transfer that was booked later counts.",
     ),
     (
         "value_date",
@@ -78,8 +87,14 @@ const NUMBERS: [(&str, &str); 24] = [
         "credit_limit",
         "The amount by which the account may be overdrawn.",
     ),
-    ("debit", "The sum of the debit balances."),
-    ("credit", "The sum of the credit balances."),
+    (
+        "debit",
+        "The sum of the debit balances. That of a page includes the pages before it.",
+    ),
+    (
+        "credit",
+        "The sum of the credit balances. That of a page includes the pages before it.",
+    ),
 ];
 
 fn list(items: Value) -> Value {
@@ -110,7 +125,10 @@ impl Schemas {
                 "boolean",
                 "True if the client may not read all legs. The reply then has only the others, and does not say whether the transaction was reversed.",
             ),
-            "reason" => typed("string", "The status with which a leg was refused."),
+            "reason" => typed(
+                "string",
+                "The status with which a leg was refused, or `exceeds_reversible_amount` or `too_many_reversals`.",
+            ),
             "cursor" => typed(
                 "string",
                 "The value of `after` for the next page. The last page has none.",
@@ -137,6 +155,11 @@ impl Schemas {
             "type" => choice("LineType", &["transfer", "pending", "post", "void"]),
             "side" => choice("Side", &["debit", "credit"]),
             "debit_balance" | "credit_balance" => self.record(&BALANCE, ValueSite::Reply),
+            "reversals" => list(quantity(
+                "id",
+                "A booked transaction that reverses a part of this one, or all of it.",
+            )),
+            "transactions" => list(self.reply_of(Resource::Transaction)),
             "legs" => list(self.record(&TRANSFER, ValueSite::Reply)),
             _ => quantity(
                 name,
@@ -194,7 +217,7 @@ impl Schemas {
         let names = match schema {
             "Account" => format!("{ATTACHMENT} balance version attachment_version"),
             "Transfer" => format!(
-                "{ATTACHMENT} {OF_TRANSFER} {BALANCES} debit_account_name credit_account_name region"
+                "{ATTACHMENT} {OF_TRANSFER} {BALANCES} debit_account_name credit_account_name region reversed_amount"
             ),
             "TransferResult" => format!("ledger {BALANCES}"),
             "Balance" => "balance version".to_owned(),
@@ -229,11 +252,11 @@ impl Schemas {
                 ("Extremes", required, "cursor", Some(line))
             }
             Resource::TrialBalance => {
-                let line = self.having("TrialBalanceLine", "code debit credit", "account_id");
+                let line = self.having("TrialBalanceLine", "code debit credit", "account_id name");
                 (
                     "TrialBalance",
                     "ledger timestamp debit credit",
-                    "",
+                    "cursor",
                     Some(line),
                 )
             }
@@ -250,8 +273,12 @@ impl Schemas {
             Resource::Ledger | Resource::DefineLedger => {
                 ("Ledger", "ledger name currency scale", "", None)
             }
-            Resource::CreateTransaction | Resource::Transaction | Resource::ReverseTransaction => {
-                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by may_be_reversed refused_reversals partial";
+            Resource::Transactions => ("Transactions", "transactions", "cursor", None),
+            Resource::CreateTransaction
+            | Resource::Transaction
+            | Resource::ReverseTransaction
+            | Resource::CreateReversal => {
+                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by may_be_reversed refused_reversals reversals partial";
                 ("Transaction", "id status legs", optional, None)
             }
         };
@@ -276,6 +303,18 @@ impl Schemas {
                 let mut legs = list(self.record(&NEW_LEG, ValueSite::Request));
                 (legs["minItems"], legs["maxItems"]) = (1.into(), LEGS_MAX.into());
                 self.require(NEW_TRANSACTION.name, "legs", legs);
+            }
+            Resource::CreateReversal => {
+                let mut legs = list(self.record(&NEW_REVERSAL_LEG, ValueSite::Request));
+                (legs["minItems"], legs["maxItems"]) = (1.into(), LEGS_MAX.into());
+                legs["description"] =
+                    "The legs to reverse. Without them, all that is left is reversed.".into();
+                self.body_of(Resource::CreateTransaction);
+                let mut schema = self.0[NEW_TRANSACTION.name].clone();
+                (schema["properties"]["legs"], schema["required"]) = (legs, json!(["id"]));
+                schema["properties"]["id"]["description"] =
+                    "The reversal's idempotency key.".into();
+                reference = self.named("NewReversal", schema);
             }
             _ => return None,
         }

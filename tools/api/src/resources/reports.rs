@@ -1,49 +1,30 @@
 //! The available balance and the trial balance.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use engine::{AccountFlags, LedgerClient};
-use ledger::filter::QueryFilter;
-use ledger::limits::MOMENTS_MAX;
-use ledger::period::Moment;
+use engine::{AccountFlags, GroupId};
+use ledger::cut::GroupCut;
+use ledger::trial::TrialBalance;
 use serde_json::{Value, json};
-use zerocopy::FromZeros;
 
 use super::Exchange;
-use crate::books::{self, Posted};
-use crate::limits::{ROW_BYTES, ROWS_MAX};
-use crate::problem::{IMPLAUSIBLE, Problem};
+use super::statements::parse_cursor;
+use crate::books::{self, Posted, StatementCursor};
+use crate::clients::{blocking, unread};
+use crate::details;
+use crate::limits::{DETAILED_ROW_BYTES, ROW_BYTES, ROWS_MAX};
+use crate::problem::{FORBIDDEN, IMPLAUSIBLE, Problem, UNKNOWN_CURSOR};
+use crate::trial_balance::{Lines, Trial};
+
+/// The memory that is charged for reading a page of a trial balance, and for each entry that is kept between pages.
+const PAGE_BYTES: usize = 16 << 20;
+const ENTRY_BYTES: usize = 160;
+/// The number of accounts whose names are read at once.
+const NAMES_AT_ONCE: usize = 256;
 
 fn sums(sums: Posted) -> Value {
     json!({ "debit": sums.debits.to_string(), "credit": sums.credits.to_string() })
-}
-
-fn trial_line(code: u16, account: Option<u128>, posted: Posted) -> Value {
-    let mut line = sums(posted);
-    line["code"] = code.into();
-    if let Some(id) = account {
-        line["account_id"] = id.to_string().into();
-    }
-    line
-}
-
-/// Returns the timestamp of a ledger's last transfer until `end`, which is unlimited if it is 0. The search stops
-/// where rows are lost, and the end of the loss then stands for that timestamp.
-async fn last_booking(client: &LedgerClient, ledger: u32, end: u64) -> Result<u64, Problem> {
-    let last_loss = books::last_loss(client, ledger).await?;
-    let last_loss = last_loss
-        .filter(|loss| end == 0 || end > *loss)
-        .unwrap_or(0);
-    let filter = QueryFilter {
-        ledger: ledger.into(),
-        timestamp_min: (last_loss + 1).into(),
-        timestamp_max: end.into(),
-        limit: 1.into(),
-        flags: QueryFilter::REVERSED.into(),
-        ..QueryFilter::new_zeroed()
-    };
-    let found = client.query_transfers(&filter)?.await?;
-    Ok(found.first().map_or(last_loss, |one| one.timestamp.get()))
 }
 
 impl Exchange {
@@ -77,72 +58,131 @@ impl Exchange {
         }))
     }
 
-    /// Returns a client for the group of a ledger, unless the sender may not read that ledger.
-    async fn reader_of(&self, ledger: u32) -> Result<LedgerClient, Problem> {
-        match books::may_read(&self.reader, ledger).await? {
-            false => Err(crate::problem::FORBIDDEN
-                .because(format!("this needs the right to read ledger {ledger}"))),
-            true => Ok(self.reader.clone().reading_group_of(ledger)),
-        }
+    /// Returns the trial balance that the request asks for, and the totals of its earlier pages. The cursor has the
+    /// cut's time, the value date with the position, and those totals.
+    fn begin_trial(&self, owner: &str) -> Result<(Trial, StatementCursor), Problem> {
+        let parameters = &self.admitted.parameters;
+        let options = &parameters.options;
+        let time = Some(options.timestamp_max.get()).filter(|time| *time > 0);
+        let (until, date) = match options.by_value_date != 0 {
+            true => (u64::MAX, time.unwrap_or(self.handler.clients.clock.wall())),
+            false => (time.unwrap_or(u64::MAX), 0),
+        };
+        let cursor = match &parameters.after {
+            Some(text) => parse_cursor(text, owner)?,
+            None => StatementCursor {
+                until,
+                after: (date, 0),
+                posted: Posted::default(),
+            },
+        };
+        let cut = GroupCut {
+            time: cursor.until,
+            late: Vec::new(),
+        };
+        let mut read = TrialBalance::new(cut, options.ledger.get(), options.by_account != 0);
+        read.from = Some(cursor.after.1);
+        let date = (options.by_value_date != 0).then_some(cursor.after.0);
+        Ok((Trial::new(read, date), cursor))
+    }
+
+    async fn next_trial_page(
+        &self,
+        mut trial: Trial,
+        mut lines: Lines,
+    ) -> Result<(Trial, Lines), Problem> {
+        let (handler, holder) = (Arc::clone(&self.handler), self.admitted.holder);
+        let timeout =
+            Duration::from_millis(self.admitted.parameters.options.timeout_ms.get().into());
+        blocking(move || {
+            let read = |client: &mut engine::Client| {
+                let group = GroupId(client.directory()?.group_of(trial.read.ledger));
+                trial.next_page(client, group, &mut lines)
+            };
+            handler
+                .clients
+                .with_groups(holder, timeout, read)
+                .map_err(unread)?;
+            Ok((trial, lines))
+        })
+        .await
     }
 
     pub(super) async fn trial_balance(&self) -> Result<Value, Problem> {
         let options = &self.admitted.parameters.options;
-        let client = self.reader_of(options.ledger.get()).await?;
-        // All balances are read as of one transfer, so they add up even while payments go on.
-        let time = last_booking(&client, options.ledger.get(), options.timestamp_max.get()).await?;
-        let mut filter = QueryFilter {
-            ledger: options.ledger,
-            timestamp_min: 1.into(),
-            timestamp_max: time.into(),
-            limit: (MOMENTS_MAX as u32).into(),
-            ..QueryFilter::new_zeroed()
+        let (ledger, by_account) = (options.ledger.get(), options.by_account != 0);
+        if !books::may_read(&self.reader, ledger).await? {
+            return Err(FORBIDDEN.because(format!("this needs the right to read ledger {ledger}")));
+        }
+        let owner = format!(
+            "t{ledger:x}.{}{}.",
+            options.by_account, options.by_value_date
+        );
+        let (mut trial, mut cursor) = self.begin_trial(&owner)?;
+        // Any account may add to the line of a code, so only the lines of accounts come in pages.
+        let limit = if by_account {
+            options.limit.get() as usize
+        } else {
+            ROWS_MAX + 1
         };
-        let (mut lines, mut total) = (BTreeMap::<_, Posted>::new(), Posted::default());
-        while filter.timestamp_min <= time {
-            self.reserve((MOMENTS_MAX + 2 * lines.len()) * ROW_BYTES)?;
-            let accounts = client.query_accounts(&filter)?.await?;
-            let Some(last) = accounts.last() else { break };
-            filter.timestamp_min = last.timestamp + 1;
-            let moment = |account_id| Moment {
-                account_id,
-                timestamp: time.into(),
-                reserved: Moment::WITHOUT_CHANGED.into(),
-            };
-            let moments = Vec::from_iter(accounts.iter().map(|one| moment(one.id)));
-            let balances = client.balances_at(&moments)?.await?;
-            if balances.len() != accounts.len() {
-                return Err(crate::clients::unavailable(
-                    "the balance of an account is missing",
-                ));
+        let mut lines = Lines::new();
+        while trial.read.from.is_some() && lines.len() < limit {
+            self.reserve(PAGE_BYTES + (trial.entries() + lines.len()) * ENTRY_BYTES)?;
+            if by_account {
+                trial.read.limit = (limit - lines.len()) as u32;
             }
-            for (account, balance) in accounts
+            (trial, lines) = self.next_trial_page(trial, lines).await?;
+        }
+        if lines.len() > ROWS_MAX {
+            let cause =
+                format!("the ledger has more than {ROWS_MAX} codes; read it with by_account=true");
+            return Err(IMPLAUSIBLE.because(cause));
+        }
+        if self.admitted.parameters.after.is_some() && trial.read.cut.time != cursor.until {
+            let cause = "the ledger was restored to a time before this cursor; begin the trial balance again";
+            return Err(UNKNOWN_CURSOR.because(cause));
+        }
+        lines.values().for_each(|line| cursor.posted.add(*line));
+        let mut report = sums(cursor.posted);
+        (report["ledger"], cursor.until) = (ledger.into(), trial.read.cut.time);
+        report["timestamp"] = cursor.until.to_string().into();
+        if let Some(from) = trial.read.from {
+            cursor.after.1 = from;
+            report["cursor"] = format!("{owner}{cursor}").into();
+        }
+        drop(trial);
+        report["lines"] = self.trial_lines(lines).await?.into();
+        Ok(report)
+    }
+
+    /// Returns the lines as JSON, with the names of their accounts if the request wants details.
+    async fn trial_lines(&self, lines: Lines) -> Result<Vec<Value>, Problem> {
+        let options = &self.admitted.parameters.options;
+        let client = self.reader.clone().reading_group_of(options.ledger.get());
+        let (lines, mut values) = (Vec::from_iter(lines), Vec::new());
+        let mut bytes = 2 * lines.len() * ROW_BYTES + NAMES_AT_ONCE * DETAILED_ROW_BYTES;
+        for part in lines.chunks(NAMES_AT_ONCE) {
+            self.reserve(bytes)?;
+            let is_named = options.by_account != 0 && options.details != 0;
+            let ids = part
                 .iter()
-                .zip(balances)
-                .filter(|(_, one)| one.debits_posted != one.credits_posted)
-            {
-                let (debits, credits) = (balance.debits_posted.get(), balance.credits_posted.get());
-                let key = (
-                    account.code.get(),
-                    (options.by_account != 0).then_some(account.id.get()),
-                );
-                for sums in [lines.entry(key).or_default(), &mut total] {
-                    sums.debits = sums.debits.saturating_add(debits.saturating_sub(credits));
-                    sums.credits = sums.credits.saturating_add(credits.saturating_sub(debits));
+                .filter(|_| is_named)
+                .map(|(key, _)| key.2)
+                .collect();
+            let mut names = details::names(&client, ids).await?;
+            for ((_, code, account), posted) in part {
+                let mut line = sums(*posted);
+                line["code"] = (*code).into();
+                if *account != 0 {
+                    line["account_id"] = account.to_string().into();
                 }
-            }
-            if lines.len() > ROWS_MAX {
-                return Err(IMPLAUSIBLE.because(format!("it would have more than {ROWS_MAX} lines; leave by_account out, or run `quorate trial-balance`")));
+                if let Some(name) = names.remove(account) {
+                    bytes += name.capacity();
+                    line["name"] = name.into();
+                }
+                values.push(line);
             }
         }
-        self.reserve(2 * lines.len() * ROW_BYTES)?;
-        let mut report = sums(total);
-        (report["ledger"], report["timestamp"]) =
-            (options.ledger.get().into(), time.to_string().into());
-        report["lines"] = lines
-            .into_iter()
-            .map(|((code, account), posted)| trial_line(code, account, posted))
-            .collect();
-        Ok(report)
+        Ok(values)
     }
 }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::Exchange;
 use crate::books::{self, History, Line, Posted, Selection, StatementCursor};
+use crate::clients::caller_of;
 use crate::details;
 use crate::limits::{DETAILED_ROW_BYTES, ROW_BYTES, TREE_ROW_BYTES, VALUE_DATES_BYTES};
 use crate::problem::{IMPLAUSIBLE, Problem, UNKNOWN_CURSOR, quoted};
@@ -121,11 +122,11 @@ impl Period {
     }
 }
 
-fn parse_cursor(text: &str, owner: &str) -> Result<StatementCursor, Problem> {
+pub(super) fn parse_cursor(text: &str, owner: &str) -> Result<StatementCursor, Problem> {
     let cursor = text.strip_prefix(owner).and_then(|rest| rest.parse().ok());
     cursor.ok_or_else(|| {
         UNKNOWN_CURSOR.because(format!(
-            "{} is no cursor of this statement; give the `cursor` of the page before",
+            "{} is no cursor of this report; give the `cursor` of the page before",
             quoted(text)
         ))
     })
@@ -149,6 +150,7 @@ impl Exchange {
         let by_value_date = options.by_value_date != 0;
         self.reserve(usize::from(by_value_date) * VALUE_DATES_BYTES + bytes)?;
         let history = History::open(&self.reader, &account, by_value_date).await?;
+        let history = history.with_index(&self.handler.dates, caller_of(self.admitted.holder));
         let order = u8::from(by_value_date) + 2 * u8::from(selection.is_reversed);
         let owner = format!("{:x}.{order}.", account.id.get());
         let cursor = match &parameters.after {

@@ -66,6 +66,8 @@ pub(super) fn objects(route: &Route, rows: usize) -> usize {
         Form::Marked => 4_096,
         Form::Totals { is_of_owner: true } => 500,
         Form::Resource(Resource::TrialBalance | Resource::Ledgers) => 4_000,
+        // The transactions follow more transfers than one request reads.
+        Form::Resource(Resource::Transactions) => 1,
         _ if route.path.starts_with("/v1/transactions") => LEGS_MAX,
         Form::Totals { .. } => 0,
         // A period lasts at least a second, so this ledger has only a few.
@@ -88,6 +90,9 @@ pub(super) fn valid_body(route: &Route, rows: usize) -> String {
         Form::Resource(Resource::CreateTransaction) => {
             json!({ "id": TRANSACTION.to_string(), "metadata": metadata, "legs": list(&NEW_LEG, LEGS_MAX) })
         }
+        Form::Resource(Resource::CreateReversal) => {
+            json!({ "id": (TRANSACTION + 1).to_string(), "metadata": metadata })
+        }
         Form::Resource(Resource::ReplaceAttachment) => json!({ "metadata": metadata }),
         Form::Resource(Resource::DefineLedger) => {
             json!({ "name": "x".repeat(200), "currency": "EUR", "scale": 0 })
@@ -101,6 +106,7 @@ pub(super) fn valid_body(route: &Route, rows: usize) -> String {
             | Resource::Ledgers
             | Resource::Ledger
             | Resource::Transaction
+            | Resource::Transactions
             | Resource::ReverseTransaction,
         )
         | Form::Get(..)

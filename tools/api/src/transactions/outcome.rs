@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 const CHANGED: &str = "this id belongs to a transaction with other legs or other details (description, metadata or value date); read it before you book yours under a new id";
 
-const TAKEN: &str = "a transfer with this id is booked, but not as this transaction; read it with  GET /v1/transfers/ID,  and use a new id only if it is another payment";
+pub(super) const TAKEN: &str = "a transfer with this id is booked, but not as this transaction; read it with  GET /v1/transfers/ID,  and use a new id only if it is another payment";
 
 const UNRECONCILED: &str = "this region was restored, so it does not know whether another region has booked the transaction until an operator runs `quorate payments reconcile`";
 
@@ -94,7 +94,9 @@ impl Exchange {
                 .acting_for(caller_of(holder)),
             false => self.writer.clone(),
         };
-        let noted = self.write_note(REQUEST_NOTE, chain, &chain.note).await?;
+        let noted = self
+            .write_note(REQUEST_NOTE, chain.id, &chain.legs[0], &chain.note)
+            .await?;
         if noted == PutStatus::ExistsWithDifferentAttachment {
             return Err(CONFLICT.because(CHANGED));
         }
@@ -142,6 +144,11 @@ impl Exchange {
                     .ok_or_else(lost);
             }
         }
+        if let Some(original) = &chain.original
+            && let Some(refusal) = self.claim(chain, original).await?
+        {
+            return self.refuse(client, chain, refusal).await;
+        }
         match send(client, chain).await? {
             Some(refusal) => self.refuse(client, chain, refusal).await,
             None => Ok(None),
@@ -188,7 +195,11 @@ impl Exchange {
                 noted => return Ok(noted),
             }
         }
-        match self.write_note(REFUSAL_NOTE, chain, &refusal).await? {
+        self.keep_legs(chain).await?;
+        match self
+            .write_note(REFUSAL_NOTE, chain.id, &chain.legs[0], &refusal)
+            .await?
+        {
             PutStatus::ExistsWithDifferentAttachment => {
                 Ok(self.refusal(chain.id).await?.or(Some(refusal)))
             }
@@ -196,18 +207,18 @@ impl Exchange {
         }
     }
 
-    async fn write_note(
+    /// Writes a note of this kind for an id, with the right that the transfer `about` needs.
+    pub(super) async fn write_note(
         &self,
         purpose: &str,
-        chain: &Chain,
+        id: u128,
+        about: &Transfer,
         note: &impl serde::Serialize,
     ) -> Result<PutStatus, Problem> {
-        let (mut events, ledger) = (Events::default(), chain.legs[0].ledger.get());
-        events.note(
-            derived(purpose, chain.id, 0),
-            &chain.legs[0],
-            &serde_json::to_vec(note).expect("it has no maps"),
-        );
-        stored(self.writer.submit_events(PUT_ATTACHMENTS, events)?, ledger).await
+        let mut events = Events::default();
+        let bytes = serde_json::to_vec(note).expect("it has no maps");
+        events.note(derived(purpose, id, 0), about, &bytes);
+        let sent = self.writer.submit_events(PUT_ATTACHMENTS, events)?;
+        stored(sent, about.ledger.get()).await
     }
 }

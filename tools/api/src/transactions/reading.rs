@@ -1,5 +1,7 @@
 //! Reads a transaction back from its notes and its legs.
 
+use std::collections::BTreeSet;
+
 use engine::region::reconcile::notes;
 use engine::{Caller, LedgerClient, Transfer};
 use ledger::detail_lookup::DetailKey;
@@ -9,7 +11,8 @@ use serde_json::{Value, json};
 use tables::attachment::Attachment;
 use zerocopy::IntoBytes;
 
-use super::{REFUSAL_NOTE, REQUEST_NOTE, Refusal, RequestNote, derived, leg_id, reversal_id};
+use super::reversal::Original;
+use super::{REFUSAL_NOTE, REQUEST_NOTE, Refusal, RequestNote, derived, leg_id};
 use crate::details;
 use crate::limits::DETAILED_ROW_BYTES;
 use crate::problem::{CONFLICT, FORBIDDEN, Problem};
@@ -18,18 +21,6 @@ use crate::resources::Exchange;
 
 /// The allowance for the difference between the clocks of two groups' leaders.
 const CLOCK_SKEW_NS: u64 = 1_000_000_000;
-
-/// The number of attempts that are searched for a booked reversal if the notes of refused ones may be lost.
-const LOST_ATTEMPTS_MAX: usize = 256;
-
-/// This is the result of looking up the transaction that reverses a given transaction.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reversal {
-    None,
-    Booked,
-    /// Rows that were written after the transaction are lost, and its reversal may be among them.
-    Unknown,
-}
 
 /// Returns the error for a transaction whose outcome is unknown because rows were lost.
 pub(super) fn lost() -> Problem {
@@ -66,13 +57,15 @@ fn to_value(
                 .into_iter()
                 .for_each(|value| shown[name] = value);
         }
-        shown["timestamp"] = leg["timestamp"].clone();
+        if leg["timestamp"] != "0" {
+            shown["timestamp"] = leg["timestamp"].clone();
+        }
     }
     shown["legs"] = legs.into();
     shown
 }
 
-async fn read_notes<T: DeserializeOwned>(
+pub(super) async fn read_notes<T: DeserializeOwned>(
     client: &LedgerClient,
     purpose: &str,
     ids: &[u128],
@@ -83,7 +76,10 @@ async fn read_notes<T: DeserializeOwned>(
     Ok(found.await?)
 }
 
-async fn request_note(client: &LedgerClient, id: u128) -> Result<Option<RequestNote>, Problem> {
+pub(super) async fn request_note(
+    client: &LedgerClient,
+    id: u128,
+) -> Result<Option<RequestNote>, Problem> {
     let mut notes = read_notes::<RequestNote>(client, REQUEST_NOTE, &[id]).await?;
     Ok(notes.remove(0).filter(|note| !note.ledgers.is_empty()))
 }
@@ -97,18 +93,27 @@ impl Exchange {
         refusal: Option<Refusal>,
         legs: Vec<(Transfer, Value)>,
     ) -> Value {
+        let is_booked = refusal.is_none();
         let mut shown = to_value(id, note, refusal, legs);
         let legs = shown["legs"].as_array_mut().expect("it is a list");
         for &(index, debit, credit, amount, code) in &note.remote {
-            if let Some(ledger) = note.ledgers.get(index).filter(|_| !legs.is_empty()) {
+            let Some(ledger) = note.ledgers.get(index).filter(|_| !legs.is_empty()) else {
+                continue;
+            };
+            if is_booked {
                 let leg = Transfer::new(leg_id(id, note.ledgers[0], index), *ledger, code)
                     .between(debit, credit)
                     .with_amount(amount);
-                let mut leg = details::to_value(&TRANSFER, leg.as_bytes());
-                if let Some(region) = self.handler.clients.region_of(*ledger) {
-                    leg["region"] = region.into();
-                }
-                legs.insert(index.min(legs.len()), leg);
+                legs.insert(
+                    index.min(legs.len()),
+                    details::to_value(&TRANSFER, leg.as_bytes()),
+                );
+            }
+            if let Some((leg, region)) = legs
+                .get_mut(index)
+                .zip(self.handler.clients.region_of(*ledger))
+            {
+                leg["region"] = region.into();
             }
         }
         shown
@@ -161,27 +166,6 @@ impl Exchange {
         Ok(is_reconciled)
     }
 
-    /// Returns how many attempts to reverse the transaction with this first leg were refused, which is also the number
-    /// of the next attempt.
-    async fn refused_reversals(&self, first_leg: &Transfer) -> Result<usize, Problem> {
-        let mut attempts = 0..2;
-        loop {
-            let ids = Vec::from_iter(
-                attempts
-                    .clone()
-                    .map(|attempt| reversal_id(first_leg, attempt)),
-            );
-            if let Some(at) = read_notes::<Refusal>(&self.reader, REFUSAL_NOTE, &ids)
-                .await?
-                .iter()
-                .position(Option::is_none)
-            {
-                return Ok(attempts.start + at);
-            }
-            attempts = attempts.end..2 * attempts.end;
-        }
-    }
-
     /// Returns the booked legs of this region that the client may read, each also as JSON with its details.
     pub(super) async fn legs(
         &self,
@@ -221,12 +205,21 @@ impl Exchange {
         id: u128,
         note: &RequestNote,
     ) -> Result<bool, Problem> {
+        self.may_have_lost(id, note.local_ledgers()).await
+    }
+
+    /// Returns whether the group of one of these ledgers has lost rows that were written after the transaction began.
+    pub(super) async fn may_have_lost(
+        &self,
+        id: u128,
+        ledgers: BTreeSet<u32>,
+    ) -> Result<bool, Problem> {
         let time_of = async |key| {
             let found = self.reader.details([key], |found| Some(found.timestamp));
             found.await.map(|mut times| times.remove(0))
         };
         let mut last_loss = None;
-        for ledger in note.local_ledgers() {
+        for ledger in ledgers {
             last_loss = last_loss.max(crate::books::last_loss(&self.reader, ledger).await?);
         }
         let Some(last_loss) = last_loss else {
@@ -255,6 +248,7 @@ impl Exchange {
             ledgers,
             name: None,
             reverses: None,
+            reversed: Vec::new(),
             remote: Vec::new(),
         };
         let legs = self.legs(id, &note).await?;
@@ -279,7 +273,7 @@ impl Exchange {
         Ok(match self.refusal(id).await? {
             None if self.may_have_lost_legs(id, note).await? => return Err(lost()),
             refusal @ Some(_) if self.is_refusal_certain(id, note).await? => {
-                to_value(id, note, refusal, Vec::new())
+                self.shown(id, note, refusal, self.kept_legs(id, note).await?)
             }
             _ => json!({ "id": id.to_string(), "status": "unfinished", "legs": [] }),
         })
@@ -306,49 +300,16 @@ impl Exchange {
         if !note.is_complete(&legs) {
             return self.unbooked(id, &note).await;
         }
-        let first_leg = legs
-            .first()
-            .map(|(leg, _)| *leg)
-            .ok_or_else(|| self.unknown("transaction"))?;
-        let mut shown = self.shown(id, &note, None, legs);
-        let (refused, reversal) = self.reversal(id, &note, &first_leg).await?;
-        if refused > 0 {
-            shown["refused_reversals"] = refused.into();
+        let original = Original {
+            id,
+            legs: legs.iter().map(|(leg, _)| *leg).collect(),
+            note,
+        };
+        if original.legs.is_empty() {
+            return Err(self.unknown("transaction"));
         }
-        match reversal {
-            Reversal::Booked => {
-                shown["reversed_by"] = reversal_id(&first_leg, refused).to_string().into()
-            }
-            Reversal::Unknown => shown["may_be_reversed"] = true.into(),
-            Reversal::None => {}
-        }
+        let mut shown = self.shown(id, &original.note, None, legs);
+        self.add_reversals(&original, &mut shown).await?;
         Ok(shown)
-    }
-
-    /// Returns how many attempts to reverse a transaction were refused, and what became of the next one.
-    pub(super) async fn reversal(
-        &self,
-        id: u128,
-        note: &RequestNote,
-        first_leg: &Transfer,
-    ) -> Result<(usize, Reversal), Problem> {
-        let refused = self.refused_reversals(first_leg).await?;
-        // Ledger 0 stands for all groups, of which group 0 has the notes.
-        let may_lack_notes = crate::books::last_loss(&self.reader, 0).await?.is_some();
-        let attempts = refused..refused + if may_lack_notes { LOST_ATTEMPTS_MAX } else { 1 };
-        // The reversal's first leg is the opposite of the last leg. A client of another ledger may have used the same id.
-        let ledger = note.ledgers[note.ledgers.len() - 1];
-        let keys = attempts.map(|attempt| {
-            DetailKey::new(Subject::Transfer, reversal_id(first_leg, attempt), ledger)
-        });
-        let found = self
-            .reader
-            .details(Vec::from_iter(keys), |_| Some(()))
-            .await?;
-        Ok(match found.iter().position(Option::is_some) {
-            Some(at) => (refused + at, Reversal::Booked),
-            None if self.may_have_lost_legs(id, note).await? => (refused, Reversal::Unknown),
-            None => (refused, Reversal::None),
-        })
     }
 }
