@@ -20,12 +20,12 @@ const region = (name) => page.getByRole("region", { name });
 const follow = (name) => page.getByRole("link", { name, exact: true }).click();
 const settled = () => page.locator('main[aria-busy="false"]').waitFor();
 
-// Returns a function that sends a write to the API at this address, and checks that all of it is booked.
+// Returns a function that sends a write to the API at this address, and checks that all of it is booked, unless its id says otherwise.
 const writer = (address) => async (path, body, method = "POST") => {
   const reply = await fetch(new URL(`v1/${path}`, address), { method, headers: { "content-type": "application/json" }, body: JSON.stringify(body).replace('"DIGITS"', DIGITS) });
   const text = await reply.text();
   assert.equal(reply.status, 200, text);
-  assert.doesNotMatch(text, /"status":"(?!created|booked)/);
+  if (body.id !== "@too-much") assert.doesNotMatch(text, /"status":"(?!created|booked)/);
 };
 
 // Waits for a view, and checks its texts, its accessibility, and that no user's text has become markup.
@@ -243,6 +243,20 @@ async function checkRegions(de, us) {
   await shows("Account 4", "A local customer");
 }
 
+async function checkRefunds(post) {
+  await post("transactions", { id: "@order", description: "Two lamps", legs: [leg("saver", "bank", 8_000), leg("saver", "bank", 490)] });
+  await post("transactions/@order/reversals", { id: "@refund", description: "One lamp came back", legs: [{ leg: 0, amount: 4_000 }] });
+  await post("transactions/@order/reversals", { id: "@too-much", description: "Both lamps", legs: [{ leg: 0, amount: 8_000 }] });
+  await search("order");
+  await shows("Transaction order", "80.00 EUR", "40.00 EUR");
+  await look("refunded");
+  await region("Details").getByRole("link").click();
+  await shows("Transaction refund", "One lamp came back", "40.00 EUR");
+  await search("too-much");
+  assert.match(await shows("Transaction too-much", "Both lamps", "80.00 EUR", "saver"), /exceeds reversible amount/i);
+  await look("refused");
+}
+
 async function checkTokens() {
   const [auditor, operator] = ["auditor books", "operator admin"].map((holder) => quorate(`cert token add ${holder}`).trim());
   const guarded = spawn(binary, ["demo", "--test", "--until-eof", "--http=127.0.0.1:0", "--http-tokens=tokens.toml"]);
@@ -287,6 +301,7 @@ async function main() {
   await checkFreshness(de);
   await checkFacts(de);
   await checkRegions(de, us);
+  await checkRefunds(de);
   await checkTokens();
   assert.deepEqual(complaints, []);
   await browser.close();

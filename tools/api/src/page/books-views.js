@@ -22,18 +22,19 @@ function transferLink(one, ledger) {
   return link(one.description || label(one.id, one.name), view);
 }
 
-function transferTable(transfers) {
+function transferTable(transfers, isBooked = true) {
   // The accounts of a leg in another region are not those that have the same ids here.
-  const isForeign = (one) => one.timestamp === "0";
+  const isForeign = (one) => one.region || (isBooked && one.timestamp === "0");
   const party = (side) => (one) => (isForeign(one) ? one[`${side}_account_id`] : accountLink(one[`${side}_account_id`], one[`${side}_account_name`], one.ledger));
   const foreign = (one) => badge(one.region ? `In the region ${one.region}` : "In another region");
   return table(transfers, {
-    "Booked (UTC)": ["when", (one) => (isForeign(one) ? foreign(one) : link(time(one.timestamp), { transfer: one.id, ledger: one.ledger }))],
+    "Booked (UTC)": ["when", (one) => (isForeign(one) ? foreign(one) : isBooked && link(time(one.timestamp), { transfer: one.id, ledger: one.ledger }))],
     Description: ["main", (one) => one.description && transferLink(one, one.ledger)],
     From: ["labelled", party("debit")],
     To: ["labelled", party("credit")],
     Hold: ["labelled", (one) => status(one.state)],
     Amount: ["amount", (one) => money(one.amount, one.ledger)],
+    Reversed: ["amount labelled", (one) => one.reversed_amount && money(one.reversed_amount, one.ledger)],
   });
 }
 
@@ -107,12 +108,12 @@ async function showTransaction(get, id) {
   const one = await get(`transactions/${id}`, { details: true });
   if (!one) return null;
   const other = (transaction) => transaction && link(label(transaction), { transaction });
-  const reversal = one.may_be_reversed ? "Unknown, because rows are lost" : other(one.reversed_by);
+  const reversal = one.may_be_reversed ? "Unknown, because rows are lost" : one.reversals && element("div", {}, ...one.reversals.map((id) => element("div", {}, other(id))));
   const hidden = one.partial && element("p", { class: "notice" }, "This transaction has further legs, which you may not read. Whether it was reversed is not shown either.");
   return [
     heading("Transaction", one.name ?? label(one.id), status(one.status)),
-    card("Details", facts({ Reason: one.reason, ...described(one), "Value date": day(one.value_date), Reverses: other(one.reverses), "Reversed by": reversal })),
-    one.legs.length && card("Legs", hidden, transferTable(one.legs)),
+    card("Details", facts({ Reason: one.reason && `${inWords([one.reason])}, in leg ${one.refused_leg + 1}`, ...described(one), "Value date": day(one.value_date), Reverses: other(one.reverses), "Reversed by": reversal })),
+    one.legs.length && card("Legs", hidden, transferTable(one.legs, one.status === "booked")),
   ];
 }
 
