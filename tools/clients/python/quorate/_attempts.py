@@ -12,18 +12,18 @@ from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
-from urllib.parse import quote
-
-import httpx
+from urllib.parse import quote, urlencode
 
 from ._errors import OutcomeUnknown, Refused, Unavailable
 from ._values import encode
+from ._wire import Address, Response, address_of, request
 
 # The seconds for which the first attempt waits. They double whenever all nodes were silent.
 FIRST_WAIT = 5.0
 PAUSE_MAX = 1.0
 # A longer cursor of changes, as with thousands of groups, travels in a header, because a URL is limited.
 CURSOR_IN_URL_MAX = 8_000
+JSON = json.JSONEncoder(allow_nan=False, check_circular=False, ensure_ascii=False, separators=(",", ":"))
 
 # An application's tests may stop `time.monotonic`, and a call must still time out.
 now = (
@@ -53,10 +53,8 @@ class Reply(NamedTuple):
 class Exchange(NamedTuple):
     """The step that sends a request, and whose result is the whole response."""
 
-    method: str
-    url: httpx.URL
-    content: bytes | None
-    headers: dict[str, str]
+    address: Address
+    message: bytes
     seconds: float
 
 
@@ -75,19 +73,25 @@ Step = Exchange | Token | Pause
 Steps = Generator[Step, Any, T]
 
 
-def refusal(response: httpx.Response) -> Refused:
+class Broken(Exception):
+    """An exchange has ended without a response."""
+
+    def __init__(self, cause: Exception, is_sent: bool) -> None:
+        self.is_sent, self.is_late = is_sent, isinstance(cause, TimeoutError)
+        super().__init__("it is silent" if self.is_late else str(cause))
+
+
+def refusal(response: Response) -> Refused:
     with suppress(ValueError, LookupError, TypeError):
-        problem = response.json()
+        problem = json.loads(response.content)
         if kind := re.fullmatch("/problems/(.+)", problem["type"]):
-            return Refused(response.status_code, kind[1], problem["detail"])
-    return Refused(response.status_code, None, response.text[:200])
+            return Refused(response.status, kind[1], problem["detail"])
+    return Refused(response.status, None, response.content[:200].decode(errors="replace"))
 
 
 def is_of_handshake(error: Exception) -> bool:
     """Returns whether TLS is set up wrongly. In TLS 1.3, a client learns of its refused certificate only when it reads."""
-    return isinstance(error, httpx.NetworkError) and bool(
-        re.search("CERTIFICATE|UNKNOWN_CA|WRONG_VERSION", str(error))
-    )
+    return isinstance(error, Broken) and bool(re.search("CERTIFICATE|UNKNOWN_CA|WRONG_VERSION", str(error)))
 
 
 def may_have_effect(error: Exception) -> bool:
@@ -100,7 +104,7 @@ def may_have_effect(error: Exception) -> bool:
             if error.kind
             else error.status == 408 or error.status // 100 not in (3, 4)
         )
-    return not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
+    return not isinstance(error, Broken) or error.is_sent
 
 
 def is_of_setup(error: Exception) -> bool:
@@ -119,17 +123,17 @@ def is_final(error: Exception) -> bool:
     )
 
 
-def value_of(route: Route, response: httpx.Response) -> Any:
-    if response.status_code != 200:
+def value_of(route: Route, response: Response) -> Any:
+    if response.status != 200:
         raise refusal(response)
-    value = response.json()
+    value = json.loads(response.content)
     is_own = (
         isinstance(value, list)
         if route.mark == "[]"
         else isinstance(value, dict) and (not route.mark or route.mark in value)
     )
     if not is_own:
-        raise Refused(200, None, response.text[:200])
+        raise refusal(response)
     return value
 
 
@@ -152,7 +156,8 @@ class Nodes:
         self.urls = [
             node.strip().rstrip("/") for node in (nodes.split(",") if isinstance(nodes, str) else nodes)
         ]
-        if not self.urls or not all(re.match("https?://[^/]", node) for node in self.urls):
+        self.addresses = [address_of(url) for url in self.urls]
+        if not self.urls:
             raise ValueError(f"the nodes are {nodes!r}; give addresses such as http://127.0.0.1:8400")
         if not 0 < timeout <= 86_400:
             raise ValueError(f"the timeout is {timeout}; give seconds above 0, and at most a day")
@@ -164,28 +169,28 @@ class Nodes:
         path = route.path.format(quote(str(encode(variable, "the id")), safe=""))
         given = (self._presentation if route.presents else {}, encode(query, "the query"))
         params = {name: value for some in given for name, value in some.items() if value is not None}
-        content = (
-            None
-            if body is None
-            else json.dumps(encode(body, "the body"), allow_nan=False, ensure_ascii=False).encode()
-        )
+        content = b"" if body is None else JSON.encode(encode(body, "the body")).encode()
         return self._repeat(route, path, params, content)
 
-    def _repeat(self, route: Route, path: str, params: dict[str, Any], content: bytes | None) -> Steps[Reply]:
+    def _repeat(self, route: Route, path: str, params: dict[str, Any], content: bytes) -> Steps[Reply]:
         count, long_poll = len(self.urls), int(params.get("wait_ms", 0)) / 1000
         deadline, wait = now() + self._timeout + long_poll, min(FIRST_WAIT, self._timeout / count)
         node, attempts, setup_faults, is_unknown, renewed = self._current, 0, 0, False, False
         is_long = len(str(params.get("after", ""))) > CURSOR_IN_URL_MAX
         cursor = {"last-event-id": params.pop("after")} if is_long else {}
+        words = {
+            name: str(value).lower() if isinstance(value, bool) else value for name, value in params.items()
+        }
+        target = f"{path}?{urlencode(words)}" if words else path
         try:
             while True:
                 sent, failure = (yield from headers(deadline)), Exception()
-                url = httpx.URL(self.urls[node] + path, params=params)
+                message = request(route.method, self.addresses[node], target, sent | cursor, content)
                 seconds = max(0.001, min(wait + long_poll, deadline - now()))
                 try:
-                    response = yield Exchange(route.method, url, content, sent | cursor, seconds)
+                    response = yield Exchange(self.addresses[node], message, seconds)
                     return Reply(value_of(route, response), response.headers.get("next-cursor"), is_unknown)
-                except (Refused, httpx.RequestError, ValueError) as error:
+                except (Refused, Broken, ValueError) as error:
                     failure = error
                 is_unknown |= route.writes and may_have_effect(failure)
                 if isinstance(failure, Refused) and is_final(failure):
@@ -195,7 +200,7 @@ class Nodes:
                     renewed = True
                 cause, attempts = f"{self.urls[node]}: {failure}", attempts + 1
                 self._current = node = (node + 1) % count
-                if isinstance(failure, httpx.TimeoutException):
+                if isinstance(failure, Broken) and failure.is_late:
                     wait *= 2 ** (1 / count)
                 pause = (
                     0

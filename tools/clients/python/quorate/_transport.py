@@ -6,22 +6,18 @@ import os
 import ssl
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import closing
 from typing import Any, Generic, Literal, Self, TypeVar
 
-import httpx
-
-from ._attempts import Exchange, Nodes, Pause, Route, Step, Steps, T, Token, now
+from ._attempts import Exchange, Nodes, Pause, Route, Step, Steps, T, Token
 from ._calls import call, page
+from ._pools import AsyncPool, Pool
 
-Http = TypeVar("Http", httpx.Client, httpx.AsyncClient)
+SomePool = TypeVar("SomePool", Pool, AsyncPool)
 TokenValue = TypeVar("TokenValue")
 
 
-class Settings(Generic[Http, TokenValue]):
+class Settings(Generic[SomePool, TokenValue]):
     """The options and the connections of a client."""
-
-    _http_type: type[Http]
 
     def __init__(
         self,
@@ -40,31 +36,24 @@ class Settings(Generic[Http, TokenValue]):
         self._nodes = Nodes(nodes, timeout, {"amounts": amounts, "times": times})
         self._token: str | Callable[[], TokenValue] | None = token
         # Loading the system's certificates takes longer than a test, so a client without https does not.
-        has_tls = any(url.startswith("https") for url in self._nodes.urls)
-        self._tls = tls or (
-            ssl.create_default_context() if has_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        )
-        self._pools: dict[int, Http] = {}
+        has_tls = any(address.is_tls for address in self._nodes.addresses)
+        self._tls = tls or (ssl.create_default_context() if has_tls else None)
+        self._owned: tuple[object, SomePool] | None = None
 
+    def _pool_of(self, owner: object, kind: type[SomePool]) -> SomePool:
+        """Returns the connections of a process or an event loop. After a fork, a shared one could bring another's reply."""
+        if not self._owned or self._owned[0] != owner:
+            self._owned = owner, kind(self._tls)
+        return self._owned[1]
+
+
+class Transport(Settings[Pool, str]):
     @property
-    def _http(self) -> Http:
-        # After a fork, a shared connection could bring another process's reply.
-        pid = os.getpid()
-        return self._pools.get(pid) or self._pools.setdefault(
-            pid, self._http_type(verify=self._tls, trust_env=False)
-        )
-
-    def _request(self, step: Exchange) -> httpx.Request:
-        return self._http.build_request(
-            step.method, step.url, content=step.content, headers=step.headers, timeout=step.seconds
-        )
-
-
-class Transport(Settings[httpx.Client, str]):
-    _http_type = httpx.Client
+    def _pool(self) -> Pool:
+        return self._pool_of(os.getpid(), Pool)
 
     def close(self) -> None:
-        self._http.close()
+        self._pool.close()
 
     def __enter__(self) -> Self:
         return self
@@ -72,20 +61,10 @@ class Transport(Settings[httpx.Client, str]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _exchange(self, step: Exchange) -> httpx.Response:
-        """Limits the time for a whole reply. The timeout of httpx holds only for each read."""
-        deadline, content = now() + step.seconds, bytearray()
-        with closing(self._http.send(self._request(step), stream=True)) as response:
-            for chunk in response.iter_raw():
-                content += chunk
-                if now() > deadline:
-                    raise httpx.ReadTimeout("its reply is too slow")
-        return httpx.Response(response.status_code, headers=response.headers, content=bytes(content))
-
     def _perform(self, step: Step) -> object:
         match step:
             case Exchange():
-                return self._exchange(step)
+                return self._pool.exchange(step)
             case Token():
                 if self._token is None:
                     return None
@@ -119,11 +98,13 @@ class Transport(Settings[httpx.Client, str]):
             yield value
 
 
-class AsyncTransport(Settings[httpx.AsyncClient, str | Awaitable[str]]):
-    _http_type = httpx.AsyncClient
+class AsyncTransport(Settings[AsyncPool, str | Awaitable[str]]):
+    @property
+    def _pool(self) -> AsyncPool:
+        return self._pool_of(asyncio.get_running_loop(), AsyncPool)
 
     async def aclose(self) -> None:
-        await self._http.aclose()
+        self._pool.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -131,27 +112,10 @@ class AsyncTransport(Settings[httpx.AsyncClient, str | Awaitable[str]]):
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def _exchange(self, step: Exchange) -> httpx.Response:
-        has_begun = False
-
-        async def trace(event: str, _: object) -> None:
-            nonlocal has_begun
-            has_begun |= "send_request" in event
-
-        request = self._request(step)
-        request.extensions["trace"] = trace
-        try:
-            async with asyncio.timeout(step.seconds):
-                return await self._http.send(request)
-        except TimeoutError as error:
-            # A request that has waited only for a connection has had no effect.
-            late = httpx.ReadTimeout if has_begun else httpx.ConnectTimeout
-            raise late("it is too slow") from error
-
     async def _perform(self, step: Step) -> object:
         match step:
             case Exchange():
-                return await self._exchange(step)
+                return await self._pool.exchange(step)
             case Token(seconds):
                 if self._token is None:
                     return None

@@ -36,6 +36,18 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forget_ids)
 
 
+def encode_record(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Acts as `encode`. A batch has thousands of records, so their usual fields need no further call."""
+    record = dict(given)
+    for field, member in given.items():
+        if type(member) is int:
+            if member > 0xFFFF_FFFF or member < 0 or field == "amount":
+                record[field] = str(member)
+        elif type(member) is not str:
+            record[field] = encode(member, field)
+    return record
+
+
 def encode(value: Any, name: str) -> Any:
     """Returns a value that `json` can write. `name` is that of its field."""
     if name == "metadata" or value is None or isinstance(value, str | bool):
@@ -51,9 +63,9 @@ def encode(value: Any, name: str) -> Any:
     if isinstance(value, date):
         return value.isoformat()
     if isinstance(value, Mapping):
-        return {field: encode(member, field) for field, member in value.items()}
+        return encode_record(value)
     if isinstance(value, Sequence) and not isinstance(value, bytes | bytearray):
-        return [encode(element, name) for element in value]
+        return [encode_record(one) if type(one) is dict else encode(one, name) for one in value]
     raise TypeError(
         f"{name} is the {type(value).__name__} {value!r}; give a number as an int, a Decimal or a str, and several values as a list"
     )

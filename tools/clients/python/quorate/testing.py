@@ -8,11 +8,13 @@ from datetime import date, datetime, timedelta
 from importlib import metadata
 from pathlib import Path
 from typing import Any, Self
+from urllib.parse import urlencode
 
-from ._attempts import headers, now, refusal
+from ._attempts import Broken, Exchange, headers, now, refusal
 from ._client import Client
 from ._errors import QuorateError
 from ._values import encode
+from ._wire import request
 
 
 def _program() -> str:
@@ -59,12 +61,15 @@ class TestLedger:
     def _control(self, method: str, path: str, **query: str) -> Any:
         # A step of the clock must not be repeated, so there is only one attempt.
         sent = self._controller._run(headers(now()))
-        response = self._controller._http.request(
-            method, f"{self.url}/test{path}", params=query, headers=sent, timeout=60
-        )
-        if response.status_code != 200:
+        [address] = self._controller._nodes.addresses
+        message = request(method, address, f"/test{path}?{urlencode(query)}", sent, b"")
+        try:
+            response = self._controller._pool.exchange(Exchange(address, message, 60))
+        except Broken as error:
+            raise QuorateError(f"the test ledger at {self.url} does not answer: {error}") from error
+        if response.status != 200:
             raise refusal(response)
-        return response.json()
+        return json.loads(response.content)
 
     def reset(self) -> None:
         """Empties the ledger, and puts its clock back to the system's time."""

@@ -13,11 +13,13 @@ from datetime import date, timedelta
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
+from urllib.request import ProxyHandler, Request, build_opener
 
 import freezegun
-import httpx
 import pytest
 from quorate import AsyncClient, Client, OutcomeUnknown, Refused, Unavailable, new_id
+from quorate._pools import Pool
+from quorate._wire import Response
 from quorate.testing import TestLedger
 
 BODIES = {
@@ -52,7 +54,9 @@ def proxy(status, node=None):
         def do_POST(self):
             body = self.rfile.read(int(self.headers.get("content-length", 0)))
             if node:
-                httpx.post(node + self.path, content=body, headers=self.headers.items(), trust_env=False)
+                build_opener(ProxyHandler({})).open(
+                    Request(node + self.path, body, dict(self.headers))
+                ).close()
             if status == 200:
                 self.send_response(200)
                 self.end_headers()
@@ -219,13 +223,8 @@ def test_the_stream_waits_while_an_ingress_has_no_node(
     stream = client.follow(after="now")
     next(stream)
     client.create_transfers([transfer(id=9)])
-    refusals, send = (
-        [httpx.Response(404, stream=httpx.ByteStream(b"no such page")) for _ in range(3)],
-        httpx.Client.send,
-    )
-    monkeypatch.setattr(
-        httpx.Client, "send", lambda *given, **named: refusals.pop() if refusals else send(*given, **named)
-    )
+    refusals, exchange = [Response(404, {}, b"no such page", False)] * 3, Pool.exchange
+    monkeypatch.setattr(Pool, "exchange", lambda *given: refusals.pop() if refusals else exchange(*given))
     assert next(stream)["changes"][0]["transfer"]["id"] == "9" and not refusals
 
 

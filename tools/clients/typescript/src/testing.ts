@@ -68,7 +68,7 @@ export class TestLedger {
     // A step of the clock must not be repeated, so there is only one attempt.
     const headers = this.token ? { authorization: `Bearer ${this.token}` } : undefined;
     const response = await fetch(`${this.url}/test${path}`, { method, headers });
-    if (response.status !== 200) throw await refusal(response);
+    if (response.status !== 200) throw refusal({ status: response.status, text: await response.text() });
     return (await response.json()) as Addresses & { now: string };
   }
 

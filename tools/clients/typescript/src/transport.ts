@@ -2,7 +2,8 @@
 // because a proxy without a node behind it may answer with any status.
 
 import { after, now, sleep } from "./clock.js";
-import { encode, refuseLoss } from "./values.js";
+import { type Answer, type Message, withFetch, withNode } from "./exchange.js";
+import { encode } from "./values.js";
 
 /** The time for which the first attempt waits. It doubles whenever all nodes were silent. */
 export const FIRST_WAIT_MS = 5_000;
@@ -44,7 +45,7 @@ export interface Options {
   times?: "iso";
   /** The time for all attempts of a call. The default is a minute. */
   timeoutMs?: number;
-  /** Replaces the global `fetch`, for example by one that has a client certificate. */
+  /** Sends the requests in place of `node:http`, for example with a client certificate. */
   fetch?: typeof fetch;
 }
 
@@ -62,27 +63,31 @@ export interface Route {
 
 interface Reply {
   value: unknown;
-  cursor: string | null;
+  cursor: string | undefined;
   /** Whether an earlier attempt may have been executed. */
   isRepetition: boolean;
 }
 
-export async function refusal(response: Response): Promise<Refused> {
-  const text = await response.text();
+export function refusal({ status, text }: Omit<Answer, "cursor">): Refused {
   try {
     const { type, detail } = JSON.parse(text) as { type: string; detail: string };
-    if (type.startsWith("/problems/")) return new Refused(response.status, type.slice("/problems/".length), detail);
+    if (type.startsWith("/problems/")) return new Refused(status, type.slice("/problems/".length), detail);
   } catch {
     // The answer is a proxy's own.
   }
-  return new Refused(response.status, null, text.slice(0, 200));
+  return new Refused(status, null, text.slice(0, 200));
+}
+
+/** Returns the system's error, which `fetch` wraps in one of its own. */
+function causeOf(error: Error): NodeJS.ErrnoException {
+  return (error.cause as Error | undefined) ?? error;
 }
 
 /** Returns whether TLS is set up wrongly. */
 function isOfHandshake(error: Error): boolean {
-  return /CERT|LEAF_SIGNATURE|UNKNOWN_CA|WRONG_VERSION|PACKET_LENGTH/.test(
-    String((error.cause as { code?: string } | undefined)?.code),
-  );
+  const { code, message } = causeOf(error);
+  if (code === "EPROTO") return /wrong version|packet length|certificate|unknown ca/.test(message);
+  return /CERT|LEAF_SIGNATURE|UNKNOWN_CA|WRONG_VERSION|PACKET_LENGTH/.test(String(code));
 }
 
 /** Returns whether waiting is unlikely to help, as when a proxy redirects, or wants a login or a smaller body. */
@@ -91,12 +96,12 @@ function isOfSetup(error: Error): boolean {
   return !error.kind && (Math.trunc(error.status / 100) === 3 || [400, 401, 403, 407, 413].includes(error.status));
 }
 
-async function valueOf({ mark }: Route, response: Response): Promise<unknown> {
-  if (response.status !== 200) throw await refusal(response);
-  const value: unknown = await response.json();
+function valueOf({ mark }: Route, answer: Answer): unknown {
+  if (answer.status !== 200) throw refusal(answer);
+  const value: unknown = JSON.parse(answer.text);
   const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
   if (mark === "[]" ? Array.isArray(value) : isObject && (!mark || mark in value)) return value;
-  throw new Refused(200, null, JSON.stringify(value).slice(0, 200));
+  throw refusal(answer);
 }
 
 function mayHaveEffect(error: Error): boolean {
@@ -107,22 +112,25 @@ function mayHaveEffect(error: Error): boolean {
       ? error.kind === "outcome-unknown"
       : error.status === 408 || error.status < 300 || error.status >= 500;
   }
-  const { code, syscall } = (error.cause ?? {}) as { code?: string; syscall?: string };
+  const { code, syscall } = causeOf(error);
   return !/^(connect|getaddrinfo) |ECONNREFUSED|CONNECT_TIMEOUT/.test(`${syscall} ${code}`);
 }
 
-/** Fails if the token has not come by the deadline. */
-function before<T>(deadline: number, headers: Promise<T>): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const cancel = after(deadline - now(), () =>
-      reject(new Unavailable("the function for the token has not returned in time")),
-    );
-    void headers.then(resolve, reject).finally(cancel);
-  });
+/** Calls the function for the token, and fails if it has not returned by the deadline. */
+async function tokenBefore(deadline: number, get: () => string | Promise<string>): Promise<string> {
+  const late = Promise.withResolvers<never>();
+  const cancel = after(deadline - now(), () => late.reject(new Error("it has not returned in time")));
+  try {
+    return (await Promise.race([get(), late.promise])).trim();
+  } catch (cause) {
+    throw new Unavailable(`the function for the token has failed: ${String(cause)}`, { cause });
+  } finally {
+    cancel();
+  }
 }
 
 export class Transport {
-  readonly #nodes: string[];
+  readonly #nodes: URL[];
   readonly #options: Options & { timeoutMs: number };
   #current = 0;
   #calls = 0;
@@ -130,12 +138,12 @@ export class Transport {
 
   /** The nodes are addresses such as `https://db1:8400`. */
   constructor(nodes: string | readonly string[], options: Options = {}) {
-    this.#nodes = (typeof nodes === "string" ? nodes.split(",") : nodes).map((node) => node.trim().replace(/\/$/, ""));
-    if (this.#nodes.some((node) => node.includes("@")))
-      throw new TypeError("an address has a user; give a token instead");
-    if (!this.#nodes.length || !this.#nodes.every((node) => /^https?:\/\//.test(node) && URL.canParse(node))) {
+    const urls = (typeof nodes === "string" ? nodes.split(",") : nodes).map((node) => node.trim());
+    if (urls.some((node) => node.includes("@"))) throw new TypeError("an address has a user; give a token instead");
+    if (!urls.length || !urls.every((node) => /^https?:\/\//.test(node) && URL.canParse(node))) {
       throw new TypeError(`the nodes are ${JSON.stringify(nodes)}; give addresses such as http://127.0.0.1:8400`);
     }
+    this.#nodes = urls.map((url) => new URL(url));
     const unknown = Object.keys(options).find((name) => !OPTIONS.includes(name));
     if (unknown) throw new TypeError(`the option ${unknown} is unknown; use ${OPTIONS.join(", ")}`);
     this.#options = { ...options, timeoutMs: Number(options.timeoutMs ?? 60_000) };
@@ -144,15 +152,10 @@ export class Transport {
     }
   }
 
-  async #headers(): Promise<Record<string, string>> {
+  async #headers(deadline: number): Promise<Record<string, string>> {
     const [given, headers] = [this.#options.token, { "content-type": "application/json" }];
     if (given === undefined || given === null) return headers;
-    let token: string;
-    try {
-      token = (typeof given === "string" ? given : await given()).trim();
-    } catch (cause) {
-      throw new Unavailable(`the function for the token has failed: ${String(cause)}`, { cause });
-    }
+    const token = typeof given === "string" ? given.trim() : await tokenBefore(deadline, given);
     if (!/^[!-~]+$/.test(token))
       throw new TypeError("the token is empty, or has a space or a character that no token has");
     return { ...headers, authorization: `Bearer ${token}` };
@@ -177,13 +180,14 @@ export class Transport {
     const [id, params] = [String(encode(variable, "the id")), this.#params(route, query)];
     if (["", ".", ".."].includes(id)) throw new TypeError(`"${id}" is no id; a name begins with @`);
     const cursor = params.get("after") ?? "";
-    const more: Record<string, string> = cursor.length > CURSOR_IN_URL_MAX ? { "last-event-id": cursor } : {};
+    const headers: Record<string, string> = cursor.length > CURSOR_IN_URL_MAX ? { "last-event-id": cursor } : {};
     if (cursor.length > CURSOR_IN_URL_MAX) params.delete("after");
+    if (!/^[!-~]*$/.test(headers["last-event-id"] ?? "")) throw new TypeError("after is no cursor");
     const target = `${route.path.replace("{}", encodeURIComponent(id))}?${params.toString()}`;
-    const body = JSON.stringify(encode(content, "the body"), refuseLoss);
+    const body = JSON.stringify(encode(content, "the body"));
 
     const longPoll = Number(params.get("wait_ms"));
-    const repeat = () => this.#repeat(route, { target, more, body }, longPoll, stop);
+    const repeat = () => this.#repeat(route, { method: route.method, target, headers, body }, longPoll, stop);
     return longPoll ? repeat() : this.#inTurn(repeat);
   }
 
@@ -201,34 +205,27 @@ export class Transport {
     }
   }
 
-  async #repeat(
-    route: Route,
-    { target, more, body }: { target: string; more: Record<string, string>; body: string | undefined },
-    longPoll: number,
-    stop?: AbortSignal,
-  ): Promise<Reply> {
-    const { timeoutMs, fetch = globalThis.fetch } = this.#options;
+  async #repeat(route: Route, message: Message, longPoll: number, stop?: AbortSignal): Promise<Reply> {
+    const { timeoutMs, fetch } = this.#options;
     const count = this.#nodes.length;
     const deadline = now() + timeoutMs + longPoll;
     let [node, wait, isUnknown] = [this.#current, Math.min(FIRST_WAIT_MS, timeoutMs / count), false];
     try {
       for (let attempts = 1, setupFaults = 0, isRenewed = false; ; attempts++) {
-        const [headers, attempt] = [await before(deadline, this.#headers()), new AbortController()];
+        const headers = await this.#headers(deadline);
         stop?.throwIfAborted();
-        const abort = () => attempt.abort(new Error("it is silent"));
+        const [url, sent] = [this.#nodes[node], { ...message, headers: { ...headers, ...message.headers } }];
+        const exchange = fetch ? withFetch(fetch, url, sent) : withNode(url, sent);
+        const abort = () => {
+          wait *= 2 ** (1 / count);
+          exchange.abort(new Error("it is silent"));
+        };
         const cancel = after(Math.min(wait + longPoll, deadline - now()), abort);
         stop?.addEventListener("abort", abort);
         let failure: Error;
         try {
-          const response = await fetch(this.#nodes[node] + target, {
-            method: route.method,
-            headers: { ...headers, ...more },
-            body,
-            signal: attempt.signal,
-            redirect: "manual",
-          });
-          const value = await valueOf(route, response);
-          return { value, cursor: response.headers.get("next-cursor"), isRepetition: isUnknown };
+          const answer = await exchange.answer;
+          return { value: valueOf(route, answer), cursor: answer.cursor, isRepetition: isUnknown };
         } catch (error) {
           failure = error as Error;
         } finally {
@@ -244,12 +241,11 @@ export class Transport {
         ) {
           // The application may have replaced its token while the request was waiting.
           if (failure.status !== 401 || isRenewed) throw failure;
-          if ((await before(deadline, this.#headers())).authorization === headers.authorization) throw failure;
+          if ((await this.#headers(deadline)).authorization === headers.authorization) throw failure;
           isRenewed = true;
         }
-        const cause = `${this.#nodes[node]}: ${(failure.cause as Error | undefined)?.message || failure.message}`;
+        const cause = `${url.href}: ${causeOf(failure).message || causeOf(failure).code}`;
         this.#current = node = (node + 1) % count;
-        if (attempt.signal.aborted) wait *= 2 ** (1 / count);
         const pause =
           attempts % count ? 0 : (0.5 + Math.random() / 2) * Math.min(PAUSE_MAX_MS, (50 * attempts) / count);
         setupFaults += Number(isOfSetup(failure));

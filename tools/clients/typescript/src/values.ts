@@ -25,6 +25,7 @@ export function kindOf(value: unknown): string {
 
 function encodeBuiltIn(value: object, name: string): string {
   const kind = kindOf(value);
+  if (isDate(value)) return value.toISOString();
   if (kind === "Temporal.Instant") return (value as Temporal.Instant).toString();
   if (kind === "Temporal.ZonedDateTime") return (value as Temporal.ZonedDateTime).toInstant().toString();
   if (kind === "Temporal.PlainDate") return (value as Temporal.PlainDate).toString({ calendarName: "never" });
@@ -36,20 +37,24 @@ function encodeBuiltIn(value: object, name: string): string {
 
 /** Returns a value that `JSON.stringify` can write. `name` is that of its field. */
 export function encode(value: unknown, name: string): unknown {
-  if (name === "metadata" || value === null) return value;
-  if (typeof value === "number" && (name.startsWith("amount") || !Number.isSafeInteger(value))) {
-    throw new TypeError(`${name} is the number ${value}, which may have been rounded; give a bigint or a string`);
+  if (name === "metadata") {
+    JSON.stringify({ metadata: value }, refuseLoss);
+    return value;
   }
   if (typeof value === "bigint") return value.toString();
-  if (isDate(value)) return value.toISOString();
+  if (typeof value === "number" && (!Number.isSafeInteger(value) || name.startsWith("amount"))) {
+    throw new TypeError(`${name} is the number ${value}, which may have been rounded; give a bigint or a string`);
+  }
+  if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return value.map((element) => encode(element, name));
-  if (typeof value !== "object") return value;
-  if (kindOf(value) !== "Object") return encodeBuiltIn(value, name);
-  return Object.fromEntries(Object.entries(value).map(([field, member]) => [field, encode(member, field)]));
+  if (value.constructor !== Object && kindOf(value) !== "Object") return encodeBuiltIn(value, name);
+  const record: Record<string, unknown> = { ...value };
+  for (const field in record) record[field] = encode(record[field], field);
+  return record;
 }
 
 /** Keeps `JSON.stringify` from writing `null` or `{}` for a value in metadata that JSON cannot hold. */
-export function refuseLoss(name: string, value: unknown): unknown {
+function refuseLoss(name: string, value: unknown): unknown {
   const isOpaque = typeof value === "object" && !["Object", "Array", "Null"].includes(kindOf(value));
   const isLost = typeof value === "number" ? !Number.isFinite(value) : typeof value === "bigint" || isOpaque;
   if (isLost) throw new TypeError(`${name} is ${String(value)}, which JSON cannot hold; give a string`);

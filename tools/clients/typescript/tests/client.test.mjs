@@ -174,3 +174,12 @@ test("a cursor that no URL could hold reaches the node", async (context) => {
   const { client } = await setUp(context);
   await assert.rejects(client.listChanges({ after: "x".repeat(66_000) }), /is no cursor/);
 });
+
+test("TLS at a plain port fails at once and changes nothing, and an address may have a prefix", async (context) => {
+  const { url } = await setUp(context);
+  for (const options of [{}, { fetch }]) {
+    const wrong = new Client(url.replace("http:", "https:"), { ...options, timeoutMs: 86_400_000 });
+    await assert.rejects(wrong.createTransfers([transfer()]), Unavailable);
+    await assert.rejects(new Client(`${url}/ledger/`, options).getAccount(1n), { kind: "not-found" });
+  }
+});
