@@ -114,6 +114,16 @@ impl Pods {
         fs::write(self.base.join("hosts"), String::from_iter(lines)).expect("a file");
     }
 
+    /// Gives the founders' folders the short names of the pods, which nothing here resolves.
+    fn shorten_names(&self) {
+        for pod in 0..3 {
+            let path = self.base.join(format!("quorate-{pod}/node/addresses.toml"));
+            let text = fs::read_to_string(&path).expect("a file");
+            assert!(text.contains(DOMAIN), "{text}");
+            fs::write(path, text.replace(DOMAIN, "quorate")).expect("a file");
+        }
+    }
+
     fn settings(&self, pod: usize) -> PathBuf {
         self.base.join(format!("quorate-{pod}.toml"))
     }
@@ -217,6 +227,7 @@ impl Pods {
                 .take(600)
                 .any(|report| report["error"]["code"] == "E4002")
         );
+        self.shorten_names();
         let hosts = [2, 1, 13, 14];
         self.name(hosts);
         let _pods: Vec<KillOnDrop> = (0..)

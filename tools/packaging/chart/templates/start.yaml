@@ -40,6 +40,12 @@ data:
         { [ -e $data/quorate.toml ] || rm -f $flags; exit 1; }
       {{- end }}
     fi
+    # The folder keeps the names with which it was formatted, which may be short or have another domain.
+    stored=$data/addresses.toml
+    if [ -e $stored ]; then
+      sed -E 's/"({{ $name }}-[0-9]+)[.]{{ $name }}([.][^:]*[.])?:/"\1.{{ $domain }}:/' $stored >$data.addresses
+      if [ "$(<$data.addresses)" = "$(<$stored)" ]; then rm $data.addresses; else sync $data.addresses; mv $data.addresses $stored; fi
+    fi
     [ -e $flags ] || exec quorate start
     # A pod that cannot start offers no way to correct the file.
     quorate start $(cat $flags) --help >/dev/null || { mv $flags $flags.refused; grep -o -e --lost-disk $flags.refused >$flags || rm $flags; exit 1; }
