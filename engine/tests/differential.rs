@@ -2,7 +2,7 @@
 //!
 //! The requests repeat ids in other ledgers, and name the accounts and the pending transfers of other ledgers. Only
 //! the timestamps may differ, and with them the order of rows in different ledgers. `QUORATE_EVENTS` sets the number of
-//! transfers.
+//! transfers, and `QUORATE_SEED` the first seed.
 
 mod cluster;
 mod details;
@@ -277,7 +277,9 @@ fn events_wanted() -> usize {
 /// Runs seeds on the clusters that `make` returns. Returns the mean number of groups with which they have ended.
 fn compare_with_one_group(make: fn(u64) -> Cluster) -> u64 {
     let events = events_wanted();
-    let (mut seed, mut groups, mut statuses) = (0, 0, BTreeMap::new());
+    let first = std::env::var("QUORATE_SEED");
+    let first: u64 = first.map_or(0, |n| n.parse().expect("QUORATE_SEED is a number"));
+    let (mut seed, mut groups, mut statuses) = (first, 0, BTreeMap::new());
     while statuses.values().sum::<usize>() < events {
         let pair = Pair::run(seed, make(seed), statuses);
         (seed, groups, statuses) = (
@@ -297,7 +299,7 @@ fn compare_with_one_group(make: fn(u64) -> Cluster) -> u64 {
     ] {
         assert!(statuses.contains_key(&status.number()), "{status:?}");
     }
-    groups / seed
+    groups / (seed - first)
 }
 
 #[test]

@@ -68,9 +68,7 @@ impl Splitter {
 
     fn begin_sometimes(&mut self) {
         if self.random.below(self.directory.groups().pow(3) * 40) == 0 {
-            // The last ledger must stay in group 0. The test gives a post of an unknown transfer one of
-            // that ledger's ids, and such a post fails in group 0, which records the id as spent.
-            let ledgers = [(); 2].map(|()| 1 + self.random.below(LEDGERS - 1) as u32);
+            let ledgers = [(); 2].map(|()| 1 + self.random.below(LEDGERS) as u32);
             if let Ok(next) = self
                 .directory
                 .with(&ledgers, None)

@@ -199,13 +199,15 @@ impl CommitAttempt {
     }
 
     /// Returns the chain's first account, if the chain may fail at once because another group has that id. No attempt
-    /// can then have posted the chain, or ever will, so it needs no record.
+    /// can then have posted the chain, or ever will, so it needs no record. But if a later chain of the request has
+    /// created that account, a retry must find the first answer in the record.
     fn screened(&self) -> Option<Place> {
         let first = self.owner_from(0);
         let account: &Account = zerocopy::transmute_ref!(&self.events[first]);
         let is_usual = account.timestamp == 0 && !account.flags().has(AccountFlags::IMPORTED);
         let group = address::group(self.parts[self.home_part].group);
-        (is_usual && !self.imports() && !self.is_outdated()).then_some((first, group))
+        let needs_record = self.imports() || self.is_outdated() || self.shares_ids();
+        (is_usual && !needs_record).then_some((first, group))
     }
 
     pub(crate) fn suspects(&self) -> impl Iterator<Item = &Transfer> {
