@@ -10,10 +10,7 @@ mod plot;
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hdrhistogram::Histogram;
-use hdrhistogram::serialization::Deserializer;
 use serde::{Deserialize, Serialize};
 
 pub use self::compare::{Comparison, Difference, compare};
@@ -21,8 +18,9 @@ pub use self::html::html;
 pub(crate) use self::html::over_time;
 pub use self::merge::merge;
 use crate::measurement::report::{SCHEMA_VERSION, Summary};
-use crate::measurement::stages::{CLIENT_E2E, encode, latencies};
+use crate::measurement::stages::{CLIENT_E2E, decode};
 use crate::throughput::details::{DetailedReport, Details, RunFigures};
+use crate::throughput::settings;
 
 /// The longest measured window, in seconds. It bounds the memory that a merge needs.
 const SECONDS_MAX: f64 = 31.0 * 86_400.0;
@@ -79,8 +77,8 @@ struct Stage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Replication {
     replicas: u32,
-    groups: u32,
-    cores: u32,
+    groups: Option<u32>,
+    cores: Option<u32>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -123,6 +121,10 @@ impl SavedReport {
                 .map(|rate| RunFigures::new(*rate, None, None))
                 .collect();
         }
+        if report.details.settings.is_empty() {
+            let known = report.settings_in_fields();
+            report.details.settings = known.map(|(name, value)| (name.to_owned(), value)).into();
+        }
         Ok(report)
     }
 
@@ -142,44 +144,29 @@ impl SavedReport {
         all.filter_map(|(name, text)| Some((name.as_str(), decode(text)?)))
     }
 
-    /// Returns the names and the values of the settings that decide what was measured.
-    fn conditions(&self) -> [(&'static str, String); 8] {
+    /// Returns the settings that a report has apart from its table, which those of earlier releases lack.
+    fn settings_in_fields(&self) -> [(&'static str, String); 8] {
         let or_usual =
             |name: &str, usual: &str| if name.is_empty() { usual } else { name }.to_owned();
-        let offered = self.claim.offered_tx_per_s;
         [
             ("workload", or_usual(&self.details.workload, "plain")),
             ("protocol", or_usual(&self.details.protocol, "direct")),
-            (
-                "set of features",
-                or_usual(&self.details.features.join(", "), "none"),
-            ),
+            ("features", settings::list(&self.details.features)),
             ("batch", self.claim.batch.to_string()),
             ("replicas", self.replication.replicas.to_string()),
-            ("groups", self.replication.groups.to_string()),
-            ("cores", self.replication.cores.to_string()),
-            (
-                "rate",
-                offered.map_or("a closed loop".to_owned(), |rate| format!("{rate:.0}")),
-            ),
+            ("groups", settings::or(self.replication.groups, "unknown")),
+            ("cores", settings::or(self.replication.cores, "unknown")),
+            ("rate", settings::rate(self.claim.offered_tx_per_s)),
         ]
     }
-}
 
-/// Decodes a histogram that has the bounds of [`latencies`].
-fn decode(text: &str) -> Option<Histogram<u64>> {
-    let (bytes, empty) = (
-        STANDARD.decode(text).ok()?,
-        STANDARD.decode(encode(&latencies())).ok()?,
-    );
-    // The header has a magic number, the payload's length, and the histogram's bounds. The library
-    // allocates memory according to these untrusted fields, so they are checked first.
-    let (head, rest) = bytes.split_first_chunk::<40>()?;
-    let length = u32::try_from(rest.len()).ok()?.to_be_bytes();
-    (head[..4] == empty[..4] && head[4..8] == length && head[8..] == empty[8..40]).then_some(())?;
-    let histogram: Histogram<u64> = Deserializer::new().deserialize(&mut &bytes[..]).ok()?;
-    // Sums of larger counts could overflow.
-    (histogram.len() < 1 << 48).then_some(histogram)
+    /// Returns the settings that both reports have but with different values, each with the two values.
+    fn differences<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = [&'a str; 3]> {
+        self.details.settings.iter().filter_map(|(name, own)| {
+            let theirs = other.details.settings.get(name)?;
+            (own != theirs).then_some([name, own, theirs].map(String::as_str))
+        })
+    }
 }
 
 /// Parses any bytes, and merges, compares and draws the result. Returns whether they were a report.

@@ -31,7 +31,7 @@ mod throughput;
 
 pub use basics::{clock, error, host, options, progress, schedule, text};
 pub use generator::{wire, workload};
-pub use measurement::{across, hlog, report, stages, trend, verdict, warning};
+pub use measurement::{across, report, stages, trend, verdict, warning};
 pub use nodes::{status, target};
 pub use scenarios::{drill, exchanges, grow, reads, roll, sites, world};
 pub use throughput::{backup_age, clients, cluster, details, sweep};

@@ -2,7 +2,7 @@
 
 pub mod across;
 pub(crate) mod hiccup;
-pub mod hlog;
+pub(crate) mod hlog;
 pub(crate) mod honesty;
 pub mod report;
 pub(crate) mod seconds;

@@ -7,4 +7,5 @@ pub mod cluster;
 pub mod details;
 pub(crate) mod render;
 pub(crate) mod run;
+pub(crate) mod settings;
 pub mod sweep;

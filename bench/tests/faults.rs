@@ -33,7 +33,11 @@ fn check_found(
 fn a_lost_acknowledged_transfer() {
     check_found(
         Fault::Lose,
-        |found| found.lost_acks > 0 && found.duplicates == 0 && found.replica_digests_equal,
+        |found| {
+            found.lost_acks > 0
+                && found.duplicates == Some(0)
+                && found.replica_digests_equal == Some(true)
+        },
         |finding| {
             matches!(
                 finding,
@@ -60,7 +64,7 @@ fn money_moved_twice() {
 fn a_transfer_stored_twice() {
     check_found(
         Fault::StoreTwice,
-        |found| found.duplicates > 0 && found.conservation,
+        |found| found.duplicates > Some(0) && found.conservation,
         |finding| matches!(finding, Finding::Count { node: 3, .. }),
     );
 }
@@ -87,7 +91,9 @@ fn a_debit_without_its_credit() {
 fn a_digest_of_its_own() {
     check_found(
         Fault::Digest,
-        |found| !found.replica_digests_equal && found.lost_acks == 0 && found.conservation,
+        |found| {
+            found.replica_digests_equal == Some(false) && found.lost_acks == 0 && found.conservation
+        },
         |finding| matches!(finding, Finding::Digest { node: 3, .. }),
     );
 }
@@ -96,7 +102,7 @@ fn a_digest_of_its_own() {
 fn a_replica_that_stays_behind() {
     check_found(
         Fault::Behind,
-        |found| !found.replica_digests_equal,
+        |found| found.replica_digests_equal == Some(false),
         |finding| matches!(finding, Finding::Behind { node: 3, .. }),
     );
 }
@@ -114,7 +120,7 @@ fn a_refusal_that_took_place() {
 fn an_unanswered_request_that_only_some_replicas_hold() {
     check_found(
         Fault::MuteAndSplit,
-        |found| found.in_doubt > 0 && found.in_doubt_split > 0,
+        |found| found.in_doubt > 0 && found.in_doubt_split > Some(0),
         |finding| matches!(finding, Finding::InDoubtSplit { .. }),
     );
 }

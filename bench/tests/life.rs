@@ -67,7 +67,7 @@ fn a_faithful_cluster_passes() {
     let generator = &report.generator;
     assert_eq!(
         (generator.busy, generator.not_leader, generator.reconnects),
-        (0, 0, 0)
+        (Some(0), Some(0), Some(0))
     );
     assert_eq!(report.claim.rejected, 0);
     assert!(!report.latency.valid && report.latency.client_e2e.count > 0);
@@ -119,7 +119,7 @@ fn groups_and_windows_pass() {
     assert!(report.passed(), "{}", report.to_text());
     assert_eq!(
         (report.replication.groups, report.generator.threads),
-        (3, 2)
+        (Some(3), 2)
     );
 }
 
@@ -162,19 +162,19 @@ fn an_open_loop_keeps_its_schedule() {
 #[test]
 fn busy_servers_are_asked_again() {
     let report = check_passes(Fault::Busy, &short());
-    assert!(report.generator.busy > 0 && report.claim.rejected == 0);
+    assert!(report.generator.busy > Some(0) && report.claim.rejected == 0);
 }
 
 #[test]
 fn a_leader_that_hands_over_is_followed() {
     let report = check_passes(Fault::HandOver, &short());
-    assert!(report.generator.not_leader > 0);
+    assert!(report.generator.not_leader > Some(0));
 }
 
 #[test]
 fn a_leader_that_nobody_knows_is_found() {
     let report = check_passes(Fault::HandOverInSilence, &short());
-    assert!(report.generator.not_leader > 0);
+    assert!(report.generator.not_leader > Some(0));
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn requests_of_a_lost_connection_are_sent_again() {
                 ..short()
             },
         );
-        assert!(report.generator.reconnects > 0, "{fault:?}");
+        assert!(report.generator.reconnects > Some(0), "{fault:?}");
         assert_eq!(
             report.claim.rejected, 0,
             "what exists after a retry is a success"

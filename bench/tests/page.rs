@@ -40,9 +40,15 @@ struct Member {
 
 /// Finds the struct or enum with this name. It relies on rustfmt's indentation to find its members.
 fn item(name: &str) -> Option<Item> {
+    // A type that serde converts is described by the type that it becomes.
+    let name = match name {
+        "Summary" => "SummaryJson",
+        name => name,
+    };
     let heads = [
         format!("pub struct {name} {{"),
         format!("pub enum {name} {{"),
+        format!("struct {name} {{"),
     ];
     let source = SOURCES.iter().find(|source| {
         let mut lines = source.lines();

@@ -3,7 +3,10 @@
 use std::path::Path;
 use std::process::Output;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use engine::LedgerClient;
+use engine::monitor::histograms::decode;
 use ledger::account::Account;
 use ledger::filter::QueryFilter;
 use serde_json::Value;
@@ -210,7 +213,40 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
             .iter()
             .all(|report| report["details"]["window_unix_ms"].as_u64() >= Some(1_000 * start - 1))
     );
+    let unmeasured = "/latency/outside/p99_ns /correctness/replica_digests_equal /generator/connections /generator/reconnects";
+    for path in unmeasured.split(' ') {
+        assert_eq!(reports[0].pointer(path), Some(&Value::Null), "{path}");
+    }
     merge_and_compare(folder, &reports);
+}
+
+#[test]
+fn all_repeats_keep_their_histograms_and_a_worse_report_has_an_exit_code() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let flags = "--replicas 1 --batch 10 --duration 1s --repeats 2 --hlog all.hlog";
+    let mut report = report(base.path(), &format!("{SMALL} {flags}"));
+    let count = |all: &Value| {
+        let bytes = STANDARD.decode(all["client.e2e"].as_str().unwrap_or_default());
+        decode(&bytes.expect("base64")).map_or(0, |values| values.len())
+    };
+    let [first, second] = [0, 1].map(|run| count(&report["details"]["run_histograms"][run]));
+    assert!(first > 0 && second > 0);
+    assert_eq!(count(&report["details"]["histograms"]), first + second);
+    let log = std::fs::read_to_string(base.path().join("all.hlog")).expect("it was written");
+    assert_eq!(log.matches("Tag=client.e2e,").count(), 2);
+
+    for (name, rate) in [("fast.json", 900), ("slow.json", 500)] {
+        let runs = (rate..rate + 5).map(|rate| serde_json::json!({ "tx_per_s": rate }));
+        report["details"]["runs"] = runs.collect();
+        std::fs::write(base.path().join(name), report.to_string()).expect("a file");
+    }
+    let code = |files| {
+        bench(base.path(), &format!("compare {files}"))
+            .status
+            .code()
+    };
+    assert_eq!(code("fast.json slow.json"), Some(3));
+    assert_eq!(code("slow.json fast.json"), Some(0));
 }
 
 /// Checks that the saved reports of two simultaneous runs add up, and that a comparison with only one

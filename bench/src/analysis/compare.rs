@@ -35,9 +35,11 @@ pub struct Comparison {
     pub schema_version: u32,
     /// True if a figure differs beyond noise. It is `None` if the runs are too few to tell.
     pub differ: Option<bool>,
-    /// The figures that both reports have.
+    /// True if a figure of the second report is worse beyond noise.
+    pub worse: bool,
+    /// The figures that both reports have and call valid. A report that has failed its verification has none.
     pub figures: Vec<Difference>,
-    /// The conditions in which the reports differ, and failed verifications.
+    /// The settings in which the reports differ, and the reasons why figures are not judged.
     pub notes: Vec<String>,
 }
 
@@ -61,7 +63,9 @@ pub struct Difference {
 pub fn compare(reports: [&SavedReport; 2]) -> Comparison {
     let difference = |(figure, is_more_better, value): Figure| {
         let samples = reports.map(|report| {
-            let mut values = Vec::from_iter(report.details.runs.iter().filter_map(value));
+            let is_valid = report.passed && (report.latency.valid || !figure.ends_with("_ns"));
+            let runs = report.details.runs.iter().filter(|_| is_valid);
+            let mut values = Vec::from_iter(runs.filter_map(value));
             values.sort_by(f64::total_cmp);
             values
         });
@@ -84,27 +88,40 @@ pub fn compare(reports: [&SavedReport; 2]) -> Comparison {
     let figures = Vec::from_iter(FIGURES.into_iter().filter_map(difference));
     let has = |verdict| figures.iter().any(|figure| figure.verdict == verdict);
     let differ = has("better") || has("worse");
-    let conditions = reports[0]
-        .conditions()
-        .into_iter()
-        .zip(reports[1].conditions());
-    let other = conditions.filter(|(one, other)| one != other);
-    let mut notes = Vec::from_iter(
-        other.map(|((what, one), (_, other))| format!("the {what} differs: {one} and {other}")),
-    );
-    for (_, name) in reports
-        .iter()
-        .zip(["first", "second"])
-        .filter(|(report, _)| !report.passed)
-    {
-        notes.push(format!("the {name} report FAILED its verification"));
-    }
     Comparison {
         schema_version: SCHEMA_VERSION,
         differ: (differ || has("within noise")).then_some(differ),
+        worse: has("worse"),
+        notes: notes(reports),
         figures,
-        notes,
     }
+}
+
+fn notes(reports: [&SavedReport; 2]) -> Vec<String> {
+    let differences = reports[0].differences(reports[1]);
+    let mut notes = Vec::from_iter(differences.map(|difference| {
+        let [name, one, other] = difference;
+        format!("the setting {name} differs: {one} and {other}")
+    }));
+    let settings_max = reports
+        .map(|one| one.details.settings.len())
+        .into_iter()
+        .max();
+    for (report, name) in reports.into_iter().zip(["first", "second"]) {
+        if Some(report.details.settings.len()) < settings_max {
+            notes.push(format!("the {name} report lists only some of its settings"));
+        }
+        if !report.passed {
+            notes.push(format!("the {name} report FAILED its verification"));
+        } else if let (Some(why), Some(_)) =
+            (&report.latency.why_not, report.claim.offered_tx_per_s)
+        {
+            notes.push(format!(
+                "the latencies of the {name} report are not judged: {why}"
+            ));
+        }
+    }
+    notes
 }
 
 fn median(sorted: &[f64]) -> Option<f64> {
@@ -130,6 +147,7 @@ impl fmt::Display for Comparison {
         f.write_str(match self.differ {
             Some(true) => "the reports differ beyond noise\n",
             Some(false) => "the reports do not differ beyond noise\n",
+            None if self.figures.is_empty() => "the reports have no valid figures in common\n",
             None => "noise cannot be told from a difference with fewer than four runs each; measure with --repeats 5\n",
         })?;
         self.notes

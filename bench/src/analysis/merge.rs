@@ -7,14 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use hdrhistogram::Histogram;
-
-use super::{Latency, SECONDS_MAX, SavedReport, SavedRun, SavedThroughput, encode};
+use super::{Latency, SECONDS_MAX, SavedReport, SavedRun, SavedThroughput};
 use crate::basics::text::{grouped, short};
 use crate::measurement::report::Summary;
-use crate::measurement::stages::{CLIENT_E2E, latencies};
+use crate::measurement::stages::{CLIENT_E2E, encode_all, sum_encoded};
 use crate::throughput::details::{Details, RunFigures};
 use crate::throughput::render::{percentiles, percentiles_heading};
+use crate::throughput::settings::SHARES;
 
 /// Merges reports, of which each comes with the name of its file.
 ///
@@ -31,35 +30,41 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
     let mut all = Vec::from_iter(reports.iter().map(|(_, report)| report));
     all.sort_by_key(|report| report.details.window_unix_ms);
     let (seconds, tx_by_second) = timeline(&all)?;
-    let histograms = sum_histograms(&all);
+    let histograms = sum_encoded(all.iter().map(|report| &report.details.histograms));
     let throughput = merge_throughputs(&all, seconds, tx_by_second);
-    let (tx_per_s, offered) = (throughput.tx_per_s, throughput.offered_tx_per_s);
     let at_once = all.iter().map(|report| report.run.duration_s).sum::<f64>() / seconds;
-    let client_e2e = histograms
-        .get(CLIENT_E2E)
-        .map(Summary::of)
-        .unwrap_or_default();
-    let runs = match at_once < 1.001 {
-        true => all
-            .iter()
-            .flat_map(|report| report.details.runs.clone())
-            .collect(),
-        false => vec![RunFigures::new(
-            tx_per_s,
-            None,
-            offered.map(|_| &client_e2e),
-        )],
+    let are_consecutive = at_once < 1.001;
+    let latency = Latency {
+        valid: all.iter().all(|report| report.latency.valid),
+        why_not: all.iter().find_map(|report| report.latency.why_not.clone()),
+        client_e2e: (histograms.get(CLIENT_E2E).map(Summary::of)).unwrap_or_default(),
+        stages: BTreeMap::new(),
     };
-    let (passed, why_not) = (
-        all.iter().all(|report| report.passed),
-        all.iter().find_map(|report| report.latency.why_not.clone()),
-    );
+    let reads = histograms.iter().filter(|(name, _)| *name != CLIENT_E2E);
+    let mut details = Details {
+        settings: merge_settings(reports, are_consecutive)?,
+        window_unix_ms: all[0].details.window_unix_ms,
+        reads: (reads.map(|(name, times)| (name.to_owned(), Summary::of(times)))).collect(),
+        histograms: encode_all(&histograms),
+        threads: Vec::new(),
+        projected_tx_per_s: None,
+        ..first.details.clone()
+    };
+    if are_consecutive {
+        let each = || all.iter().map(|report| &report.details);
+        details.runs = each().flat_map(|one| one.runs.clone()).collect();
+        details.run_histograms = each().flat_map(|one| one.run_histograms.clone()).collect();
+    } else {
+        let valid = latency.valid.then_some(&latency.client_e2e);
+        details.runs = vec![RunFigures::new(throughput.tx_per_s, None, valid)];
+        details.run_histograms = vec![details.histograms.clone()];
+    }
+    let passed = all.iter().all(|report| report.passed);
     let (prefix, count) = (if passed { "" } else { "FAILED: " }, all.len());
-    let reads = histograms.iter().filter(|(name, _)| **name != CLIENT_E2E);
     Ok(SavedReport {
         headline: format!(
             "{prefix}{} tx/s ({count} reports merged, {at_once:.1} at a time, over {seconds:.1} s)",
-            short(tx_per_s)
+            short(throughput.tx_per_s)
         ),
         passed,
         run: SavedRun {
@@ -67,38 +72,38 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
             duration_s: seconds,
         },
         claim: throughput,
-        latency: Latency {
-            valid: why_not.is_none(),
-            why_not,
-            client_e2e,
-            stages: BTreeMap::new(),
-        },
-        details: Details {
-            window_unix_ms: all[0].details.window_unix_ms,
-            reads: reads
-                .map(|(name, times)| ((*name).to_owned(), Summary::of(times)))
-                .collect(),
-            histograms: histograms
-                .iter()
-                .map(|(name, times)| ((*name).to_owned(), encode(times)))
-                .collect(),
-            threads: Vec::new(),
-            projected_tx_per_s: None,
-            runs,
-            ..first.details.clone()
-        },
+        latency,
+        details,
         ..first.clone()
     })
 }
 
-fn sum_histograms<'a>(reports: &[&'a SavedReport]) -> BTreeMap<&'a str, Histogram<u64>> {
-    let mut sums = BTreeMap::new();
-    for (name, histogram) in reports.iter().flat_map(|report| report.histograms()) {
-        let sum = sums.entry(name).or_insert_with(latencies);
-        sum.add(histogram)
-            .expect("all histograms have the same bounds");
+/// Returns the settings of the merged report. They must be equal in all reports, except that runs at the same time
+/// may have different shares of the load, which are then listed.
+fn merge_settings(
+    reports: &[(String, SavedReport)],
+    are_consecutive: bool,
+) -> Result<BTreeMap<String, String>, String> {
+    let is_share = |setting: &str| !are_consecutive && SHARES.contains(&setting);
+    let (first_name, first) = &reports[0];
+    let mut settings = first.details.settings.clone();
+    for (name, report) in reports {
+        if let Some([what, one, other]) = first.differences(report).find(|one| !is_share(one[0])) {
+            return Err(format!(
+                "{first_name} has {what} {one}, but {name} has {other}"
+            ));
+        }
+        settings.retain(|setting, _| report.details.settings.contains_key(setting));
     }
-    sums
+    for (setting, value) in settings.iter_mut().filter(|(setting, _)| is_share(setting)) {
+        let each = reports
+            .iter()
+            .map(|(_, one)| &one.details.settings[setting]);
+        let mut shares = Vec::from_iter(each.flat_map(|value| value.split(" + ")));
+        shares.sort_unstable();
+        *value = shares.join(" + ");
+    }
+    Ok(settings)
 }
 
 /// Returns the combined throughput of reports that together cover `seconds`. Each report's rate is
@@ -124,13 +129,11 @@ fn merge_throughputs(
     }
 }
 
-/// Checks that the reports can be merged, and returns the first. All must have histograms and the
-/// same conditions, and no run may appear in two of them.
+/// Checks that the reports can be merged, and returns the first. All must have histograms, and
+/// no run may appear in two of them.
 fn check(reports: &[(String, SavedReport)]) -> Result<&SavedReport, String> {
-    let ((first_name, first), mut ids) = (
-        reports.first().ok_or("there is no report")?,
-        BTreeSet::new(),
-    );
+    let (_, first) = reports.first().ok_or("there is no report")?;
+    let mut ids = BTreeSet::new();
     for (name, report) in reports {
         if report.details.histograms.is_empty() {
             return Err(format!(
@@ -139,14 +142,6 @@ fn check(reports: &[(String, SavedReport)]) -> Result<&SavedReport, String> {
         }
         if let Some(id) = report.run.id.split(',').find(|id| !ids.insert(*id)) {
             return Err(format!("{name} has the run {id}, which would count twice"));
-        }
-        let mut conditions = first.conditions().into_iter().zip(report.conditions());
-        if let Some(((what, one), (_, other))) =
-            conditions.find(|(one, other)| one.0 != "rate" && one != other)
-        {
-            return Err(format!(
-                "{first_name} has the {what} {one}, but {name} has {other}"
-            ));
         }
     }
     Ok(first)

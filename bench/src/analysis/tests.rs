@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::generator::workload::mix;
+use crate::measurement::stages::{encode, latencies};
 
 /// Returns the JSON of a run of two seconds, which begins at this second and has 1,000 requests.
 fn run(id: &str, second: u64, rates: &[f64], latency_ns: u64) -> Value {
@@ -12,7 +13,7 @@ fn run(id: &str, second: u64, rates: &[f64], latency_ns: u64) -> Value {
     let rate = rates[0] as u64;
     json!({
         "schema_version": 1, "headline": id, "passed": true, "run": { "id": id, "duration_s": 2.0 },
-        "claim": { "tx_per_s": rate, "batch": 1, "offered_tx_per_s": rate, "accepted": 2 * rate, "tx_by_second": [rate, rate] },
+        "claim": { "tx_per_s": rate, "batch": 1, "offered_tx_per_s": 500, "accepted": 2 * rate, "tx_by_second": [rate, rate] },
         "latency": { "valid": true, "why_not": null },
         "repeats": { "tx_per_s": rates },
         "details": {
@@ -73,6 +74,48 @@ fn reports_of_other_conditions_are_not_merged_and_a_failure_stays_one() {
             .unwrap_err()
             .contains("batch 1, but a file has 7")
     );
+}
+
+#[test]
+fn only_runs_at_the_same_time_may_bring_different_shares_of_the_load() {
+    let with = |id, second, clients: &str, zipf: &str| {
+        let mut json = run(id, second, &[500.0], 1);
+        json["details"]["settings"] = json!({ "clients": clients, "zipf": zipf });
+        saved(&json)
+    };
+    let first = || with("a", 0, "32", "none");
+    let together = merge(&[first(), with("b", 1, "1", "none")]).unwrap();
+    assert_eq!(together.details.settings["clients"], "1 + 32");
+    for (other, setting) in [
+        (with("b", 9, "1", "none"), "clients"),
+        (with("b", 0, "32", "0.99"), "zipf"),
+    ] {
+        let notes = compare([&first().1, &other.1]).notes;
+        assert!(notes.len() == 1 && notes[0].contains(setting), "{notes:?}");
+        assert!(merge(&[first(), other]).unwrap_err().contains(setting));
+    }
+}
+
+#[test]
+fn only_figures_that_their_report_calls_valid_are_judged() {
+    let report = |p99: u64, is_valid: bool, has_passed: bool| {
+        let mut json = run("a", 0, &[1.0], 1);
+        let figures = |nth: u64| json!({ "tx_per_s": 9.0, "p99_ns": p99 + nth });
+        json["details"]["runs"] = Vec::from_iter((0..5).map(figures)).into();
+        (json["latency"]["valid"], json["passed"]) = (is_valid.into(), has_passed.into());
+        saved(&json).1
+    };
+    let judged = |second: SavedReport| {
+        let comparison = compare([&report(100, true, true), &second]);
+        (
+            comparison.figures.len(),
+            comparison.differ,
+            comparison.worse,
+        )
+    };
+    assert_eq!(judged(report(900, true, true)), (2, Some(true), true));
+    assert_eq!(judged(report(900, false, true)), (1, Some(false), false));
+    assert_eq!(judged(report(900, true, false)), (0, None, false));
 }
 
 #[test]

@@ -32,11 +32,6 @@ impl Clock {
         u64::try_from(self.origin.elapsed().as_nanos()).expect("a run is shorter than 584 years")
     }
 
-    /// Returns the wall-clock time at which the clock was started.
-    pub(crate) fn started(&self) -> SystemTime {
-        self.started
-    }
-
     /// Converts an instant to nanoseconds since the Unix epoch, as the ledger's timestamps count.
     pub(crate) fn unix_ns(&self, instant: u64) -> u64 {
         self.started.duration_since(UNIX_EPOCH).map_or(0, nanos) + instant

@@ -11,7 +11,6 @@ use crate::generator::load::Plan;
 use crate::generator::setup::Observers;
 use crate::generator::wire::{Next, Outbox, next};
 use crate::generator::workload::{RECORD_SIZE, Workload};
-use crate::measurement::stages::Stages;
 use crate::nodes::target::{Node, Target};
 use ledger::status::{CreateResult, CreateTransferStatus};
 use mio::net::{TcpListener, TcpStream};
@@ -219,10 +218,7 @@ fn measure(name: &str, options: &Options) {
         .iter()
         .map(|log| log.totals(options.batch).acknowledged)
         .sum();
-    assert_eq!(
-        loaded.closed.stages.ordered().count(),
-        Stages::default().ordered().count()
-    );
+    assert_eq!(loaded.closed.stages_since(&loaded.opened).iter().count(), 0);
     let _ = writeln!(
         std::io::stdout(),
         "{name}: {:.0} transfers/s, client {} ns and server {} ns of processor time each, p50 {} us, p99 {} us",

@@ -55,10 +55,11 @@ pub(crate) fn prove(
     progress.begin(Phase::Settle, 0);
     await_ends(case, chains, progress)?;
     let mut findings = level(case, observers, progress)?;
-    let replica_digests_equal = findings.is_empty();
+    let replica_digests_equal = Some(findings.is_empty());
     let tallies = inquire(case, chains, progress)?;
     let mut correctness = Correctness {
         conservation: tallies.iter().all(|tally| tally.conserved),
+        duplicates: Some(tallies.iter().map(|tally| tally.duplicates).sum()),
         replica_digests_equal,
         checker: "each transfer looked up on each replica, each balance recomputed",
         replicas_checked: u32::try_from(tallies.len()).expect("few replicas"),
@@ -73,14 +74,13 @@ pub(crate) fn prove(
     correctness.verified += chains.verified * CHAIN_EVENTS as u64;
     correctness.in_doubt += chains.in_doubt * CHAIN_EVENTS as u64;
     for tally in &tallies {
-        correctness.duplicates += tally.duplicates;
         correctness.lost_acks += tally.lost;
         correctness.altered += tally.altered;
         correctness.refused_but_present += tally.refused_but_present;
     }
     let doubtful = compare_doubtful(case, &tallies, &mut findings);
     correctness.in_doubt_applied = doubtful.applied + chains.in_doubt_applied * CHAIN_EVENTS as u64;
-    correctness.in_doubt_split = doubtful.split;
+    correctness.in_doubt_split = Some(doubtful.split);
     for tally in tallies {
         findings.extend(tally.findings);
     }

@@ -35,7 +35,7 @@ pub(crate) type Watch<'a> = &'a mut dyn FnMut(Phase) -> Result<(), BenchError>;
 pub(crate) enum Sight {
     /// The run fetches the metrics, and fails if a server does not answer.
     Needed,
-    /// The run fetches the metrics until a server does not answer, and then continues without them.
+    /// The run fetches the metrics of each server until that does not answer, and then continues without it.
     Optional,
     /// The run fetches no metrics, because its protocol or its certificate does not allow that.
     None,
@@ -46,6 +46,8 @@ pub(crate) struct Observers<'a> {
     target: Access<'a>,
     connections: BTreeMap<(usize, u32), Control>,
     pub(crate) sight: Sight,
+    /// The indexes of the nodes that have not answered, which are not queried again.
+    pub(crate) silent: Vec<usize>,
 }
 
 impl<'a> Observers<'a> {
@@ -55,6 +57,7 @@ impl<'a> Observers<'a> {
             target: target.into(),
             connections: BTreeMap::new(),
             sight: Sight::Needed,
+            silent: Vec::new(),
         }
     }
 

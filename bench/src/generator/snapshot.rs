@@ -3,10 +3,11 @@
 use crate::basics::error::BenchError;
 use crate::basics::host::{self, Disk, ProcessorTicks};
 use crate::generator::setup::{Observers, Sight};
-use crate::measurement::stages::{Stages, TURN};
+use crate::measurement::stages::TURN;
 use crate::nodes::control::Control;
 use crate::nodes::status::Status;
 use crate::nodes::target::{Node, Target};
+use engine::monitor::histograms::Histograms;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 
@@ -31,8 +32,6 @@ pub(crate) struct Snapshot {
     pub(crate) client_cpu_ns: Option<u64>,
     /// The counters of each node, in the order of `Target::nodes`.
     pub(crate) nodes: Vec<NodeSnapshot>,
-    /// The latency histograms by stage, merged over all nodes.
-    pub(crate) stages: Stages,
     pub(crate) ticks: Option<ProcessorTicks>,
     /// The number of flushes that the disk has completed.
     pub(crate) flushes: Option<u64>,
@@ -54,8 +53,10 @@ pub(crate) struct NodeSnapshot {
     pub(crate) durability: Option<String>,
     /// The number of groups that the node leads.
     pub(crate) leads: Option<u32>,
-    /// The sum of the Raft terms of the node's groups, which increases with each election.
-    pub(crate) terms: u64,
+    /// The Raft term of each of the node's groups, and whether the node leads that group.
+    terms: BTreeMap<u32, (u64, bool)>,
+    /// The latency histograms by stage. It is `None` if the node has not answered.
+    pub(crate) stages: Option<Histograms>,
 }
 
 impl Snapshot {
@@ -78,34 +79,56 @@ impl Snapshot {
             acknowledged,
             client_cpu_ns: host::process_cpu_ns(std::process::id()),
             nodes: target.nodes.iter().map(of_host).collect(),
-            stages: Stages::default(),
             ticks: host::processor_ticks(),
             flushes: disk.and_then(Disk::flushes),
             load_average: host::load_average(),
         };
-        if observers.sight == Sight::None {
-            return Ok(snapshot);
-        }
-        let without_servers = snapshot.clone();
-        match snapshot.query_servers(observers) {
-            Err(_) if observers.sight == Sight::Optional => {
-                observers.sight = Sight::None;
-                Ok(without_servers)
+        for (position, node) in snapshot.nodes.iter_mut().enumerate() {
+            if observers.sight == Sight::None || observers.silent.contains(&position) {
+                continue;
             }
-            result => result.map(|()| snapshot),
+            match node.query(observers, position) {
+                Err(_) if observers.sight == Sight::Optional => observers.silent.push(position),
+                result => result?,
+            }
         }
+        Ok(snapshot)
     }
 
-    fn query_servers(&mut self, observers: &mut Observers) -> Result<(), BenchError> {
-        for (position, node) in self.nodes.iter_mut().enumerate() {
-            node.note(&observers.statuses(position)?);
-            for core in 0..observers.cores(position)? {
-                let stages = observers.with_connection(position, core, Control::stages)?;
-                node.long_turns.push(stages.get(TURN).map(long_turns));
-                self.stages.merge(&stages);
-            }
-        }
-        Ok(())
+    /// Returns the servers' latencies since an earlier snapshot, for each node that has answered both times.
+    pub(crate) fn stages_by_node<'a>(
+        &'a self,
+        earlier: &'a Self,
+    ) -> impl Iterator<Item = Histograms> + 'a {
+        let both = self.nodes.iter().zip(&earlier.nodes);
+        both.filter_map(|(after, before)| after.stages.as_ref()?.since(before.stages.as_ref()?))
+    }
+
+    /// Returns the sum of [`Self::stages_by_node`].
+    pub(crate) fn stages_since(&self, earlier: &Self) -> Histograms {
+        let mut all = Histograms::default();
+        self.stages_by_node(earlier).for_each(|one| all.merge(&one));
+        all
+    }
+
+    /// Returns the number of new Raft terms since an earlier snapshot of a cluster with this many groups. Returns
+    /// `None` if a group may have had an election unseen, because neither its leader nor a new term was found.
+    pub(crate) fn elections_since(&self, earlier: &Self, groups: u32) -> Option<u64> {
+        let newest = |snapshot: &Self, group: u32| {
+            let all = snapshot.nodes.iter();
+            all.filter_map(|node| node.terms.get(&group).copied()).max()
+        };
+        let of_group = |group| {
+            let ((before, _), (after, has_leader)) =
+                (newest(earlier, group)?, newest(self, group)?);
+            (has_leader || after > before).then(|| after.saturating_sub(before))
+        };
+        // Groups that splits have added count too.
+        let known = earlier.nodes.iter().flat_map(|node| node.terms.keys());
+        let groups = groups.max(known.max()? + 1);
+        let each = Vec::from_iter((0..groups).map(of_group));
+        let seen = each.iter().flatten().sum::<u64>();
+        (seen > 0 || !each.contains(&None)).then_some(seen)
     }
 }
 
@@ -118,6 +141,20 @@ fn long_turns(turns: &Histogram<u64>) -> BTreeMap<u64, u64> {
 }
 
 impl NodeSnapshot {
+    /// Adds the counters and the histograms of all cores of the node with this index, or nothing.
+    fn query(&mut self, observers: &mut Observers, position: usize) -> Result<(), BenchError> {
+        let statuses = observers.statuses(position)?;
+        let (mut all, mut turns) = (Histograms::default(), Vec::new());
+        for core in 0..observers.cores(position)? {
+            let stages = observers.with_connection(position, core, Control::stages)?;
+            turns.push(stages.get(TURN).map(long_turns));
+            all.merge(&stages);
+        }
+        self.note(&statuses);
+        (self.stages, self.long_turns) = (Some(all), turns);
+        Ok(())
+    }
+
     fn note(&mut self, statuses: &[Status]) {
         let sum = |names: &[&str]| statuses.iter().map(|status| status.counter(names)).sum();
         let groups = || statuses.iter().flat_map(|status| status.groups.values());
@@ -125,11 +162,40 @@ impl NodeSnapshot {
             (sum(&FSYNCS_ISSUED), sum(&FSYNCS), sum(&BYTES));
         self.durability = statuses.iter().find_map(|status| status.durability.clone());
         self.leads = Some(groups().map(|group| u32::from(group.leads)).sum());
-        self.terms = groups().map(|group| group.term).sum();
+        let all = statuses.iter().flat_map(|status| &status.groups);
+        self.terms = all
+            .map(|(id, group)| (*id, (group.term, group.leads)))
+            .collect();
     }
 }
 
-/// Returns the increase of a counter, or `None` if either value is unknown.
+/// Returns the increase of a counter, or `None` if either value is unknown, or if the counter has begun anew.
 pub(crate) fn grown(before: Option<u64>, after: Option<u64>) -> Option<u64> {
-    Some(after?.saturating_sub(before?))
+    after?.checked_sub(before?)
+}
+
+#[test]
+fn no_election_is_reported_only_if_every_leader_has_answered() {
+    // Each node has the term of group 0, and whether it leads. The term 0 stands for no answer.
+    let snapshot = |nodes: [(u64, bool); 3]| Snapshot {
+        at: 0,
+        acknowledged: 0,
+        client_cpu_ns: None,
+        nodes: Vec::from_iter(nodes.map(|node| NodeSnapshot {
+            terms: BTreeMap::from_iter((node.0 > 0).then_some((0, node))),
+            ..NodeSnapshot::default()
+        })),
+        ticks: None,
+        flushes: None,
+        load_average: None,
+    };
+    let (silent, before) = ((0, false), snapshot([(4, true), (4, false), (4, false)]));
+    for (after, elections) in [
+        ([(4, true), silent, (4, false)], Some(0)),
+        ([silent, (6, true), (6, false)], Some(2)),
+        ([silent, (4, false), (4, false)], None),
+        ([silent; 3], None),
+    ] {
+        assert_eq!(snapshot(after).elections_since(&before, 1), elections);
+    }
 }

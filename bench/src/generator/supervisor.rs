@@ -285,8 +285,8 @@ impl Look<'_, '_, '_> {
                 .add(&late)
                 .expect("all histograms have the same bounds");
             if has_log {
-                let stages = closed.stages.clone().since(&before.stages);
-                for (name, histogram) in stages.ordered().chain([(HICCUP, &late)]) {
+                let stages = closed.stages_since(&before);
+                for (name, histogram) in stages.iter().chain([(HICCUP, &late)]) {
                     seconds.add(second as usize, name, histogram);
                 }
             }

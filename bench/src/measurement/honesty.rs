@@ -92,9 +92,10 @@ pub(crate) fn judge_latency(report: &mut Report) {
 /// Returns all warnings that apply to a report. `in_memory` is true if the data folder is on a file
 /// system in memory.
 pub(crate) fn warnings(report: &Report, in_memory: bool) -> Vec<Warning> {
-    let durability = &report.durability;
-    let allowed =
-        FSYNCS_IN_FLIGHT * u64::from(report.replication.replicas * report.replication.cores);
+    let (durability, replication) = (&report.durability, &report.replication);
+    let cores = replication.replicas * replication.cores.unwrap_or(0);
+    let allowed = FSYNCS_IN_FLIGHT * u64::from(cores);
+    let is_incomplete = (1..replication.replicas).contains(&replication.replicas_seen);
     let uncompleted = durability
         .fsyncs_issued
         .zip(durability.fsyncs)
@@ -111,7 +112,8 @@ pub(crate) fn warnings(report: &Report, in_memory: bool) -> Vec<Warning> {
         (Warning::NoDeviceFlush, silent),
         (
             Warning::HostLimited,
-            are_enough(report.latency.client_e2e.count, 0.999) && report.hiccup.p999_ns > half,
+            are_enough(report.latency.client_e2e.count, 0.999)
+                && report.hiccup.p999_ns > Some(half),
         ),
         (
             Warning::GeneratorLate,
@@ -138,7 +140,8 @@ pub(crate) fn warnings(report: &Report, in_memory: bool) -> Vec<Warning> {
                 .is_some_and(|pct| pct.abs() > 1.0),
         ),
         (Warning::NoStages, report.closure.unaccounted_pct.is_none()),
-        (Warning::Elections, report.replication.elections > 0),
+        (Warning::ServersMissing, is_incomplete),
+        (Warning::Elections, replication.elections > Some(0)),
     ];
     rules
         .into_iter()

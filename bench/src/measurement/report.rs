@@ -6,10 +6,11 @@
 //!   `warnings` mark numbers that could mislead.
 
 use crate::measurement::across::Across;
-use crate::measurement::stages::{CHAIN, SERVER_E2E, Stages, sum};
+use crate::measurement::stages::{CHAIN, SERVER_E2E, sum};
 use crate::measurement::trend::Trend;
 use crate::measurement::verdict::Correctness;
 use crate::measurement::warning::Warning;
+use engine::monitor::histograms::Histograms;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -111,8 +112,8 @@ pub struct Claim {
     pub tx_by_second: Vec<u64>,
     /// The change of the rate during the measured window. It is null if the window was too short.
     pub trend: Option<Trend>,
-    /// True if the servers acknowledge transfers that are not durable yet.
-    pub acked_before_durable: bool,
+    /// True if the servers acknowledge transfers that are not durable yet. It is null if they do not tell.
+    pub acked_before_durable: Option<bool>,
 }
 
 /// The evidence that acknowledged transfers were durable.
@@ -140,14 +141,17 @@ pub struct Durability {
 /// The number and the placement of the replicas.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Replication {
-    /// The number of replicas of each group.
+    /// The number of replicas of each group. With `--addresses` it is the number of nodes or gateways.
     pub replicas: u32,
-    /// The number of replicas on which a transfer must be durable before it is acknowledged.
-    pub quorum: u32,
-    /// The number of Raft groups. It is 0 if the servers do not tell.
-    pub groups: u32,
-    /// The number of cores per replica. It is 0 if the servers do not tell.
-    pub cores: u32,
+    /// The number of those whose counters and latencies were read at both ends of the measured window.
+    pub replicas_seen: u32,
+    /// The number of replicas on which a transfer must be durable before it is acknowledged. It is
+    /// null with `--addresses`.
+    pub quorum: Option<u32>,
+    /// The number of Raft groups. It is null if the servers do not tell.
+    pub groups: Option<u32>,
+    /// The number of cores per replica. It is null if the servers do not tell.
+    pub cores: Option<u32>,
     /// The number of machines on which the replicas run.
     pub hosts: u32,
     /// The number of server processes.
@@ -158,8 +162,9 @@ pub struct Replication {
     pub wan: &'static str,
     /// True if nodes and clients use TLS.
     pub tls: bool,
-    /// The number of new Raft terms during the measured window, summed over all groups.
-    pub elections: u64,
+    /// The number of new Raft terms during the measured window, summed over all groups. It is null if an
+    /// election may have gone unseen, because a leader did not answer.
+    pub elections: Option<u64>,
 }
 
 /// The latencies of a run.
@@ -173,9 +178,9 @@ pub struct Latency {
     /// The time from the scheduled start of a request to its reply, measured at the client.
     pub client_e2e: Summary,
     /// The part of a request's round trip that was spent outside the server: in sockets, the
-    /// scheduler and the client.
+    /// scheduler and the client. Only the protocol `direct` measures it.
     pub outside: Summary,
-    /// The time from the first byte of a request to the last byte of its reply, measured on the
+    /// The time from the arrival of a request to the last byte of its reply, measured on the
     /// leader.
     pub server_e2e: Option<Summary>,
     /// The delay between the scheduled and the actual start of a request.
@@ -186,6 +191,7 @@ pub struct Latency {
 
 /// The count, the mean and the percentiles of a latency histogram, in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize)]
+#[serde(into = "SummaryJson")]
 #[expect(missing_docs, reason = "each field is what its name says")]
 pub struct Summary {
     pub count: u64,
@@ -196,6 +202,36 @@ pub struct Summary {
     pub p999_ns: u64,
     pub p9999_ns: u64,
     pub max_ns: u64,
+}
+
+/// A [`Summary`] in the JSON output.
+#[derive(Serialize)]
+struct SummaryJson {
+    /// The number of samples. If it is 0, the other fields are null.
+    count: u64,
+    mean_ns: Option<f64>,
+    p50_ns: Option<u64>,
+    p90_ns: Option<u64>,
+    p99_ns: Option<u64>,
+    p999_ns: Option<u64>,
+    p9999_ns: Option<u64>,
+    max_ns: Option<u64>,
+}
+
+impl From<Summary> for SummaryJson {
+    fn from(summary: Summary) -> Self {
+        let measured = |nanos: u64| (summary.count > 0).then_some(nanos);
+        Self {
+            count: summary.count,
+            mean_ns: (summary.count > 0).then_some(summary.mean_ns),
+            p50_ns: measured(summary.p50_ns),
+            p90_ns: measured(summary.p90_ns),
+            p99_ns: measured(summary.p99_ns),
+            p999_ns: measured(summary.p999_ns),
+            p9999_ns: measured(summary.p9999_ns),
+            max_ns: measured(summary.max_ns),
+        }
+    }
 }
 
 /// The latency of one stage in the servers.
@@ -220,8 +256,9 @@ pub struct Generator {
     pub arrival: &'static str,
     /// The number of client sessions.
     pub clients: u32,
-    /// The number of connections that the sessions share.
-    pub connections: u32,
+    /// The number of connections that the sessions share. It is null if a client library manages them, as
+    /// are `busy`, `not_leader` and `reconnects`.
+    pub connections: Option<u32>,
     /// The largest number of requests in flight per session.
     pub window: u32,
     /// The number of load threads.
@@ -237,11 +274,11 @@ pub struct Generator {
     /// distributed.
     pub ks_p: Option<f64>,
     /// The number of requests that were sent again because the server was busy.
-    pub busy: u64,
+    pub busy: Option<u64>,
     /// The number of requests that were sent to another node because the server was not the leader.
-    pub not_leader: u64,
+    pub not_leader: Option<u64>,
     /// The number of times that a connection was opened again.
-    pub reconnects: u64,
+    pub reconnects: Option<u64>,
 }
 
 /// A check that the latencies of the stages add up to the end-to-end latency.
@@ -285,10 +322,10 @@ pub struct ProcessCpu {
 #[derive(Clone, Debug, Default, Serialize)]
 #[expect(missing_docs, reason = "each field is what its name says")]
 pub struct Hiccup {
-    pub p50_ns: u64,
-    pub p99_ns: u64,
-    pub p999_ns: u64,
-    pub max_ns: u64,
+    pub p50_ns: Option<u64>,
+    pub p99_ns: Option<u64>,
+    pub p999_ns: Option<u64>,
+    pub max_ns: Option<u64>,
 }
 
 /// The machine on which the benchmark ran.
@@ -385,21 +422,21 @@ impl Summary {
 impl Hiccup {
     /// Summarises the histogram of the hiccup probe.
     pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
-        let at = |quantile| histogram.value_at_quantile(quantile);
+        let at = |quantile| (!histogram.is_empty()).then(|| histogram.value_at_quantile(quantile));
         Self {
             p50_ns: at(0.5),
             p99_ns: at(0.99),
             p999_ns: at(0.999),
-            max_ns: histogram.max(),
+            max_ns: at(1.0),
         }
     }
 }
 
 /// Summarises the histogram of each stage. If `hlog` is true, each summary names its tag in the
 /// interval log.
-pub(crate) fn summarise(stages: &Stages, hlog: bool) -> BTreeMap<String, StageSummary> {
+pub(crate) fn summarise(stages: &Histograms, hlog: bool) -> BTreeMap<String, StageSummary> {
     let total = stages.get(SERVER_E2E).map(sum);
-    let summarised = stages.ordered().map(|(name, histogram)| {
+    let summarised = stages.iter().map(|(name, histogram)| {
         let share = total.filter(|&total| CHAIN.contains(&name) && total > 0.0);
         let share_pct = share.map(|total| sum(histogram) / total * 100.0);
         let hlog_ref = hlog.then(|| name.to_owned());

@@ -10,7 +10,7 @@ pub struct Correctness {
     pub conservation: bool,
     /// The number of transfers that the replicas count in excess of those that were found by id,
     /// summed over all replicas.
-    pub duplicates: u64,
+    pub duplicates: Option<u64>,
     /// The number of acknowledged transfers that are missing, summed over all replicas.
     pub lost_acks: u64,
     /// The number of transfers whose stored fields differ from those sent, summed over all
@@ -20,9 +20,9 @@ pub struct Correctness {
     /// replicas.
     pub refused_but_present: u64,
     /// The number of unanswered transfers that some replicas have and others lack.
-    pub in_doubt_split: u64,
+    pub in_doubt_split: Option<u64>,
     /// True if in every group all replicas reached the same index with the same state digest.
-    pub replica_digests_equal: bool,
+    pub replica_digests_equal: Option<bool>,
     /// A description of the method of verification.
     pub checker: &'static str,
     /// The number of acknowledged transfers that were looked up on each replica.
@@ -32,7 +32,7 @@ pub struct Correctness {
     /// The number of unanswered transfers that were committed, according to the first replica.
     pub in_doubt_applied: u64,
     /// The number of replicas that were verified one by one. It is 0 if the verification asked the cluster
-    /// as a client does, and then compares no digests and counts no duplicates.
+    /// as a client does, and `duplicates`, `in_doubt_split` and `replica_digests_equal` are null then.
     pub replicas_checked: u32,
     /// The duration of the verification, in milliseconds.
     pub took_ms: u64,
@@ -93,12 +93,12 @@ impl Correctness {
     /// Returns whether the verification found no error.
     pub(crate) fn is_right(&self) -> bool {
         self.conservation
-            && self.replica_digests_equal
-            && self.duplicates == 0
+            && self.replica_digests_equal != Some(false)
+            && self.duplicates.unwrap_or(0) == 0
             && self.lost_acks == 0
             && self.altered == 0
             && self.refused_but_present == 0
-            && self.in_doubt_split == 0
+            && self.in_doubt_split.unwrap_or(0) == 0
             && self.findings.is_empty()
     }
 }

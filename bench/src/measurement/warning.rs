@@ -33,6 +33,8 @@ pub enum Warning {
     NotClosed,
     /// The servers reported no latencies by stage.
     NoStages,
+    /// Some servers did not answer, so their latencies and counters are missing.
+    ServersMissing,
     /// An election took place in the measured window.
     Elections,
     /// There were fewer than five runs, so drift in the machine's speed cannot be excluded.
@@ -44,7 +46,7 @@ pub enum Warning {
 
 impl Warning {
     /// All warnings.
-    pub const ALL: [Warning; 16] = [
+    pub const ALL: [Warning; 17] = [
         Warning::NotDurable,
         Warning::InMemory,
         Warning::DurabilityUnstated,
@@ -58,6 +60,7 @@ impl Warning {
         Warning::Rejections,
         Warning::NotClosed,
         Warning::NoStages,
+        Warning::ServersMissing,
         Warning::Elections,
         Warning::FewRepeats,
         Warning::IdsUnchecked,
@@ -87,6 +90,7 @@ impl Warning {
                 "the sum of the stages differs from the total latency by over one percent"
             }
             Warning::NoStages => "the servers reported no latencies by stage",
+            Warning::ServersMissing => "some servers did not answer, and the stages omit them",
             Warning::Elections => "leadership changed during the window",
             Warning::FewRepeats => "fewer than five runs: the machine's speed may have drifted",
             Warning::IdsUnchecked => "numeric ids were unique only within their groups",

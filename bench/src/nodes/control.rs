@@ -4,10 +4,10 @@
 //! - It sends one request at a time, and every call has a timeout.
 
 use crate::basics::error::{BenchError, ProtocolFault};
-use crate::measurement::stages::Stages;
 use crate::nodes::access::Access;
 use crate::nodes::status;
 use bytes::Bytes;
+use engine::monitor::histograms::Histograms;
 use net::checksum::crc;
 use net::client::{ClientConnection, ClientError, ClientOptions};
 use net::frame::Kind;
@@ -163,9 +163,9 @@ impl Control {
     }
 
     /// Requests the core's latency histograms by stage, which count from the start of the core.
-    pub(crate) fn stages(&mut self) -> Result<Stages, BenchError> {
+    pub(crate) fn stages(&mut self) -> Result<Histograms, BenchError> {
         let report = self.inspect(Topic::Histograms, "its histograms")?;
-        Stages::parse(&report).map_err(|fault| self.fault(fault))
+        Histograms::parse(&report).ok_or_else(|| self.fault(ProtocolFault::Histograms))
     }
 
     fn inspect(&mut self, topic: Topic, what: &'static str) -> Result<Bytes, BenchError> {

@@ -13,12 +13,13 @@ use crate::measurement::report::{
     Claim, Closure, Cpu, Durability, Env, Generator, Hiccup, Latency, ProcessCpu, Repeats,
     Replication, Report, Run, SCHEMA_VERSION, Summary, summarise,
 };
-use crate::measurement::stages::{SERVER_E2E, Stages};
+use crate::measurement::stages::{SERVER_E2E, unaccounted_pct};
 use crate::measurement::trend::Trend;
 use crate::measurement::verdict::Correctness;
 use crate::measurement::warning::Warning;
 use crate::nodes::target::Target;
 use crate::throughput::backup_age::BackupAge;
+use engine::monitor::histograms::Histograms;
 use ledger::status::CreateTransferStatus;
 use std::collections::BTreeMap;
 
@@ -36,21 +37,14 @@ pub(crate) struct Measured {
     pub(crate) is_existing: bool,
     /// True if the cluster has several groups, and the load's ids were not checked against all of them.
     pub(crate) skips_id_check: bool,
+    /// True if a client library sent the load, which tells nothing about its connections and retries.
+    pub(crate) uses_clients: bool,
     pub(crate) run_id: u64,
     /// The age of the backup, if the replicas had an object store.
     pub(crate) backup: Option<BackupAge>,
 }
 
 impl Measured {
-    /// Returns the servers' latency histograms by stage, for the measured window only.
-    fn stages(&self) -> Stages {
-        self.loaded
-            .closed
-            .stages
-            .clone()
-            .since(&self.loaded.opened.stages)
-    }
-
     /// Returns the seconds between the readings of the counters at the start and at the end of the
     /// measured window.
     pub(crate) fn between_s(&self) -> f64 {
@@ -105,7 +99,7 @@ impl Measured {
 }
 
 pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
-    let stages = measured.stages();
+    let stages = (measured.loaded.closed).stages_since(&measured.loaded.opened);
     let mut report = Report {
         schema_version: SCHEMA_VERSION,
         headline: String::new(),
@@ -120,7 +114,7 @@ pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
         across: (options.across > 0).then(|| across(options, measured)),
         generator: generator(options, measured),
         closure: Closure {
-            unaccounted_pct: stages.unaccounted_pct(),
+            unaccounted_pct: unaccounted_pct(&stages),
         },
         cpu: cpu(measured),
         stalls: measured.stalls(),
@@ -179,7 +173,7 @@ fn throughput(options: &Options, measured: &Measured) -> Claim {
         rejected_by_code,
         tx_by_second: tally.by_second.clone(),
         trend: Trend::of(whole_seconds(options, &tally.by_second)),
-        acked_before_durable: stated_mode(measured).is_some_and(|mode| mode == "none"),
+        acked_before_durable: stated_mode(measured).map(|mode| mode == "none"),
     }
 }
 
@@ -195,13 +189,14 @@ fn status_name(status: u32) -> String {
     known.unwrap_or_else(|| status.to_string())
 }
 
-/// Returns the servers' durability mode, such as `dsync`, if all of them report the same one.
+/// Returns the servers' durability mode, such as `dsync`, if all that answer report the same one.
 fn stated_mode(measured: &Measured) -> Option<String> {
     let mut modes = measured
         .loaded
         .closed
         .nodes
         .iter()
+        .filter(|node| node.stages.is_some())
         .map(|node| node.durability.clone());
     let first = modes.next()??;
     modes
@@ -240,25 +235,25 @@ fn replication(measured: &Measured) -> Replication {
     } else {
         u32::try_from(hosts.len()).unwrap_or(u32::MAX)
     };
-    let terms = |nodes: &[NodeSnapshot]| nodes.iter().map(|node| node.terms).max().unwrap_or(0);
-    let elections =
-        terms(&measured.loaded.closed.nodes).saturating_sub(terms(&measured.loaded.opened.nodes));
+    let (opened, closed) = (&measured.loaded.opened, &measured.loaded.closed);
+    let told = |number: u32| (number > 0).then_some(number);
     let replicas = target.nodes.len() as u32;
     Replication {
         replicas,
-        quorum: replicas / 2 + 1,
-        groups: target.groups,
-        cores: target.cores,
+        replicas_seen: closed.stages_by_node(opened).count() as u32,
+        quorum: (!measured.is_existing).then_some(replicas / 2 + 1),
+        groups: told(target.groups),
+        cores: told(target.cores),
         hosts,
         processes: replicas,
         same_host: hosts == 1,
         wan: if loopback { "none" } else { "real" },
         tls: measured.is_secured,
-        elections,
+        elections: closed.elections_since(opened, target.groups),
     }
 }
 
-fn latency(options: &Options, measured: &Measured, stages: &Stages) -> Latency {
+fn latency(options: &Options, measured: &Measured, stages: &Histograms) -> Latency {
     let tally = &measured.loaded.tally;
     Latency {
         valid: false,
@@ -287,13 +282,9 @@ fn generator(options: &Options, measured: &Measured) -> Generator {
     let tally = &measured.loaded.tally;
     let open_loop = options.rate.is_some();
     let share = |count: u64| {
-        let pct = if tally.departed == 0 {
-            0.0
-        } else {
-            count as f64 / tally.departed as f64 * 100.0
-        };
-        open_loop.then_some(pct)
+        (open_loop && tally.departed > 0).then(|| count as f64 / tally.departed as f64 * 100.0)
     };
+    let is_direct = !measured.uses_clients;
     let poisson = options
         .rate
         .filter(|_| options.arrival == crate::basics::options::Arrival::Poisson);
@@ -310,16 +301,16 @@ fn generator(options: &Options, measured: &Measured) -> Generator {
             "closed"
         },
         clients: options.clients,
-        connections: options.connections_resolved(),
+        connections: is_direct.then(|| options.connections_resolved()),
         window: options.window_resolved(),
         threads: measured.loaded.threads,
         late_pct: share(tally.late),
         held_pct: share(tally.held),
         dropped: open_loop.then_some(tally.dropped),
         ks_p,
-        busy: tally.busy,
-        not_leader: tally.not_leader,
-        reconnects: tally.reconnects,
+        busy: is_direct.then_some(tally.busy),
+        not_leader: is_direct.then_some(tally.not_leader),
+        reconnects: is_direct.then_some(tally.reconnects),
     }
 }
 

@@ -401,6 +401,7 @@ fn measure(
         is_secured: false,
         is_existing: false,
         skips_id_check: false,
+        uses_clients: true,
         run_id: mix.run,
         backup: None,
     })

@@ -45,13 +45,20 @@ pub struct Details {
     /// The features that were on, of `TLS`, `keys`, `rules`, `backup`, `random ids` and `attachments`.
     #[serde(default)]
     pub features: Vec<String>,
+    /// Every setting that decides what is measured, by name. `compare` and `merge` go by these.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
     /// The start of the measured window, in milliseconds since the Unix epoch.
     pub window_unix_ms: u64,
     /// The latency of each kind of read in the workload `bank`.
     #[serde(skip_deserializing)]
     pub reads: BTreeMap<String, Summary>,
-    /// The clients' latencies in nanoseconds, by name, in HdrHistogram's V2 encoding and then in base64.
+    /// The clients' latencies in nanoseconds, by name, in HdrHistogram's compressed V2 encoding and then in
+    /// base64. They are the sums over all runs of `--repeats`.
     pub histograms: BTreeMap<String, String>,
+    /// The same for each run, in the order of `runs`.
+    #[serde(default)]
+    pub run_histograms: Vec<BTreeMap<String, String>>,
     /// The threads with at least 0.5 % of their node's processor time, the busiest first. It is empty
     /// unless the benchmark has started the nodes.
     pub threads: Vec<ThreadCpu>,
@@ -84,7 +91,7 @@ pub struct RunFigures {
     pub tx_per_s: f64,
     /// The CPU time of all processes per transfer, in nanoseconds.
     pub ns_per_transfer: Option<f64>,
-    /// The clients' median latency in nanoseconds. It is null in a closed loop, and with too few samples.
+    /// The clients' median latency in nanoseconds. It is null unless the run's latencies are valid.
     pub p50_ns: Option<u64>,
     /// The clients' 99th percentile, likewise.
     pub p99_ns: Option<u64>,
@@ -113,14 +120,13 @@ impl Details {
         let reads = || tally.reads.iter().map(|(name, times)| (*name, times));
         let all = reads().chain([(CLIENT_E2E, &tally.e2e)]);
         let rate = measured.between() as f64 / measured.between_s();
-        let open_loop = report
-            .generator
-            .open_loop
-            .then_some(&report.latency.client_e2e);
+        let valid = (report.latency.valid).then_some(&report.latency.client_e2e);
         Self {
             workload: way.0.to_owned(),
             protocol: way.1.to_owned(),
             features: Vec::new(),
+            settings: BTreeMap::new(),
+            run_histograms: Vec::new(),
             window_unix_ms: measured.clock.unix_ns(measured.loaded.timeline.open) / 1_000_000,
             reads: reads()
                 .map(|(name, times)| (name.to_owned(), Summary::of(times)))
@@ -135,7 +141,7 @@ impl Details {
             runs: vec![RunFigures::new(
                 report.claim.tx_per_s,
                 report.cpu.total_ns_per_transfer,
-                open_loop,
+                valid,
             )],
         }
     }

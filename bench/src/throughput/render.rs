@@ -255,18 +255,18 @@ impl Report {
         row(out, "lost", grouped(found.lost_acks))?;
         row(out, "altered", grouped(found.altered))?;
         row(out, "money conserved", yes(found.conservation))?;
-        if found.replicas_checked == 0 {
-            return Ok(());
+        if found.refused_but_present > 0 {
+            row(out, "refused, present", grouped(found.refused_but_present))?;
         }
-        row(out, "twice", grouped(found.duplicates))?;
+        let Some((duplicates, are_equal)) = found.duplicates.zip(found.replica_digests_equal)
+        else {
+            return Ok(());
+        };
+        row(out, "twice", grouped(duplicates))?;
         row(
             out,
             "state digests",
-            if found.replica_digests_equal {
-                "equal"
-            } else {
-                "DIFFERENT"
-            },
+            if are_equal { "equal" } else { "DIFFERENT" },
         )?;
         let doubt = format!(
             "{}, of which {} took place",
@@ -284,28 +284,22 @@ impl Report {
     fn write_honesty(&self, out: &mut String) -> fmt::Result {
         let (replication, generator) = (&self.replication, &self.generator);
         heading(out, "What was measured")?;
-        let replicas = format!(
-            "{} {} on {} {}, {} server {}, quorum {}, {} {}, {} {} each",
-            replication.replicas,
-            plural(replication.replicas, "replica"),
-            replication.hosts,
-            plural(replication.hosts, "host"),
-            replication.processes,
-            plural(replication.processes, "process"),
-            replication.quorum,
-            replication.groups,
-            plural(replication.groups, "group"),
-            replication.cores,
-            plural(replication.cores, "core"),
-        );
-        match replication.cores {
-            0 => row(
-                out,
-                "replicas",
-                format!("{} addresses", replication.replicas),
-            )?,
-            _ => row(out, "replicas", replicas)?,
-        }
+        let counted = |count: u32, word: &str| format!("{count} {}", plural(count, word));
+        let replicas = match replication.groups.zip(replication.cores) {
+            None => format!("{} addresses", replication.replicas),
+            Some((groups, cores)) => format!(
+                "{} on {}, {} server {}, quorum {}, {}, {} each",
+                counted(replication.replicas, "replica"),
+                counted(replication.hosts, "host"),
+                replication.processes,
+                plural(replication.processes, "process"),
+                known(replication.quorum),
+                counted(groups, "group"),
+                counted(cores, "core"),
+            ),
+        };
+        row(out, "replicas", replicas)?;
+        row(out, "elections", known(replication.elections))?;
         let arrival = if generator.open_loop {
             let late = decimal(generator.late_pct, 2, " % late");
             let held = decimal(generator.held_pct, 2, " % held back");
@@ -322,21 +316,20 @@ impl Report {
             "closed loop: the load waits for the replies".to_owned()
         };
         row(out, "load", arrival)?;
-        let clients = format!(
-            "{} sessions, {} in flight each, {} {}, {} {}",
-            generator.clients,
-            generator.window,
-            generator.connections,
-            plural(generator.connections, "connection"),
-            generator.threads,
-            plural(generator.threads, "thread")
-        );
+        let connections = generator
+            .connections
+            .map(|count| counted(count, "connection") + ", ");
+        let (sessions, threads) = (generator.clients, counted(generator.threads, "thread"));
+        let (window, connections) = (generator.window, connections.unwrap_or_default());
+        let clients =
+            format!("{sessions} sessions, {window} in flight each, {connections}{threads}");
         row(out, "clients", clients)?;
-        let again = format!(
-            "{} busy, {} not leader, {} reconnections",
-            generator.busy, generator.not_leader, generator.reconnects
-        );
-        row(out, "sent again", again)?;
+        if let [Some(busy), Some(not_leader), Some(reconnects)] =
+            [generator.busy, generator.not_leader, generator.reconnects]
+        {
+            let again = format!("{busy} busy, {not_leader} not leader, {reconnects} reconnections");
+            row(out, "sent again", again)?;
+        }
         let window = format!(
             "{:.2} s after {:.2} s of warm-up, which is not counted",
             self.run.duration_s, self.run.warmup_s
@@ -381,10 +374,14 @@ impl Report {
         let hiccup = &self.hiccup;
         let wakings = (self.run.duration_s * 1e3) as u64;
         let (p99, p999) = (
-            percentile(wakings, 0.99, hiccup.p99_ns),
-            percentile(wakings, 0.999, hiccup.p999_ns),
+            known(hiccup.p99_ns.map(|nanos| percentile(wakings, 0.99, nanos))),
+            known(
+                hiccup
+                    .p999_ns
+                    .map(|nanos| percentile(wakings, 0.999, nanos)),
+            ),
         );
-        let max = duration(hiccup.max_ns);
+        let max = known(hiccup.max_ns.map(duration));
         row(
             out,
             "host hiccups",

@@ -13,9 +13,10 @@ use crate::generator::ruled;
 use crate::generator::setup::{Observers, Watch, await_memory, create_accounts, wait_for_leaders};
 use crate::generator::supervisor::Supervisor;
 use crate::generator::workload::{LEDGER, Workload};
-use crate::measurement::hlog;
+use crate::measurement::hlog::{self, Window};
 use crate::measurement::honesty::with_repeats;
 use crate::measurement::report::{Prepared, Report};
+use crate::measurement::stages::{encode_all, sum_encoded};
 use crate::nodes::access::Certify;
 use crate::nodes::target::Target;
 use crate::testbed::scrape::Scraper;
@@ -26,6 +27,7 @@ use crate::throughput::backup_age::Watcher;
 use crate::throughput::clients::{self, ClientLoad};
 use crate::throughput::cluster::Cluster;
 use crate::throughput::details::{DetailedReport, Details};
+use crate::throughput::settings;
 use cold::location::Location;
 use ledger::limits::ROWS_MAX;
 use std::time::Duration;
@@ -63,7 +65,7 @@ pub struct Extras<'a> {
 
 impl Extras<'_> {
     /// Returns the names of the features that are on, apart from the workload and the protocol.
-    fn features(&self, options: &Options) -> Vec<String> {
+    pub(crate) fn features(&self, options: &Options) -> Vec<String> {
         let all = [
             ("TLS", self.certify.is_some()),
             (
@@ -320,6 +322,7 @@ fn measure(
         is_existing: false,
         // This load goes straight to the groups.
         skips_id_check: target.groups > 1,
+        uses_clients: false,
         run_id: workload.run(),
         backup: None,
     })
@@ -336,33 +339,32 @@ fn repeat(
     let way = extras
         .clients
         .map_or(("plain", "direct"), ClientLoad::names);
-    let mut runs = Vec::new();
+    let (mut runs, mut windows) = (Vec::new(), Vec::new());
     for _ in 0..options.repeats {
         let measured = one(progress).inspect_err(|_| progress.finish())?;
         let report = assemble(options, &measured);
-        let details = Details::of(&measured, &report, way);
-        let log = (
-            measured.clock,
-            measured.loaded.timeline,
-            measured.loaded.seconds,
-        );
-        runs.push((
-            DetailedReport {
-                report,
-                details,
-                backup: measured.backup,
-            },
-            log,
-        ));
+        runs.push(DetailedReport {
+            details: Details::of(&measured, &report, way),
+            report,
+            backup: measured.backup,
+        });
+        windows.push(Window {
+            clock: measured.clock,
+            timeline: measured.loaded.timeline,
+            seconds: measured.loaded.seconds,
+        });
     }
     progress.finish();
-    let figures = Vec::from_iter(runs.iter().map(|(run, _)| run.details.runs[0]));
+    let figures = Vec::from_iter(runs.iter().map(|run| run.details.runs[0]));
+    let histograms = Vec::from_iter(runs.iter().map(|run| run.details.histograms.clone()));
     let rates = Vec::from_iter(figures.iter().map(|run| run.tx_per_s));
-    let wrong = runs.iter().position(|(run, _)| !run.report.passed());
-    let chosen = wrong.unwrap_or_else(|| median_position(&rates));
-    let (mut run, (clock, timeline, seconds)) = runs.swap_remove(chosen);
+    let wrong = runs.iter().position(|run| !run.report.passed());
+    let mut run = runs.swap_remove(wrong.unwrap_or_else(|| median_position(&rates)));
     (run.report, run.details.runs) = (with_repeats(run.report, rates), figures);
+    run.details.histograms = encode_all(&sum_encoded(&histograms));
+    run.details.run_histograms = histograms;
     run.details.features = extras.features(options);
+    run.details.settings = settings::table(options, extras, &run.report);
     // The headline names TLS already.
     for feature in run
         .details
@@ -381,7 +383,7 @@ fn repeat(
         run.report.headline = run.report.headline.replacen('(', &conditions, 1);
     }
     if let Some(path) = &options.hlog {
-        hlog::save(path, clock, timeline, &seconds)?;
+        hlog::save(path, &windows)?;
         run.report.files.push(path.display().to_string());
     }
     Ok(run)

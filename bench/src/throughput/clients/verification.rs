@@ -128,9 +128,9 @@ pub(super) fn verify(
     Ok(Correctness {
         conservation: findings.wrong_accounts == 0,
         lost_acks: findings.lost,
-        altered: findings.altered + findings.unwanted,
+        altered: findings.altered,
+        refused_but_present: findings.unwanted,
         verified: findings.verified,
-        replica_digests_equal: true,
         checker: "every transfer and every balance looked up through the client",
         took_ms: (clock.now() - began) / 1_000_000,
         ..Correctness::default()

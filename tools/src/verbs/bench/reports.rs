@@ -25,7 +25,8 @@ Examples:
   quorate bench compare before.json after.json
 
 Each report needs at least four runs, from --repeats or from a merge. Equal programs still differ \
-in a figure in one comparison of twenty.";
+in a figure in one comparison of twenty. The exit code is 3 if a figure of the second report is worse, \
+and 1 if a report has failed its verification.";
 
 /// The size limit of a report. The report of a day-long run has 1 MiB.
 const BYTES_MAX: u64 = 64 << 20;
@@ -90,11 +91,11 @@ pub(super) fn run(task: &Task, output: Output) -> Result<Answer, Failure> {
             let reports = [read(first)?, read(second)?];
             let comparison = analysis::compare([&reports[0].1, &reports[1].1]);
             Page::new(html.as_deref())?.write(&comparison.to_string(), &reports, None)?;
-            Ok(Answer::done(formatted(
-                output,
-                &comparison,
-                ToString::to_string,
-            )))
+            let text = formatted(output, &comparison, ToString::to_string);
+            Ok(match reports.iter().all(|(_, report)| report.passed()) {
+                true => Answer::looked(text, !comparison.worse),
+                false => verified(text, false),
+            })
         }
     }
 }
