@@ -4,6 +4,7 @@
 mod backup;
 mod every_setting;
 mod failures;
+mod latencies;
 mod port;
 mod profiles;
 mod settings;

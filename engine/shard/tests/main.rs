@@ -7,6 +7,8 @@ mod accepted_loss;
 mod backfill;
 #[path = "main/backup.rs"]
 mod backup;
+#[path = "main/causes.rs"]
+mod causes;
 #[path = "main/chapter_scrub.rs"]
 mod chapter_scrub;
 #[path = "main/clocks.rs"]

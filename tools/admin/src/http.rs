@@ -87,10 +87,13 @@ impl Budget {
     }
 }
 
+/// The budget of `/histograms`, and that of all other paths. They are apart so that a large log costs no scrape.
+type Budgets = [Mutex<Budget>; 2];
+
 /// The state that all connections of the port share.
 struct Port {
     state: Arc<State>,
-    budget: Mutex<Budget>,
+    budgets: Budgets,
     tls: Option<Tls>,
     trusts_network: bool,
     /// The check of local users. A port beyond the loopback needs none, because it has a token.
@@ -107,7 +110,7 @@ pub(crate) fn start(
     let users = security.local_users().filter(|_| is_local);
     let port = Arc::new(Port {
         state,
-        budget: Mutex::default(),
+        budgets: Budgets::default(),
         tls: security.tls().cloned(),
         trusts_network: security.trusts_network(),
         users: users.map(UserChecker::start).transpose()?,
@@ -180,7 +183,7 @@ async fn serve(stream: TcpStream, port: &Port) -> Option<()> {
 async fn exchange(stream: impl AsyncRead + AsyncWrite, sender: Sender, port: &Port) {
     let answered = &Notify::new();
     let service = service_fn(move |request| async move {
-        let response = respond(request, sender, &port.state, &port.budget).await;
+        let response = respond(request, sender, &port.state, &port.budgets).await;
         answered.notify_one();
         Ok::<_, Infallible>(response)
     });
@@ -239,7 +242,7 @@ async fn respond(
     request: hyper::Request<Incoming>,
     sender: Sender,
     state: &State,
-    budget: &Mutex<Budget>,
+    budgets: &Budgets,
 ) -> hyper::Response<String> {
     let (head, _) = request.into_parts();
     let target = head.uri.to_string();
@@ -247,7 +250,7 @@ async fn respond(
     let access = lock(&state.watch).profile.access.clone();
     let Response { status, kind, body } =
         match access.check(sender, head.method.as_str(), &target, header) {
-            Ok(request) => answer(&request, state, budget).await,
+            Ok(request) => answer(&request, state, budgets).await,
             Err((status, why)) => Response::plain(status, why),
         };
     let response = hyper::Response::builder()
@@ -267,7 +270,7 @@ async fn respond(
     response.body(body).expect("the head consists of constants")
 }
 
-async fn answer(request: &Request<'_>, state: &State, budget: &Mutex<Budget>) -> Response {
+async fn answer(request: &Request<'_>, state: &State, budgets: &Budgets) -> Response {
     if let Some(response) = routes::cheap(request, state) {
         return response;
     }
@@ -277,6 +280,8 @@ async fn answer(request: &Request<'_>, state: &State, budget: &Mutex<Budget>) ->
     if routes::shows_peers(request) {
         state.peers.refresh().await;
     }
+    let wants_histograms = request.path == "/histograms";
+    let budget = &budgets[usize::from(!wants_histograms)];
     let (now, before) = (SystemClock.now().0, cpu_ns(ClockId::ThreadCPUTime));
     if !lock(budget).allows(now) {
         return Response::plain(
@@ -284,7 +289,7 @@ async fn answer(request: &Request<'_>, state: &State, budget: &Mutex<Budget>) ->
             "the admin port has used its share of the processor",
         );
     }
-    if request.path == "/histograms" {
+    if wants_histograms {
         let (response, work_ns) = routes::histograms(request, state).await;
         lock(budget).spend(work_ns, SystemClock.now().0);
         return response;

@@ -398,6 +398,7 @@ fn no_other_frame_and_no_other_port_lets_a_role_do_more() {
             Topic::Histograms,
             Topic::Layout,
             Topic::Digests,
+            Topic::Busiest,
         ] {
             let (mut connection, id, argument) = (bank.connect(&tls), 1, u64::MAX);
             let requested = connection.ask(&InspectHead {
@@ -406,7 +407,10 @@ fn no_other_frame_and_no_other_port_lets_a_role_do_more() {
                 argument,
             });
             requested.expect("the connection is open");
-            let is_allowed = name != "client-other" || topic == Topic::Layout;
+            let is_allowed = match topic {
+                Topic::Busiest => name == "auditor-a",
+                _ => name != "client-other" || topic == Topic::Layout,
+            };
             assert_eq!(connection.receive(TIMEOUT).is_ok(), is_allowed, "{name}");
         }
         let mut wire = sent_to(bank.gateway(), &tls, Protocol::TigerBeetle, &register);

@@ -21,7 +21,7 @@ use crate::turn::receive;
 const CALL_BYTES_MIN: usize = 16;
 
 /// Takes the waits of its calls out of a request, and counts the request among the busiest.
-#[inline]
+#[inline(never)]
 pub(super) fn received(
     shared: &mut SharedState<impl StateMachine>,
     transport: &impl Transport,

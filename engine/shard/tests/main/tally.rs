@@ -50,6 +50,8 @@ thread_local! {
     pub(crate) static APPLY_NS: Cell<u64> = const { Cell::new(0) };
     /// The virtual nanoseconds that they take to produce a piece of a snapshot.
     pub(crate) static PIECE_NS: Cell<u64> = const { Cell::new(0) };
+    /// The virtual nanoseconds that they take for a slice of a scan that does not end.
+    pub(crate) static SLICE_NS: Cell<u64> = const { Cell::new(0) };
     /// The virtual nanoseconds that they have taken in the current turn.
     pub(crate) static SPENT_NS: Cell<u64> = const { Cell::new(0) };
 }
@@ -277,6 +279,7 @@ impl StateMachine for Tally {
             Box::new(slice.applied)
         });
         if slice.operation == SCAN && !SCANS_END.get() {
+            SPENT_NS.set(SPENT_NS.get() + SLICE_NS.get());
             // A step this slow makes the shard pause, so that virtual time passes.
             (slice.spend)(1_000_000);
             return None;

@@ -1,0 +1,7 @@
+//! Fuzzes the parser of the waits that follow the head of a request.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|tail: &[u8]| net::waits::check(tail));
