@@ -17,10 +17,10 @@ use crate::budget::Share;
 use crate::caller::Caller;
 use crate::clients::{Class, blocking, caller_of, unavailable};
 use crate::decode::Parameters;
-use crate::encode;
+use crate::encode::Writer;
 use crate::handler::{Handler, header};
 use crate::limits::REQUEST_BYTES;
-use crate::presentation::Scales;
+use crate::presentation::{Scales, UNSCALED};
 use crate::problem::{Problem, UNKNOWN_CURSOR, quoted};
 use crate::records::{Options, TIMEOUT_MS_DEFAULT};
 use crate::response::{self, Body, Reply, Response};
@@ -195,28 +195,30 @@ impl Feed {
         Ok(None)
     }
 
+    /// Appends a change. One with an amount that has no scale must neither stop the stream nor be taken for a decimal,
+    /// so it is wrapped in a change of a type of its own.
     fn write(&self, out: &mut Vec<u8>, group: GroupId, event: &Event) -> Result<(), Problem> {
-        let start = out.len();
-        encode::change(out, group, event, None);
-        if !self.options.is_plain() {
-            let mut value: serde_json::Value =
-                serde_json::from_slice(&out.split_off(start)).map_err(unavailable)?;
-            if let Some(stored) = self.stream.details(group, event) {
-                let member = match event.change() {
-                    None => "account",
-                    Some(change) if change.attachment_change().is_some() => "attachment",
-                    Some(_) => "transfer",
-                };
-                crate::details::add_stored(&mut value[member], stored);
-            }
-            let presented = tokio::time::timeout(
-                TIMEOUT,
-                (self.options).present_change(&self.client, &self.scales, &mut value),
+        if self.options.has_decimals() {
+            let of_account = event.account().map(|account| account.ledger.get());
+            let ledger = of_account.or_else(|| Some(event.change()?.ledger.get()));
+            let learned = self.scales.learn(&self.client, Vec::from_iter(ledger));
+            let learned = tokio::time::timeout(TIMEOUT, learned);
+            (tokio::runtime::Handle::current().block_on(learned)).map_err(unavailable)??;
+        }
+        let details = self.stream.details(group, event);
+        let (start, mut forms) = (out.len(), self.options.forms(&self.scales));
+        let mut writer = Writer::new(out, forms);
+        writer.change(group, event, details);
+        if writer.finish().is_err() {
+            out.truncate(start);
+            let group_id = group.0;
+            _ = write!(
+                out,
+                "{{\"type\":\"{UNSCALED}\",\"group\":{group_id},\"{UNSCALED}\":"
             );
-            tokio::runtime::Handle::current()
-                .block_on(presented)
-                .map_err(unavailable)??;
-            out.extend(crate::details::to_text(&value));
+            forms.iter_mut().for_each(|forms| forms.scales = None);
+            Writer::new(out, forms).change(group, event, details);
+            out.push(b'}');
         }
         Ok(())
     }

@@ -2,19 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::{Account, LedgerClient, LedgerClientError, StoredDetails, Transfer};
-use ledger::account::AccountBalance;
+use engine::{Account, HoldState, LedgerClient, LedgerClientError, StoredDetails, Transfer};
 use ledger::detail_lookup::DetailKey;
 use ledger::pieces::Subject;
 use serde::{Serialize, Serializer};
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use tables::attachment::Attachment;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::books::{self, Posted};
-use crate::encode;
-use crate::records::{ACCOUNT, BALANCE, Record, TRANSFER};
+use crate::encode::{self, Writer};
+use crate::records::{BALANCE, Record, TRANSFER};
 
 /// Returns a record as JSON.
 pub(crate) fn to_value(of: &Record, bytes: &[u8]) -> Value {
@@ -23,22 +22,41 @@ pub(crate) fn to_value(of: &Record, bytes: &[u8]) -> Value {
     serde_json::from_slice(&text).expect("it was just written")
 }
 
-fn number(object: &Value, name: &str) -> u128 {
-    let text = object[name].as_str().and_then(|text| text.parse().ok());
-    text.or(object[name].as_u64().map(u128::from)).unwrap_or(0)
+/// A JSON object that gets further members, either as a tree of values or while it is written.
+pub(crate) trait Object {
+    fn text(&mut self, name: &str, text: &str);
+
+    /// Adds a number, as a string.
+    fn number(&mut self, name: &str, value: u128);
+
+    fn metadata(&mut self, json: &str);
+
+    /// Adds a record, to which `more` may add members.
+    fn nested(&mut self, name: &str, of: &Record, bytes: &[u8], more: impl FnOnce(&mut Self));
 }
 
-/// Builds a binary record from the numeric fields of its JSON form.
-fn record_of<T: FromBytes + IntoBytes>(of: &Record, object: &Value) -> T {
-    let mut record = T::new_zeroed();
-    of.fields
-        .iter()
-        .for_each(|field| field.replace(record.as_mut_bytes(), number(object, field.name)));
-    record
+impl Object for Value {
+    fn text(&mut self, name: &str, text: &str) {
+        self[name] = text.into();
+    }
+
+    fn number(&mut self, name: &str, value: u128) {
+        self[name] = value.to_string().into();
+    }
+
+    /// The metadata is a string until [`to_text`] writes it.
+    fn metadata(&mut self, json: &str) {
+        self["metadata"] = json.into();
+    }
+
+    fn nested(&mut self, name: &str, of: &Record, bytes: &[u8], more: impl FnOnce(&mut Self)) {
+        self[name] = to_value(of, bytes);
+        more(&mut self[name]);
+    }
 }
 
-/// Adds the members of an attachment to an object. The metadata is a string until [`to_text`] writes it.
-pub(crate) fn add_attachment(object: &mut Value, attachment: &Attachment) {
+/// Adds the members of an attachment to an object.
+pub(crate) fn add_attachment(object: &mut impl Object, attachment: &Attachment) {
     let Attachment {
         name,
         description,
@@ -49,14 +67,13 @@ pub(crate) fn add_attachment(object: &mut Value, attachment: &Attachment) {
     let members = [
         ("name", name),
         ("description", description),
-        ("metadata", metadata),
         ("transaction_id", transaction_id),
         ("attachment_hex", attachment_hex),
     ];
-    members
-        .into_iter()
-        .filter(|(_, text)| text.is_some())
-        .for_each(|(member, text)| object[member] = json!(text));
+    for (member, text) in members {
+        text.iter().for_each(|text| object.text(member, text));
+    }
+    metadata.iter().for_each(|json| object.metadata(json));
 }
 
 /// Serializes a reply that may have metadata.
@@ -91,36 +108,35 @@ pub(crate) fn write(out: impl std::io::Write, reply: &Value) -> serde_json::Resu
 }
 
 /// Adds the attachment, the value date and the state of a hold to an object.
-pub(crate) fn add_stored(object: &mut Value, stored: &StoredDetails) {
-    add_attachment(object, &Attachment::decode(&stored.attachment));
+pub(crate) fn add_stored(object: &mut impl Object, stored: &StoredDetails) {
+    if !stored.attachment.is_empty() {
+        add_attachment(object, &Attachment::decode(&stored.attachment));
+    }
     let numbers = [
         ("value_date", stored.value_date.into()),
         ("ended_by", stored.ended_by),
         ("ended_at", stored.ended_at.into()),
     ];
     for (name, number) in numbers.into_iter().filter(|(_, number)| *number != 0) {
-        object[name] = number.to_string().into();
+        object.number(name, number);
     }
     if let Some(state) = stored.hold {
-        object["state"] = state.name().into();
+        object.text("state", state.name());
     }
 }
 
 /// Adds the balances that a transfer has left to an object.
-pub(crate) fn add_balances(object: &mut Value, stored: &StoredDetails) {
-    let side = |balance: AccountBalance| {
-        let mut side = to_value(&BALANCE, balance.as_bytes());
-        side["balance"] = Posted {
+pub(crate) fn add_balances(object: &mut impl Object, stored: &StoredDetails) {
+    let sides = ["debit_balance", "credit_balance"].into_iter();
+    for (name, balance) in sides.zip(stored.balances.iter().flatten()) {
+        let posted = Posted {
             debits: balance.debits_posted.get(),
             credits: balance.credits_posted.get(),
-        }
-        .to_string()
-        .into();
-        side["version"] = balance.version().to_string().into();
-        side
-    };
-    if let Some(both) = stored.balances {
-        [object["debit_balance"], object["credit_balance"]] = both.map(side);
+        };
+        object.nested(name, &BALANCE, balance.as_bytes(), |side| {
+            side.text("balance", &posted.to_string());
+            side.number("version", balance.version().into());
+        });
     }
 }
 
@@ -139,97 +155,131 @@ pub(crate) async fn names(
         .collect())
 }
 
-/// Adds the details of transfers. The names of their accounts may have to be read from the object store.
-pub(crate) async fn of_transfers(
-    client: &LedgerClient,
-    rows: &mut [Value],
-    with_names: bool,
-) -> Result<(), LedgerClientError> {
-    let transfers: Vec<Transfer> = rows.iter().map(|row| record_of(&TRANSFER, row)).collect();
-    let accounts = |one: &Transfer| [one.debit_account_id.get(), one.credit_account_id.get()];
-    let names = names(
-        client,
-        transfers
-            .iter()
-            .filter(|_| with_names)
-            .flat_map(accounts)
-            .collect(),
-    )
-    .await?;
-    let found = client.transfer_details(&transfers).await?;
-    for ((row, transfer), stored) in rows.iter_mut().zip(&transfers).zip(found) {
-        let Some(stored) = stored else { continue };
-        add_stored(row, &stored);
-        add_balances(row, &stored);
-        let sides = ["debit_account_name", "credit_account_name"]
-            .into_iter()
-            .zip(accounts(transfer));
-        sides
-            .filter_map(|(member, id)| Some((member, names.get(&id)?)))
-            .for_each(|(member, name)| row[member] = json!(name));
+/// Adds the details of a transfer to an object, with those of these names that its accounts have.
+pub(crate) fn add_transfer(
+    object: &mut impl Object,
+    transfer: &Transfer,
+    stored: &StoredDetails,
+    names: &BTreeMap<u128, String>,
+) {
+    add_stored(object, stored);
+    add_balances(object, stored);
+    let members = ["debit_account_name", "credit_account_name"];
+    for (member, id) in members.into_iter().zip(accounts_of(transfer)) {
+        (names.get(&id).into_iter()).for_each(|name| object.text(member, name));
     }
-    Ok(())
 }
 
-/// Adds the state of a pending transfer.
-pub(crate) async fn add_state(
-    client: &LedgerClient,
-    row: &mut Value,
-) -> Result<(), LedgerClientError> {
-    let key = DetailKey::new(
-        Subject::Transfer,
-        number(row, "id"),
-        number(row, "ledger") as u32,
-    );
-    if let Some(state) = client
-        .details([key], |found| found.hold)
-        .await?
-        .into_iter()
-        .flatten()
-        .next()
-    {
-        row["state"] = state.name().into();
-    }
-    Ok(())
+fn accounts_of(transfer: &Transfer) -> [u128; 2] {
+    [transfer.debit_account_id, transfer.credit_account_id].map(|id| id.get())
 }
 
-pub(crate) async fn of_accounts(
+/// Returns the names of the accounts of transfers, which may have to be read from the object store.
+pub(crate) async fn names_in(
     client: &LedgerClient,
-    rows: &mut [Value],
-) -> Result<(), LedgerClientError> {
-    let keys = Vec::from_iter(
-        rows.iter()
-            .map(|row| DetailKey::new(Subject::Account, number(row, "id"), 0)),
-    );
-    let found = client.details(keys, Some).await?;
-    for (row, stored) in rows.iter_mut().zip(found) {
-        let stored = stored.unwrap_or_default();
-        let account: Account = record_of(&ACCOUNT, row);
-        row["balance"] = Posted::of(&account).to_string().into();
-        row["version"] = account.version().to_string().into();
-        row["attachment_version"] = books::attachment_version(&stored).to_string().into();
-        add_attachment(row, &Attachment::decode(&stored.attachment));
-    }
-    Ok(())
+    transfers: &[Transfer],
+) -> Result<BTreeMap<u128, String>, LedgerClientError> {
+    let ids = BTreeSet::from_iter(transfers.iter().flat_map(accounts_of));
+    names(client, ids).await
 }
 
-/// Adds a member `ledger` to each row of balances or sums, with the ledger of the row's account. That account is
-/// `account` if it is given, and otherwise the row's `account_id`.
-pub(crate) async fn add_ledgers(
-    client: &LedgerClient,
-    rows: &mut [Value],
-    account: Option<u128>,
-) -> Result<(), LedgerClientError> {
-    let id_of = |row: &Value| account.unwrap_or_else(|| number(row, "account_id"));
-    let ids = Vec::from_iter(BTreeSet::from_iter(rows.iter().map(id_of)));
-    let found = client.lookup_accounts(&ids)?.await?;
-    let ledgers = BTreeMap::from_iter(
-        found
+/// What the rows in one part of a reply get besides their own fields.
+pub(crate) enum Additions {
+    None,
+    Transfers(
+        Vec<(Transfer, Option<StoredDetails>)>,
+        BTreeMap<u128, String>,
+    ),
+    Accounts(Vec<(Account, Option<StoredDetails>)>),
+    /// The state of the only row, which is a transfer.
+    State(Option<HoldState>),
+    /// The ledger of each row of balances or sums.
+    Ledgers(Vec<Option<u32>>),
+}
+
+/// Returns the first row of each entry.
+fn firsts<T: FromBytes>(entries: &[&[u8]]) -> Vec<T> {
+    let first = |rows: &&[u8]| T::read_from_prefix(rows).expect("an entry has a row").0;
+    entries.iter().map(first).collect()
+}
+
+impl Additions {
+    /// Reads the details of entries of transfers or of accounts.
+    pub(crate) async fn details(
+        client: &LedgerClient,
+        of: &Record,
+        entries: &[&[u8]],
+    ) -> Result<Self, LedgerClientError> {
+        if of.name == TRANSFER.name {
+            let transfers = firsts(entries);
+            let names = names_in(client, &transfers).await?;
+            let found = client.transfer_details(&transfers).await?;
+            return Ok(Self::Transfers(
+                transfers.into_iter().zip(found).collect(),
+                names,
+            ));
+        }
+        let accounts = firsts::<Account>(entries);
+        let key = |one: &Account| DetailKey::new(Subject::Account, one.id.get(), 0);
+        let keys = Vec::from_iter(accounts.iter().map(key));
+        let found = client.details(keys, Some).await?;
+        Ok(Self::Accounts(accounts.into_iter().zip(found).collect()))
+    }
+
+    /// Reads the state of the only entry, which is a transfer.
+    pub(crate) async fn state(
+        client: &LedgerClient,
+        entries: &[&[u8]],
+    ) -> Result<Self, LedgerClientError> {
+        let transfer = firsts::<Transfer>(entries).remove(0);
+        let key = DetailKey::new(Subject::Transfer, transfer.id.get(), transfer.ledger.get());
+        Ok(Self::State(
+            client.details([key], |found| found.hold).await?.remove(0),
+        ))
+    }
+
+    /// Reads the ledgers of the accounts with these ids.
+    pub(crate) async fn ledgers(
+        client: &LedgerClient,
+        ids: Vec<u128>,
+    ) -> Result<Self, LedgerClientError> {
+        let distinct = Vec::from_iter(BTreeSet::from_iter(ids.iter().copied()));
+        let found = client.lookup_accounts(&distinct)?.await?;
+        let pairs = found
             .iter()
             .rev()
-            .map(|one| (one.id.get(), one.ledger.get())),
-    );
-    rows.iter_mut()
-        .for_each(|row| row["ledger"] = json!(ledgers.get(&id_of(row))));
-    Ok(())
+            .map(|one| (one.id.get(), one.ledger.get()));
+        let ledgers = BTreeMap::from_iter(pairs);
+        Ok(Self::Ledgers(
+            ids.iter().map(|id| ledgers.get(id).copied()).collect(),
+        ))
+    }
+
+    /// Writes the entry at this position of the part.
+    pub(crate) fn write(&self, out: &mut Writer<'_>, of: &Record, nth: usize, rows: &[u8]) {
+        if let Self::Ledgers(all) = self {
+            out.ledger = all[nth].unwrap_or(0);
+        }
+        out.entry(of, rows, |out| match self {
+            Self::Transfers(all, names) => {
+                if let (transfer, Some(stored)) = &all[nth] {
+                    add_transfer(out, transfer, stored, names);
+                }
+            }
+            Self::Accounts(all) => {
+                let ((account, stored), none) = (&all[nth], StoredDetails::default());
+                let stored = stored.as_ref().unwrap_or(&none);
+                out.text("balance", &Posted::of(account).to_string());
+                out.number("version", account.version().into());
+                out.number(
+                    "attachment_version",
+                    books::attachment_version(stored).into(),
+                );
+                add_attachment(out, &Attachment::decode(&stored.attachment));
+            }
+            Self::State(Some(state)) => out.text("state", state.name()),
+            Self::Ledgers(all) => out.json("ledger", &all[nth]),
+            Self::State(None) | Self::None => {}
+        });
+    }
 }

@@ -1,4 +1,6 @@
 //! Writes the ledger's records as JSON, in which a field always has the same type.
+//!
+//! A record is written once, with its details and in the forms that its request has chosen.
 
 use std::io::Write;
 
@@ -10,8 +12,11 @@ use tables::changes::{self, type_name};
 use tables::fields::flag_names;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::details::{Object, add_stored};
+use crate::presentation::Forms;
+use crate::problem::Problem;
 use crate::records::{ACCOUNT, BALANCE_AT, CREDIT_LIMIT, Field, FieldKind, Record, TRANSFER};
-use crate::routes::Statuses;
+use crate::routes::{Form, Statuses};
 
 /// The type of a change that creates an account.
 pub(crate) const ACCOUNT_CREATED: &str = "account";
@@ -19,90 +24,285 @@ pub(crate) const ACCOUNT_CREATED: &str = "account";
 /// The JSON member in which a row lists the rows of other groups that have the same id.
 pub(crate) const DUPLICATES: &str = "duplicates";
 
-/// Appends elements between two brackets, with commas between them.
-fn joined<T>(
-    out: &mut Vec<u8>,
-    brackets: &[u8; 2],
-    elements: impl IntoIterator<Item = T>,
-    mut write: impl FnMut(&mut Vec<u8>, T),
-) {
-    out.push(brackets[0]);
-    for (at, element) in elements.into_iter().enumerate() {
-        out.extend((at > 0).then_some(b','));
-        write(out, element);
-    }
-    out.push(brackets[1]);
+/// Appends JSON to a text. As an [`Object`], it adds members to the object that it is writing.
+pub(crate) struct Writer<'a> {
+    out: &'a mut Vec<u8>,
+    forms: Option<Forms<'a>>,
+    /// The ledger of the amounts in a record that names none.
+    pub(crate) ledger: u32,
+    /// The reason why an amount could not be written as a decimal.
+    fault: Option<Problem>,
 }
 
-/// Appends one of Quorate's own words, none of which needs an escape.
-fn word(out: &mut Vec<u8>, text: &str) {
-    for part in ["\"", text, "\""] {
-        out.extend_from_slice(part.as_bytes());
+impl<'a> Writer<'a> {
+    /// Begins to write in these forms, or in the default ones.
+    pub(crate) const fn new(out: &'a mut Vec<u8>, forms: Option<Forms<'a>>) -> Self {
+        Self {
+            out,
+            forms,
+            ledger: 0,
+            fault: None,
+        }
+    }
+
+    /// Fails if an amount had no scale, in which case the text must not be used.
+    pub(crate) fn finish(self) -> Result<(), Problem> {
+        self.fault.map_or(Ok(()), Err)
+    }
+
+    /// Appends elements between two brackets, with commas between them.
+    fn joined<T>(
+        &mut self,
+        brackets: &[u8; 2],
+        elements: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T),
+    ) {
+        self.out.push(brackets[0]);
+        for (at, element) in elements.into_iter().enumerate() {
+            self.out.extend((at > 0).then_some(b','));
+            write(self, element);
+        }
+        self.out.push(brackets[1]);
+    }
+
+    /// Appends one of Quorate's own words, none of which needs an escape.
+    fn word(&mut self, text: &str) {
+        for part in ["\"", text, "\""] {
+            self.out.extend_from_slice(part.as_bytes());
+        }
+    }
+
+    /// Begins a member of an object.
+    fn name(&mut self, name: &str) {
+        if self.out.last() != Some(&b'{') {
+            self.out.push(b',');
+        }
+        self.word(name);
+        self.out.push(b':');
+    }
+
+    pub(crate) fn json(&mut self, name: &str, value: &impl serde::Serialize) {
+        self.name(name);
+        self.serialize(value);
+    }
+
+    fn serialize(&mut self, value: &(impl serde::Serialize + ?Sized)) {
+        serde_json::to_writer(&mut *self.out, value).expect("memory takes any write");
+    }
+
+    /// Gives the string that was written last, from `start` on, the form that is chosen for members of this name.
+    #[inline]
+    fn reform(&mut self, name: &str, start: usize) {
+        let Some(forms) = self.forms else {
+            return;
+        };
+        let text = &self.out[start + 1..self.out.len() - 1];
+        match forms.apply(name, self.ledger, text) {
+            Ok(None) => {}
+            Ok(Some(text)) => {
+                self.out.truncate(start);
+                self.word(&text);
+            }
+            Err(problem) => self.fault = Some(problem),
+        }
+    }
+
+    /// Appends the value of a member with this name, as a string.
+    fn digits(&mut self, name: &str, value: u128) {
+        let start = self.out.len();
+        self.out.push(b'"');
+        self.serialize(&value);
+        self.out.push(b'"');
+        self.reform(name, start);
+    }
+
+    fn value(&mut self, field: &Field, bytes: &[u8]) {
+        if matches!(field.kind, FieldKind::Text) {
+            return self.serialize(field.text(bytes));
+        }
+        match (field.kind, field.get(bytes)) {
+            (FieldKind::Choice(names), number) => self.word(names[number as usize - 1]),
+            (FieldKind::Flags(names), bits) => {
+                self.joined(b"[]", flag_names(names, bits as u16), Self::word);
+            }
+            (FieldKind::Switch(bit), bits) => self.serialize(&(bits as u32 & bit != 0)),
+            (_, value) if field.is_wide() => self.digits(field.name, value),
+            (_, value) => self.serialize(&(value as u32)),
+        }
+    }
+
+    /// Appends a record, to which `more` may add members.
+    fn record(&mut self, of: &Record, bytes: &[u8], more: impl FnOnce(&mut Self)) {
+        if let Some(field) = of.bare() {
+            return self.value(field, bytes);
+        }
+        let outer = self.ledger;
+        if let Some(own) = self.forms.and_then(|_| of.value("ledger", bytes)) {
+            self.ledger = own as u32;
+        }
+        self.out.push(b'{');
+        for field in of.fields {
+            self.name(field.name);
+            self.value(field, bytes);
+        }
+        more(self);
+        self.out.push(b'}');
+        self.ledger = outer;
+    }
+
+    fn list(&mut self, of: &Record, bytes: &[u8]) {
+        let rows = bytes.chunks_exact(of.bytes);
+        self.joined(b"[]", rows, |out, row| out.record(of, row, |_| {}));
+    }
+
+    /// Appends the first of these rows, to which `more` may add members. The others have the same id, and become its
+    /// member `duplicates`.
+    pub(crate) fn entry(&mut self, of: &Record, rows: &[u8], more: impl FnOnce(&mut Self)) {
+        let (first, others) = rows.split_at(of.bytes);
+        self.record(of, first, |out| {
+            more(out);
+            if !others.is_empty() {
+                out.name(DUPLICATES);
+                out.list(of, others);
+            }
+        });
+    }
+
+    /// Appends the result of an event together with the event's id. `more` may add members.
+    pub(crate) fn result(
+        &mut self,
+        of: &Record,
+        statuses: &Statuses,
+        event: &[u8],
+        result: &CreateResult,
+        more: impl FnOnce(&mut Self),
+    ) {
+        self.out.extend_from_slice(b"{\"id\":");
+        self.value(&of.fields[0], event);
+        self.out.extend_from_slice(b",\"status\":");
+        // A newer node may know more statuses.
+        match (statuses.name_of)(result.status.get()) {
+            Some(name) => self.word(name),
+            None => self.digits("status", result.status.get().into()),
+        }
+        self.number("timestamp", result.timestamp.get().into());
+        more(self);
+        self.out.push(b'}');
+    }
+
+    /// Appends an event of the stream of changes, with these details in its account, transfer or attachment.
+    pub(crate) fn change(
+        &mut self,
+        group: GroupId,
+        event: &Event,
+        details: Option<&StoredDetails>,
+    ) {
+        let name = event.change().map_or(ACCOUNT_CREATED, type_name);
+        _ = write!(self.out, "{{\"type\":\"{name}\",\"group\":{}", group.0);
+        if event.timestamp() != 0 {
+            self.number("timestamp", event.timestamp().into());
+        }
+        let describe = |out: &mut Self| details.into_iter().for_each(|one| add_stored(out, one));
+        match (event.account(), event.change()) {
+            (Some(account), _) => self.nested("account", &ACCOUNT, account.as_bytes(), describe),
+            (_, Some(change)) if changes::moves_money(change) => {
+                let [debit, credit]: [Account; 2] = changes::accounts(change);
+                let transfer = changes::transfer(change);
+                self.nested("transfer", &TRANSFER, transfer.as_bytes(), describe);
+                self.nested("debit_account", &ACCOUNT, debit.as_bytes(), |_| {});
+                self.nested("credit_account", &ACCOUNT, credit.as_bytes(), |_| {});
+                self.json("ends_transaction", &!event.is_linked());
+            }
+            (_, Some(change)) if name == changes::CREDIT_LIMIT => {
+                let limit = CreditLimit {
+                    id: change.transfer_id,
+                    account_id: change.debit_account.id,
+                    amount: change.transfer_amount,
+                    timestamp: change.timestamp,
+                    ledger: change.ledger,
+                    ..CreditLimit::default()
+                };
+                self.nested("credit_limit", &CREDIT_LIMIT, limit.as_bytes(), describe);
+            }
+            (_, Some(change)) if change.attachment_change().is_some() => {
+                self.out.extend_from_slice(b",\"attachment\":{");
+                self.number("account_id", change.debit_account.id.get());
+                self.json("ledger", &change.ledger.get());
+                describe(self);
+                self.out.push(b'}');
+            }
+            (_, Some(change)) => self.number("id", change.transfer_id.get()),
+            (None, None) => {}
+        }
+        self.out.push(b'}');
     }
 }
 
-fn number(out: &mut Vec<u8>, value: u128, is_string: bool) {
-    out.extend(is_string.then_some(b'"'));
-    serde_json::to_writer(&mut *out, &value).expect("memory takes any write");
-    out.extend(is_string.then_some(b'"'));
+impl Object for Writer<'_> {
+    fn text(&mut self, name: &str, text: &str) {
+        self.name(name);
+        let start = self.out.len();
+        self.serialize(text);
+        self.reform(name, start);
+    }
+
+    fn number(&mut self, name: &str, value: u128) {
+        self.name(name);
+        self.digits(name, value);
+    }
+
+    fn metadata(&mut self, json: &str) {
+        self.name("metadata");
+        self.out.extend_from_slice(json.as_bytes());
+    }
+
+    fn nested(&mut self, name: &str, of: &Record, bytes: &[u8], more: impl FnOnce(&mut Self)) {
+        self.name(name);
+        self.record(of, bytes, more);
+    }
 }
 
-fn value(out: &mut Vec<u8>, field: &Field, bytes: &[u8]) {
-    if matches!(field.kind, FieldKind::Text) {
-        return serde_json::to_writer(out, field.text(bytes)).expect("memory takes any write");
-    }
-    match (field.kind, field.get(bytes)) {
-        (FieldKind::Choice(names), number) => word(out, names[number as usize - 1]),
-        (FieldKind::Flags(names), bits) => joined(out, b"[]", flag_names(names, bits as u16), word),
-        (FieldKind::Switch(bit), bits) if bits as u32 & bit == 0 => out.extend_from_slice(b"false"),
-        (FieldKind::Switch(_), _) => out.extend_from_slice(b"true"),
-        (_, value) => number(out, value, field.is_wide()),
-    }
-}
-
-pub(crate) fn record(out: &mut Vec<u8>, record: &Record, bytes: &[u8]) {
-    if let Some(field) = record.bare() {
-        return value(out, field, bytes);
-    }
-    joined(out, b"{}", record.fields, |out, field| {
-        word(out, field.name);
-        out.push(b':');
-        value(out, field, bytes);
-    });
+pub(crate) fn record(out: &mut Vec<u8>, of: &Record, bytes: &[u8]) {
+    Writer::new(out, None).record(of, bytes, |_| {});
 }
 
 pub(crate) fn list(out: &mut Vec<u8>, of: &Record, bytes: &[u8]) {
-    let rows = bytes.chunks_exact(of.bytes);
-    joined(out, b"[]", rows, |out, row| record(out, of, row));
+    Writer::new(out, None).list(of, bytes);
 }
 
-/// Appends the first of these rows. The others have the same id, and become its member `duplicates`.
-pub(crate) fn with_duplicates(out: &mut Vec<u8>, of: &Record, rows: &[u8]) {
-    let (first, others) = rows.split_at(of.bytes);
-    record(out, of, first);
-    if !others.is_empty() {
-        out.pop();
-        _ = write!(out, ",\"{DUPLICATES}\":");
-        list(out, of, others);
-        out.push(b'}');
-    }
-}
-
-/// Appends the rows of a lookup, one for each key that was found.
-pub(crate) fn found(out: &mut Vec<u8>, of: &Record, mut rows: &[u8]) {
+/// Splits the rows that a route has found into the entries of its reply. An entry has the rows of one key.
+pub(crate) fn entries<'a>(
+    form: &Form,
+    of: &'a Record,
+    mut rows: &'a [u8],
+) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let (is_get, is_lookup) = (
+        matches!(form, Form::Get(..)),
+        matches!(form, Form::Lookup(..)),
+    );
     let time =
         (of.fields.iter()).find(|field| of.name == BALANCE_AT.name && field.name == "timestamp");
-    let key = |row: &[u8]| (of.fields[0].get(row), time.map(|field| field.get(row)));
-    let of_next_key = || {
+    let key = move |row: &[u8]| (of.fields[0].get(row), time.map(|field| field.get(row)));
+    std::iter::from_fn(move || {
         let mut all = rows.chunks_exact(of.bytes);
         let first = all.next()?;
         // An identical row means that the request repeated the key, so it starts a new result.
-        let others = all.take_while(|row| key(row) == key(first) && *row != first);
+        let others =
+            all.take_while(|row| is_get || is_lookup && key(row) == key(first) && *row != first);
         rows.split_off(..(1 + others.count()) * of.bytes)
-    };
-    joined(out, b"[]", std::iter::from_fn(of_next_key), |out, rows| {
-        with_duplicates(out, of, rows)
-    });
+    })
+}
+
+/// Appends the reply of a route that has found these rows.
+pub(crate) fn found(out: &mut Vec<u8>, form: &Form, of: &Record, rows: &[u8]) {
+    match form {
+        Form::Get(..) => Writer::new(out, None).entry(of, rows, |_| {}),
+        Form::Lookup(..) => {
+            let (mut writer, all) = (Writer::new(out, None), entries(form, of, rows));
+            writer.joined(b"[]", all, |out, rows| out.entry(of, rows, |_| {}));
+        }
+        _ => list(out, of, rows),
+    }
 }
 
 /// Appends the result of each event, together with the event's id.
@@ -115,92 +315,23 @@ pub(crate) fn results(
 ) {
     let results = <[CreateResult]>::ref_from_bytes(results).unwrap_or_default();
     let pairs = events.chunks_exact(of.bytes).zip(results);
-    joined(out, b"[]", pairs, |out, (event, result)| {
-        out.extend_from_slice(b"{\"id\":");
-        value(out, &of.fields[0], event);
-        out.extend_from_slice(b",\"status\":");
-        // A newer node may know more statuses.
-        match (statuses.name_of)(result.status.get()) {
-            Some(name) => word(out, name),
-            None => number(out, result.status.get().into(), true),
-        }
-        out.extend_from_slice(b",\"timestamp\":");
-        number(out, result.timestamp.get().into(), true);
-        out.push(b'}');
+    Writer::new(out, None).joined(b"[]", pairs, |out, (event, result)| {
+        out.result(of, statuses, event, result, |_| {});
     });
 }
 
-/// Adds details to the object with which `out` ends.
-pub(crate) fn add_details(out: &mut Vec<u8>, details: &StoredDetails) {
-    let mut members = serde_json::json!({});
-    crate::details::add_stored(&mut members, details);
-    let text = String::from_utf8(crate::details::to_text(&members)).expect("it is JSON");
-    if text != "{}" {
-        out.pop();
-        _ = write!(out, ",{}", &text[1..]);
-    }
-}
-
-/// Appends an event of the stream of changes as one JSON object, with the cursor if one is given.
-pub(crate) fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: Option<&Position>) {
-    change_with(out, group, event, None, cursor);
-}
-
-/// Acts as `change`, and adds these details to the event's account, transfer or attachment.
+/// Appends an event of the stream of changes as one JSON object. It gets these details in its account, transfer or
+/// attachment, and the cursor if one is given.
 pub fn change_with(
     out: &mut Vec<u8>,
     group: GroupId,
     event: &Event,
-    mut details: Option<&StoredDetails>,
+    details: Option<&StoredDetails>,
     cursor: Option<&Position>,
 ) {
-    let name = event.change().map_or(ACCOUNT_CREATED, type_name);
-    _ = write!(out, "{{\"type\":\"{name}\",\"group\":{}", group.0);
-    if event.timestamp() != 0 {
-        _ = write!(out, ",\"timestamp\":\"{}\"", event.timestamp());
-    }
-    let mut member = |name: &str, of: &Record, bytes: &[u8]| {
-        _ = write!(out, ",\"{name}\":");
-        record(out, of, bytes);
-        if let Some(details) = details.take() {
-            add_details(out, details);
-        }
-    };
-    match (event.account(), event.change()) {
-        (Some(account), _) => member("account", &ACCOUNT, account.as_bytes()),
-        (_, Some(change)) if changes::moves_money(change) => {
-            let [debit, credit]: [Account; 2] = changes::accounts(change);
-            member("transfer", &TRANSFER, changes::transfer(change).as_bytes());
-            member("debit_account", &ACCOUNT, debit.as_bytes());
-            member("credit_account", &ACCOUNT, credit.as_bytes());
-            _ = write!(out, ",\"ends_transaction\":{}", !event.is_linked());
-        }
-        (_, Some(change)) if name == changes::CREDIT_LIMIT => {
-            let limit = CreditLimit {
-                id: change.transfer_id,
-                account_id: change.debit_account.id,
-                amount: change.transfer_amount,
-                timestamp: change.timestamp,
-                ledger: change.ledger,
-                ..CreditLimit::default()
-            };
-            member("credit_limit", &CREDIT_LIMIT, limit.as_bytes());
-        }
-        (_, Some(change)) if change.attachment_change().is_some() => {
-            let (id, ledger) = (change.debit_account.id, change.ledger);
-            _ = write!(
-                out,
-                ",\"attachment\":{{\"account_id\":\"{id}\",\"ledger\":{ledger}}}"
-            );
-            if let Some(details) = details {
-                add_details(out, details);
-            }
-        }
-        (_, Some(change)) => _ = write!(out, ",\"id\":\"{}\"", change.transfer_id),
-        (None, None) => {}
-    }
+    Writer::new(out, None).change(group, event, details);
     if let Some(cursor) = cursor {
-        _ = write!(out, ",\"cursor\":\"{cursor}\"");
+        out.pop();
+        _ = write!(out, ",\"cursor\":\"{cursor}\"}}");
     }
-    out.push(b'}');
 }

@@ -297,7 +297,7 @@ impl Handler {
         &self,
         admitted: &Admitted,
         event: &'static Record,
-        statuses: &Statuses,
+        statuses: &'static Statuses,
         list: List,
     ) -> Result<Response, Problem> {
         let (events, details) = (list.records, list.details);
@@ -310,11 +310,11 @@ impl Handler {
         let copies = Destination::Copies(options.copies.get(), options.copy_on.get());
         destinations.extend(durability.map(|_| copies));
         let memory = memory_for(extras::event_count(&details).max(count));
-        let (trees, text_bytes) = match options.is_plain() {
+        let (of_details, text_bytes) = match options.is_plain() {
             true => (0, 0),
-            false => (options.memory_of_trees(count), 2 * memory_for(count)),
+            false => (options.memory_of_details(count), 2 * memory_for(count)),
         };
-        let share = budget.take_for(admitted.holder, memory + trees, Some(destinations))?;
+        let share = budget.take_for(admitted.holder, memory + of_details, Some(destinations))?;
         let json = Reply::new(share).expecting(text_bytes)?;
         drop(list.share);
         let client = match durability {
@@ -330,12 +330,13 @@ impl Handler {
         drop(details);
         let mut sent = SentWrite::new(pending, json, admitted.deadline);
         let (results, json) = sent.results().await?;
+        if !options.is_plain() {
+            let adorned = self.adorn_results(admitted, event, statuses, events, results, json);
+            return Box::pin(adorned).await;
+        }
         let mut text = Vec::with_capacity(6 * results.len() + 3);
         encode::results(&mut text, event, statuses, &events, &results);
-        match options.is_plain() {
-            true => Ok(json.finish_with(text)),
-            false => Box::pin(self.adorn_results(admitted, events, text, json)).await,
-        }
+        Ok(json.finish_with(text))
     }
 
     /// Returns the memory budget for a write. Slow writes, which wait for other regions or for more replicas, have a
@@ -448,23 +449,23 @@ impl Handler {
         }
         let page = page.map(|page| page.with_splits(client.splits_max()));
         let is_hold = matches!(route.form, Form::Get(..)) && adorning::is_hold(row, &found);
-        let encode = move || {
+        let (mut response, cursor) = if is_hold || !admitted.parameters.options.is_plain() {
             let (rows, cursor) = page.map_or((&found[..], None), |page| page.cut(row, &found));
-            let mut text = Vec::with_capacity(count * ROW_TEXT_BYTES);
-            match route.form {
-                Form::Get(..) => encode::with_duplicates(&mut text, row, rows),
-                Form::Lookup(..) => encode::found(&mut text, row, rows),
-                _ => encode::list(&mut text, row, rows),
+            let rows = rows.to_vec();
+            drop(found);
+            let adorned = self.adorn_rows(admitted, client, row, rows, share);
+            (Box::pin(adorned).await?, cursor)
+        } else {
+            let encode = move || {
+                let (rows, cursor) = page.map_or((&found[..], None), |page| page.cut(row, &found));
+                let mut text = Vec::with_capacity(count * ROW_TEXT_BYTES);
+                encode::found(&mut text, &route.form, row, rows);
+                Ok((Reply::new(share).finish_with(text), cursor))
+            };
+            match count > INLINE_ROWS_MAX {
+                true => Box::pin(blocking(encode)).await?,
+                false => encode()?,
             }
-            Ok((text, cursor, share))
-        };
-        let (text, cursor, share) = match count > INLINE_ROWS_MAX {
-            true => Box::pin(blocking(encode)).await?,
-            false => encode()?,
-        };
-        let mut response = match is_hold || !admitted.parameters.options.is_plain() {
-            true => Box::pin(self.adorn_rows(admitted, client, row, text, share)).await?,
-            false => Reply::new(share).finish_with(text),
         };
         if let Some(Ok(cursor)) = cursor.map(HeaderValue::try_from) {
             response.headers_mut().insert(NEXT_CURSOR, cursor);

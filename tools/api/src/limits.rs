@@ -43,8 +43,8 @@ pub(crate) const ROW_TEXT_BYTES: usize = 700;
 pub(crate) const TREE_ROW_BYTES: usize = 4 << 10;
 /// Likewise for a row with details, which may have an attachment and the names of two accounts.
 pub(crate) const DETAILED_ROW_BYTES: usize = 32 << 10;
-/// The most rows of a list that are trees of JSON values at once.
-pub(crate) const TREE_ROWS_MAX: usize = 64;
+/// The most rows of a list whose details are read at once.
+pub(crate) const PART_ROWS_MAX: usize = 200;
 /// The memory charged for reading an account's history by value date, besides the rows of the reply.
 pub(crate) const VALUE_DATES_BYTES: usize = 4 << 20;
 /// The size limit of a reply, which fits `ROWS_MAX` rows with the longest descriptions.
@@ -73,6 +73,6 @@ pub(crate) fn memory_to_parse(bytes: usize) -> usize {
 
 // One client may use half of the memory, so its largest read must fit into that.
 const _: () = assert!(
-    memory_for(ROWS_MAX) + TREE_ROWS_MAX * DETAILED_ROW_BYTES + REPLY_BYTES_MAX
+    memory_for(ROWS_MAX) + PART_ROWS_MAX * DETAILED_ROW_BYTES + REPLY_BYTES_MAX
         < MEMORY_BYTES_MAX / 2
 );

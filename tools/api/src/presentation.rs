@@ -1,12 +1,13 @@
-//! Rewrites the amounts, times and ids of a reply in the forms that its request has chosen.
+//! The forms of amounts, times and ids that a request may choose for its reply.
 //!
-//! It works on the finished JSON and recognizes values by their names, so a request that chooses nothing pays nothing.
+//! Values are recognized by the names of their members. A record gets its forms while it is written, and the reply of
+//! a resource while it is a tree of values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use engine::LedgerClient;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tables::notation;
 
 use crate::handler::unsent;
@@ -82,6 +83,49 @@ impl Scales {
     }
 }
 
+/// The forms that a request has chosen, with the scales that its decimals need.
+#[derive(Clone, Copy)]
+pub(crate) struct Forms<'a> {
+    pub(crate) scales: Option<&'a Scales>,
+    has_iso_times: bool,
+    has_uuids: bool,
+}
+
+impl Forms<'_> {
+    /// Returns the chosen form of the string in a member with this name, or `None` if it stays as it is.
+    pub(crate) fn apply(
+        &self,
+        name: &str,
+        ledger: u32,
+        text: &[u8],
+    ) -> Result<Option<String>, Problem> {
+        match Quantity::named(name).map(|quantity| (quantity, str::from_utf8(text))) {
+            Some((quantity, Ok(text))) => self.apply_to(quantity, ledger, text),
+            _ => Ok(None),
+        }
+    }
+
+    fn apply_to(
+        &self,
+        quantity: Quantity,
+        ledger: u32,
+        text: &str,
+    ) -> Result<Option<String>, Problem> {
+        Ok(match (quantity, self.scales) {
+            (Quantity::Amount, Some(scales)) => match scales.of(ledger) {
+                // Nothing is nothing in every scale, so an empty account needs none.
+                Err(_) if text == "0" => None,
+                scale => Some(notation::to_decimal(text, scale?)),
+            },
+            (Quantity::Time, _) if self.has_iso_times && text != "0" => {
+                text.parse().ok().map(notation::to_iso)
+            }
+            (Quantity::Id, _) if self.has_uuids => text.parse().ok().map(notation::to_uuid),
+            _ => None,
+        })
+    }
+}
+
 /// Calls `each` for every amount, time and id, with the ledger of the innermost object that names one.
 fn visit(value: &mut Value, ledger: u32, each: &mut dyn FnMut(Quantity, u32, &mut String)) {
     let ledger = value["ledger"].as_u64().map_or(ledger, |own| own as u32);
@@ -116,76 +160,41 @@ impl Options {
         self.details == 0 && ![self.amounts, self.times, self.id_form].contains(&CHOSEN.into())
     }
 
+    /// Returns the forms that the request has chosen, or `None` if they are all the default ones.
+    pub(crate) fn forms<'a>(&self, scales: &'a Scales) -> Option<Forms<'a>> {
+        let is_any_chosen = [self.amounts, self.times, self.id_form].contains(&CHOSEN.into());
+        is_any_chosen.then_some(Forms {
+            scales: self.has_decimals().then_some(scales),
+            has_iso_times: self.times == CHOSEN,
+            has_uuids: self.id_form == CHOSEN,
+        })
+    }
+
+    /// Gives the values in the reply of a resource their chosen forms.
     pub(crate) async fn present(
         &self,
         client: &LedgerClient,
         scales: &Scales,
         reply: &mut Value,
     ) -> Result<(), Problem> {
-        self.learn_scales(client, scales, reply).await?;
-        self.rewrite(scales, reply)
-    }
-
-    /// Acts as [`Self::present`] for a change. One with an amount that has no scale must neither stop the stream nor
-    /// be taken for a decimal, so it is wrapped in a change of a type of its own.
-    pub(crate) async fn present_change(
-        &self,
-        client: &LedgerClient,
-        scales: &Scales,
-        change: &mut Value,
-    ) -> Result<(), Problem> {
-        if self.learn_scales(client, scales, change).await? {
-            return self.rewrite(scales, change);
+        let Some(forms) = self.forms(scales) else {
+            return Ok(());
+        };
+        if self.has_decimals() {
+            let mut ledgers = BTreeSet::new();
+            visit(reply, 0, &mut |quantity, ledger, _| {
+                ledgers.extend((quantity == Quantity::Amount).then_some(ledger));
+            });
+            scales.learn(client, Vec::from_iter(ledgers)).await?;
         }
-        let mut in_units = *self;
-        in_units.amounts.set(0);
-        in_units.rewrite(scales, change)?;
-        let inner = change.take();
-        *change = json!({ "type": UNSCALED, "group": inner["group"] });
-        change[UNSCALED] = inner;
-        Ok(())
-    }
-
-    /// Looks up the scales that the reply's amounts need, and returns whether all of them exist.
-    async fn learn_scales(
-        &self,
-        client: &LedgerClient,
-        scales: &Scales,
-        reply: &mut Value,
-    ) -> Result<bool, Problem> {
-        if !self.has_decimals() {
-            return Ok(true);
-        }
-        let mut needs = BTreeMap::<u32, bool>::new();
-        visit(reply, 0, &mut |quantity, ledger, text| {
-            if quantity == Quantity::Amount {
-                *needs.entry(ledger).or_default() |= text != "0";
-            }
-        });
-        scales
-            .learn(client, needs.keys().copied().collect())
-            .await?;
-        let known = scales.known();
-        Ok((needs.iter()).all(|(ledger, is_needed)| !is_needed || known.contains_key(ledger)))
-    }
-
-    fn rewrite(&self, scales: &Scales, reply: &mut Value) -> Result<(), Problem> {
         let mut outcome = Ok(());
         visit(
             reply,
             0,
-            &mut |quantity, ledger, text| match (quantity, text.parse::<u128>()) {
-                (Quantity::Amount, _) if self.has_decimals() => match scales.of(ledger) {
-                    Ok(scale) => *text = notation::to_decimal(text, scale),
-                    // Nothing is nothing in every scale, so an empty account needs none.
-                    Err(_) if text == "0" => {}
-                    Err(problem) => outcome = Err(problem),
-                },
-                (Quantity::Time, Ok(time @ 1..)) if self.times == CHOSEN => {
-                    *text = notation::to_iso(time as u64)
-                }
-                (Quantity::Id, Ok(id)) if self.id_form == CHOSEN => *text = notation::to_uuid(id),
-                _ => {}
+            &mut |quantity, ledger, text| match forms.apply_to(quantity, ledger, text) {
+                Ok(Some(chosen)) => *text = chosen,
+                Ok(None) => {}
+                Err(problem) => outcome = Err(problem),
             },
         );
         outcome

@@ -20,6 +20,7 @@ mod refused;
 mod reversal;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use engine::{Details, Transfer, TransferFlags};
 use serde::de::IgnoredAny;
@@ -115,9 +116,22 @@ struct Chain {
     details: Vec<Details>,
     /// The transaction from which a reversal with a key of its own must claim its amounts.
     original: Option<Original>,
+    /// Set once this very request has created the legs.
+    created: OnceLock<()>,
 }
 
 impl Chain {
+    /// Returns whether the legs are known to be stored exactly as they were sent, apart from their timestamps.
+    fn is_stored_as_sent(&self) -> bool {
+        let plain = TransferFlags::LINKED.0 | TransferFlags::PENDING.0;
+        let is_plain = |leg: &Transfer| {
+            leg.ledger == self.legs[0].ledger
+                && leg.flags.get() & !plain == 0
+                && leg.pending_id == 0
+        };
+        self.created.get().is_some() && self.legs.iter().all(is_plain)
+    }
+
     /// Moves each version condition to the first leg that names its account. On a later leg the condition would fail,
     /// because the earlier leg has already changed the account's version.
     fn add_conditions(&mut self, given: &[Given]) {
@@ -461,6 +475,7 @@ impl Exchange {
             legs,
             details,
             original: None,
+            created: OnceLock::new(),
         })
     }
 
@@ -482,6 +497,8 @@ impl Exchange {
             let legs = if refusal.is_some() {
                 let first = &chain.details[0];
                 refused::described(&chain.legs, &first.attachment, first.value_date)
+            } else if chain.is_stored_as_sent() {
+                self.with_details(chain.id, chain.legs.clone()).await?
             } else {
                 self.legs(chain.id, &chain.note).await?
             };

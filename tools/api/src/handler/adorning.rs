@@ -2,16 +2,16 @@
 //! request skips them.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use engine::{Account, Details, LedgerClient, LedgerClientError, Pending, Transfer, TransferFlags};
+use engine::{
+    Account, CreateResult, CreateTransferStatus, Details, LedgerClient, LedgerClientError, Pending,
+    Transfer, TransferFlags,
+};
 use futures_lite::FutureExt;
 use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use ledger::period::{BalanceAt, Moment};
 use ledger::pieces::PIECE_BYTES;
-use serde_json::Value;
-use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
@@ -21,13 +21,17 @@ use super::{Admitted, Handler, outcome_unknown};
 use crate::books::History;
 use crate::budget::Share;
 use crate::clients::{Class, blocking, call, caller_of, unavailable};
+use crate::details::{Additions, add_balances};
+use crate::encode::{self, Writer};
 use crate::limits::*;
+use crate::presentation::Forms;
 use crate::problem::{IMPLAUSIBLE, Problem, TOO_LARGE};
 use crate::records::{ACCOUNT, Options, Record, TRANSFER};
 use crate::resources::{Exchange, Resource};
 use crate::response::{Reply, Response};
+use crate::routes::{Form, Statuses};
 use crate::timing::Timing;
-use crate::{decode, details, extras, plausible};
+use crate::{decode, extras, plausible};
 
 /// The events or keys of a body.
 #[derive(Default)]
@@ -154,81 +158,74 @@ async fn stored_ledgers(client: &LedgerClient, events: &[Transfer]) -> Result<Ve
     Ok(events.iter().map(ledger_of).collect())
 }
 
-/// Adds the balances that these transfers have left to their results.
-async fn add_balances(
-    client: &LedgerClient,
-    events: &[Transfer],
-    results: &mut [Value],
-) -> Result<(), Problem> {
-    let found = client.transfer_details(events).await?;
-    let ledgers = stored_ledgers(client, events).await?;
-    for ((result, stored), ledger) in results.iter_mut().zip(found).zip(ledgers) {
-        if let Some(stored) =
-            stored.filter(|_| result["status"] == "created" || result["status"] == "exists")
-        {
-            result["ledger"] = ledger.into();
-            details::add_balances(result, &stored);
-        }
-    }
-    Ok(())
+fn is_stored(result: &CreateResult) -> bool {
+    use CreateTransferStatus::{Created, Exists};
+    matches!(result.transfer_status(), Some(Created | Exists))
 }
 
 impl Options {
-    /// Returns the memory in which a list of this many rows is rewritten.
-    pub(super) fn memory_of_trees(&self, rows: usize) -> usize {
-        let row_bytes = match self.details.get() {
-            0 => TREE_ROW_BYTES,
-            _ => DETAILED_ROW_BYTES,
-        };
-        rows.min(TREE_ROWS_MAX) * row_bytes
+    /// Returns the memory for the details of a list with this many rows.
+    pub(super) fn memory_of_details(&self, rows: usize) -> usize {
+        usize::from(self.details != 0) * rows.min(PART_ROWS_MAX) * DETAILED_ROW_BYTES
     }
 }
 
-/// The JSON of one row or of a list, which is rewritten in parts, because all its rows as trees would take many
-/// times their size.
+/// A reply that is written row by row, so that its memory is charged as it grows.
 struct Rows<'a> {
-    rows: Vec<&'a RawValue>,
-    is_single: bool,
-    /// The rows that [`Self::next_part`] has returned last.
-    part: Range<usize>,
+    reply: Reply,
+    forms: Option<Forms<'a>>,
+    is_list: bool,
+    /// The text of the newest row.
+    row: Vec<u8>,
 }
 
 impl<'a> Rows<'a> {
-    fn new(text: &'a [u8]) -> Self {
-        let is_single = text.starts_with(b"{");
-        let rows = match is_single {
-            true => serde_json::from_slice(text).map(|row| vec![row]),
-            false => serde_json::from_slice(text),
-        };
+    const fn new(reply: Reply, forms: Option<Forms<'a>>, is_list: bool) -> Self {
         Self {
-            rows: rows.expect("it was just written"),
-            is_single,
-            part: 0..0,
+            reply,
+            forms,
+            is_list,
+            row: Vec::new(),
         }
     }
 
-    fn next_part(&mut self) -> Option<Vec<Value>> {
-        self.part = self.part.end..self.rows.len().min(self.part.end + TREE_ROWS_MAX);
-        let tree = |row: &&RawValue| serde_json::from_str(row.get()).expect("it was just written");
-        (!self.part.is_empty()).then(|| self.rows[self.part.clone()].iter().map(tree).collect())
+    fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> Result<(), Problem> {
+        let separator = if self.row.is_empty() { b'[' } else { b',' };
+        self.row.clear();
+        self.row.extend(self.is_list.then_some(separator));
+        let mut writer = Writer::new(&mut self.row, self.forms);
+        write(&mut writer);
+        writer.finish()?;
+        self.reply.push(&self.row)
     }
 
-    /// Appends the rewritten rows of the last part.
-    fn write_part(&self, reply: &mut Reply, part: &Value) -> Result<(), Problem> {
-        for (at, row) in self.part.clone().zip(part.as_array().into_iter().flatten()) {
-            if !self.is_single {
-                reply.push(if at == 0 { b"[" } else { b"," })?;
-            }
-            reply.push_value(row)?;
+    fn finish(mut self) -> Result<Response, Problem> {
+        if self.is_list {
+            (self.reply).push(if self.row.is_empty() { b"[]" } else { b"]" })?;
         }
-        Ok(())
+        self.reply.finish()
     }
+}
 
-    fn write_end(self, reply: &mut Reply) -> Result<(), Problem> {
-        match self.is_single {
-            true => Ok(()),
-            false => reply.push(if self.rows.is_empty() { b"[]" } else { b"]" }),
-        }
+/// Reads what these entries of a reply need besides their rows. `account` is the account that the request names.
+async fn additions(
+    client: &LedgerClient,
+    options: &Options,
+    of: &Record,
+    entries: &[&[u8]],
+    is_list: bool,
+    account: Option<u128>,
+) -> Result<Additions, LedgerClientError> {
+    if options.details != 0 && [TRANSFER.name, ACCOUNT.name].contains(&of.name) {
+        Additions::details(client, of, entries).await
+    } else if !is_list && of.name == TRANSFER.name {
+        Additions::state(client, entries).await
+    } else if options.has_decimals() && of.field("ledger").is_none() {
+        let id_of = |rows: &&[u8]| account.or(of.value("account_id", rows)).unwrap_or(0);
+        let ids = Vec::from_iter(entries.iter().map(id_of));
+        Additions::ledgers(client, ids).await
+    } else {
+        Ok(Additions::None)
     }
 }
 
@@ -247,18 +244,6 @@ async fn run<T: Send + 'static>(
         Err(unavailable("the client has gone"))
     };
     Box::pin(blocking(|| Handle::current().block_on(abandoned.or(work)))).await
-}
-
-/// Returns whether adorning these rows of JSON would delay payments.
-fn is_long(options: &Options, text: &[u8]) -> bool {
-    let most = match options.details.get() {
-        0 => INLINE_ROWS_MAX,
-        _ => INLINE_DETAILED_ROWS_MAX,
-    };
-    text.iter()
-        .filter(|byte| **byte == b'{')
-        .nth(most)
-        .is_some()
 }
 
 impl Handler {
@@ -333,72 +318,71 @@ impl Handler {
         Ok((parsed, details))
     }
 
-    /// Adds details to the JSON of a read, and gives its values the chosen forms.
+    /// Returns the reply of a read with these rows, with their details and in the chosen forms.
     pub(super) async fn adorn_rows(
         &self,
         admitted: &Admitted,
         client: LedgerClient,
         of: &'static Record,
-        text: Vec<u8>,
+        found: Vec<u8>,
         mut share: Share,
     ) -> Result<Response, Problem> {
-        let (options, scales, deadline) = (
+        let (route, options, deadline) = (
+            admitted.route,
             admitted.parameters.options,
-            Arc::clone(&self.scales),
             admitted.deadline,
         );
-        let parameter = |name| {
-            admitted
-                .route
-                .parameters()?
-                .value(name, &admitted.parameters.record)
-        };
+        let parameter = |name| route.parameters()?.value(name, &admitted.parameters.record);
         if options.has_decimals() && parameter("amount_min").max(parameter("amount_max")) > Some(0)
         {
             return Err(IMPLAUSIBLE.because("amount_min and amount_max count the smallest unit; use them without amounts=decimal"));
         }
-        let (account, is_long) = (parameter("account_id"), is_long(&options, &text));
-        let work = async move {
-            let mut rows = Rows::new(&text);
-            share.grow_to(share.amount() + options.memory_of_trees(rows.rows.len()))?;
-            let mut reply = Reply::new(share);
-            while let Some(mut part) = rows.next_part() {
-                match &mut part[..] {
-                    part if options.details != 0 && of.name == TRANSFER.name => {
-                        details::of_transfers(&client, part, true).await?
-                    }
-                    part if options.details != 0 && of.name == ACCOUNT.name => {
-                        details::of_accounts(&client, part).await?
-                    }
-                    [row] if rows.is_single && of.name == TRANSFER.name => {
-                        details::add_state(&client, row).await?
-                    }
-                    part if options.has_decimals() && of.field("ledger").is_none() => {
-                        details::add_ledgers(&client, part, account).await?
-                    }
-                    _ => {}
-                }
-                let mut part = Value::Array(part);
-                options.present(&client, &scales, &mut part).await?;
-                rows.write_part(&mut reply, &part)?;
-            }
-            rows.write_end(&mut reply)?;
-            drop(text);
-            reply.finish()
+        let (account, count) = (parameter("account_id"), found.len() / of.bytes);
+        let inline_max = match options.details.get() {
+            0 => INLINE_ROWS_MAX,
+            _ => INLINE_DETAILED_ROWS_MAX,
         };
-        run(is_long, async move {
+        share.grow_to(share.amount() + options.memory_of_details(count))?;
+        let (scales, is_list) = (
+            Arc::clone(&self.scales),
+            !matches!(route.form, Form::Get(..)),
+        );
+        let work = async move {
+            let mut rows = Rows::new(Reply::new(share), options.forms(&scales), is_list);
+            let entries = Vec::from_iter(encode::entries(&route.form, of, &found));
+            if options.has_decimals() {
+                let ledgers = Vec::from_iter(of.column("ledger", &found).map(|one| one as u32));
+                scales.learn(&client, ledgers).await?;
+            }
+            for part in entries.chunks(PART_ROWS_MAX) {
+                let more = additions(&client, &options, of, part, is_list, account).await?;
+                if let Additions::Ledgers(all) = &more {
+                    let ledgers = Vec::from_iter(all.iter().flatten().copied());
+                    scales.learn(&client, ledgers).await?;
+                }
+                for (nth, entry) in part.iter().enumerate() {
+                    rows.push(|out| more.write(out, of, nth, entry))?;
+                }
+            }
+            drop(entries);
+            drop(found);
+            rows.finish()
+        };
+        run(count > inline_max, async move {
             timeout_at(deadline, work).await.map_err(super::late)?
         })
         .await
     }
 
-    /// Adds the balances that the transfers have left to the JSON of a write's results, and gives its values the chosen forms.
+    /// Returns the reply of a write in the chosen forms, with the balances that its transfers have left.
     pub(super) async fn adorn_results(
         &self,
         admitted: &Admitted,
+        of: &'static Record,
+        statuses: &'static Statuses,
         events: Vec<u8>,
-        text: Vec<u8>,
-        mut reply: Reply,
+        results: Vec<u8>,
+        reply: Reply,
     ) -> Result<Response, Problem> {
         let (options, deadline) = (admitted.parameters.options, admitted.deadline);
         let adds_balances = options.details != 0 && admitted.route.operation == CREATE_TRANSFERS;
@@ -406,19 +390,37 @@ impl Handler {
         // The results have no attachments.
         let is_long = events.len() > INLINE_ROWS_MAX * size_of::<Transfer>();
         let work = async move {
-            let (client, mut rows) = (client?, Rows::new(&text));
-            while let Some(mut part) = rows.next_part() {
+            let (client, mut rows) = (client?, Rows::new(reply, options.forms(&scales), true));
+            let all = <[CreateResult]>::ref_from_bytes(&results).unwrap_or_default();
+            for (nth, part) in all.chunks(PART_ROWS_MAX).enumerate() {
+                let events = &events[nth * PART_ROWS_MAX * of.bytes..][..part.len() * of.bytes];
+                let (mut found, mut ledgers) = (Vec::new(), Vec::new());
                 if adds_balances {
-                    let events = <[Transfer]>::ref_from_bytes(&events).unwrap_or_default();
-                    add_balances(&client, &events[rows.part.clone()], &mut part).await?;
+                    let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+                    found = client.transfer_details(transfers).await?;
+                    ledgers = stored_ledgers(&client, transfers).await?;
                 }
-                let mut part = Value::Array(part);
-                options.present(&client, &scales, &mut part).await?;
-                rows.write_part(&mut reply, &part)?;
+                if options.has_decimals() {
+                    scales.learn(&client, ledgers.clone()).await?;
+                }
+                for (at, (event, result)) in events.chunks(of.bytes).zip(part).enumerate() {
+                    let stored = found
+                        .get(at)
+                        .and_then(Option::as_ref)
+                        .filter(|_| is_stored(result));
+                    rows.push(|out| {
+                        out.result(of, statuses, event, result, |out| {
+                            if let Some(stored) = stored {
+                                out.ledger = ledgers[at];
+                                out.json("ledger", &ledgers[at]);
+                                add_balances(out, stored);
+                            }
+                        });
+                    })?;
+                }
             }
-            rows.write_end(&mut reply)?;
-            drop((text, events));
-            reply.finish()
+            drop((results, events));
+            rows.finish()
         };
         run(is_long, async move {
             timeout_at(deadline, work).await.map_err(super::late)?

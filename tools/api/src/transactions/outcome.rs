@@ -62,7 +62,11 @@ async fn send_once(client: &LedgerClient, chain: &Chain) -> Result<Option<Refusa
         .position(|one| one.transfer_status() != Some(S::LinkedEventFailed))
         .unwrap_or(0);
     let reason = match results[leg].transfer_status() {
-        Some(S::Created | S::Exists) if leg == 0 => return Ok(None),
+        Some(S::Created) if leg == 0 => {
+            chain.created.get_or_init(|| ());
+            return Ok(None);
+        }
+        Some(S::Exists) if leg == 0 => return Ok(None),
         Some(status) => status.name(),
         None => results[leg]
             .detail_status()

@@ -181,21 +181,35 @@ impl Exchange {
             .with_duplicates()
             .lookup_transfers(&ids)?
             .await?;
-        let mut rows = Vec::from_iter(
-            found
-                .iter()
-                .map(|leg| details::to_value(&TRANSFER, leg.as_bytes())),
-        );
+        self.with_details(id, found).await
+    }
+
+    /// Returns those of these transfers that are legs of the transaction and that the client may read, each also as
+    /// JSON with its details.
+    pub(super) async fn with_details(
+        &self,
+        id: u128,
+        transfers: Vec<Transfer>,
+    ) -> Result<Vec<(Transfer, Value)>, Problem> {
         let with_names =
             self.admitted.parameters.options.details != 0 && !self.admitted.route.writes();
-        details::of_transfers(&self.reader, &mut rows, with_names).await?;
-        // Another transfer may have the transaction's id.
-        let id = id.to_string();
-        Ok(found
-            .into_iter()
-            .zip(rows)
-            .filter(|(_, row)| row["transaction_id"] == id)
-            .collect())
+        let named = if with_names { &transfers[..] } else { &[] };
+        let names = details::names_in(&self.reader, named).await?;
+        let found = self.reader.transfer_details(&transfers).await?;
+        let (id, mut legs) = (id.to_string(), Vec::new());
+        for (mut leg, stored) in transfers.into_iter().zip(found) {
+            let Some(stored) = stored else { continue };
+            if leg.timestamp == 0 {
+                leg.timestamp.set(stored.timestamp);
+            }
+            let mut row = details::to_value(&TRANSFER, leg.as_bytes());
+            details::add_transfer(&mut row, &leg, &stored, &names);
+            // Another transfer may have the transaction's id.
+            if row["transaction_id"] == id {
+                legs.push((leg, row));
+            }
+        }
+        Ok(legs)
     }
 
     /// Returns whether the group of a leg has lost rows that were written after the transaction began. A missing leg
