@@ -18,7 +18,7 @@ pub(crate) fn read<T: FromBytes>(ledger: &Ledger, operation: u8, body: &[u8]) ->
 }
 
 /// Returns the ledger's stream of changes from the change number `first` on, without the placeholders,
-/// which only fill gaps in the numbering.
+/// which only fill gaps in the numbering, and without the changes of attachments, which move no money.
 pub(crate) fn changes(ledger: &Ledger, first: u64) -> Vec<Change> {
     changes_with(ledger, first, 0)
 }
@@ -34,7 +34,11 @@ pub(crate) fn changes_with(ledger: &Ledger, first: u64, option: u8) -> Vec<Chang
             return all;
         };
         filter.number_min = last.number + 1;
-        all.extend(page.into_iter().filter(|one| !one.event.is_placeholder()));
+        all.extend(
+            page.into_iter().filter(|one| {
+                !one.event.is_placeholder() && one.event.attachment_change().is_none()
+            }),
+        );
     }
 }
 

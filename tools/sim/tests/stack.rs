@@ -12,6 +12,19 @@ fn regions_pay_each_other_through_ledger_clients_and_shortcuts() {
 }
 
 #[test]
+fn erased_keys_leave_the_backup_and_no_restore_brings_an_attachment_back() {
+    let numbers = check_flags(6, "--world backups --with erasures").numbers;
+    assert!(numbers.faults.contains_key("attachment-erased"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn erasures_hold_in_every_world_with_backups() {
+    let actions = ["attachment-erased", "cluster-erased"];
+    run_until_all_happened("--world backups --with erasures", 11, &actions);
+}
+
+#[test]
 #[ignore = "slow"]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
     let actions = [
