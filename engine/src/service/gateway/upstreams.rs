@@ -704,8 +704,12 @@ impl Upstream {
             while self.in_flight < limits::IN_FLIGHT_PER_UPSTREAM
                 && let Some((request, caller)) = self.waiting.front()
             {
-                let (head, body, waits) = (&request.head, &request.body, &request.waits);
-                let (caller, queued_ns) = (name_of(caller), request.queued_ns(now));
+                let (head, body, caller) = (&request.head, &request.body, name_of(caller));
+                // A peering port closes the connection if anything follows a request's head.
+                let (waits, queued_ns) = match self.region {
+                    Some(_) => (&Waits::default(), 0),
+                    None => (&request.waits, request.queued_ns(now)),
+                };
                 let bulk = if body.is_empty() {
                     &[][..]
                 } else {
