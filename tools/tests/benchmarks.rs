@@ -97,9 +97,10 @@ fn a_bank_is_verified_and_timed_at_the_gateway() {
 #[test]
 fn a_bank_has_a_group_for_each_core_unless_the_flag_says_otherwise() {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let load = format!("{SMALL} --replicas 1 --workload bank --batch 50 --duration 200ms");
+    let line = "bench --data-dir . --accounts 50 --replicas 1 --workload bank --batch 50";
     for (flags, groups) in [("--cores 1", 1), ("--cores 3", 3), ("--groups 2", 2)] {
-        let report = report(base.path(), &format!("{load} {flags}"));
+        let line = format!("{line} {flags}");
+        let report = Shell::new(base.path()).measure(&line, &["/claim/accepted"]);
         assert_eq!(report["replication"]["groups"], groups, "{flags}");
     }
 }

@@ -117,7 +117,12 @@ fn chains_over_groups_that_are_wrong_are_told_with_the_reason() {
     let mut cluster = Cluster::of(1).groups(2).with_gateways().formatted();
     for (client, last_flags, ledger, status) in [
         (1, TransferFlags::LINKED, 2, Status::LinkedEventChainOpen),
-        (2, TransferFlags::NONE, 8, Status::DebitAccountNotFound),
+        (
+            2,
+            TransferFlags::NONE,
+            8,
+            Status::TransferMustHaveTheSameLedgerAsAccounts,
+        ),
     ] {
         // The node is restarted for each case, because log lines of one kind share a rate limit.
         let mut log = cluster.start(0, "");

@@ -1,9 +1,10 @@
 //! Tests names, details, transactions and statements, over HTTP and with the commands.
 
 use engine::GroupId;
-use ledger::instruction::operation::PUT_ATTACHMENTS;
+use ledger::instruction::operation::{CREATE_TRANSFERS, PUT_ATTACHMENTS};
 use ledger::pieces::Events;
 use serde_json::{Value, json};
+use zerocopy::IntoBytes;
 
 use super::client::{Http, JSON, column};
 use super::{alone, flagged};
@@ -646,19 +647,18 @@ fn a_post_that_names_only_its_hold_keeps_its_ledger_and_its_transactions_conditi
     let accounts = [(1, 1), (2, 1), (3, 2), (4, 2)]
         .map(|(id, ledger)| json!({ "id": id, "ledger": ledger, "code": 1 }));
     http.write("/v1/accounts", &json!(accounts));
-    let hold = |debit, ledger| {
-        [super::flagged(
-            super::transfer(9, debit, debit + 1, 50, ledger),
-            "pending",
-        )]
-    };
-    assert_eq!(http.pay(&hold(1, 1)), ["created"]);
+    let hold = flagged(super::transfer(9, 1, 2, 50, 1), "pending");
+    assert_eq!(http.pay(&[hold]), ["created"]);
     let version = http.get("/v1/accounts/1/available")["version"].take();
     let post = json!({ "pending_id": 9, "amount": 40, "flags": ["post_pending_transfer"] });
     let fee = json!({ "debit_account_id": 1, "credit_account_id": 2, "amount": 1, "debit_account_version": version });
     let capture = json!({ "id": "@capture", "legs": [post, fee] });
     let booked = http.post("/v1/transactions", &capture);
     assert_eq!(booked["status"], "booked", "{booked}");
-    assert_eq!(http.pay(&hold(3, 2)), ["created"]);
+    // Only a write that goes straight to a group can repeat the hold's id in another ledger.
+    let twin = engine::Transfer::new(9, 2, 1).between(3, 4).pending(0);
+    let (mut client, body) = (engine::Client::new(cluster.layout(), 1), twin.as_bytes());
+    (client.request(GroupId(0), CREATE_TRANSFERS, body.to_vec())).expect("an answer");
+    assert!(http.get("/v1/transfers/9")["duplicates"].is_array());
     assert_eq!(http.post("/v1/transactions", &capture), booked);
 }
