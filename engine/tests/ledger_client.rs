@@ -450,7 +450,7 @@ fn leaders_that_stop_lose_and_double_nothing(io: Io) {
         let pending: Vec<_> = (0..20)
             .map(|_| {
                 count += 1;
-                let both = [transfer(count, 1, 1, 2), transfer(count, 2, 3, 4)];
+                let both = [transfer(count, 1, 1, 2), transfer(100 + count, 2, 3, 4)];
                 client.create_transfers(&both).expect("there is room")
             })
             .collect();

@@ -47,7 +47,8 @@ fn a_malformed_command_in_the_log_changes_nothing() {
     let before = world.ledger.digest();
     for operation in 0..=255_u8 {
         for bytes in [1, 15, 63, 127, 129] {
-            let body = vec![1; bytes];
+            // The byte 1 is a valid setting of unique ids.
+            let body = vec![1 + u8::from(operation == operation::SET_UNIQUE_IDS); bytes];
             assert!(reply_to(&world.ledger, operation, &body).is_empty());
             assert!(apply(&mut world.ledger, 77, operation, &body).is_empty());
         }

@@ -35,10 +35,7 @@ fn money_moves(io: Io) {
     ];
     let results = caller.create_transfers(&transfers);
     assert_eq!(results[..4], [CREATED; 4]);
-    assert_eq!(
-        results[4], 22,
-        "credit_account_not_found: it is in another ledger's group"
-    );
+    assert_eq!(results[4], 23, "accounts_must_have_the_same_ledger");
     assert_eq!(caller.balance(1), (1, 0));
     assert_eq!(caller.balance(5), (1, 1));
     let ids: Vec<u8> = [4_u128, 99, 2, 1]

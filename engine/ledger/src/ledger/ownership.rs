@@ -59,7 +59,7 @@ impl Ledger {
     pub(super) fn set_unique_ids(&mut self, body: &[u8], reply: &mut Vec<u8>) {
         let setting = UniqueIds::decode(body).filter(|_| self.books.features.unique_transfer_ids);
         self.books.unique_ids = setting.unwrap_or(self.books.unique_ids);
-        reply.push(self.books.unique_ids as u8);
+        reply.extend(setting.map(|setting| setting as u8));
     }
 
     /// Returns the reply to `get_directory`.
