@@ -25,6 +25,13 @@ def test_a_payment_is_booked_once_and_reversed_once(wallet):
     assert wallet.available("bakery") == "100.00"
 
 
+def test_refunds_never_exceed_their_payment(wallet):
+    wallet.pay("order", "bakery", "mill", "12.50", "Flour")
+    assert [wallet.refund("refund", "order", "10", "Torn bags") for _ in range(2)] == ["booked"] * 2
+    assert wallet.refund("more", "order", "2.51", "Late") == "exceeds_reversible_amount"
+    assert wallet.available("bakery") == "97.40"
+
+
 def test_a_payment_without_room_for_its_fee_moves_nothing(wallet):
     assert wallet.pay("order", "bakery", "mill", "100", "Flour") == "exceeds_credits"
     assert wallet.available("mill") == "0.00"

@@ -4,7 +4,7 @@ import calendar
 from datetime import date
 
 from quorate import Client
-from quorate.types import AccountFlag, NewAccount, NewLeg, StatementLine
+from quorate.types import AccountFlag, NewAccount, NewLeg, NewReversal, StatementLine
 
 LEDGERS = {"EUR": (978, "Euro", 2), "JPY": (392, "Yen", 0)}
 
@@ -58,6 +58,11 @@ class Wallet:
 
     def reverse(self, key: str) -> str:
         return self.client.reverse_transaction(f"@{key}").get("reason", "booked")
+
+    def refund(self, key: str, payment: str, amount: str, purpose: str) -> str:
+        """Pays back a part of a payment, and keeps its fee."""
+        refund = NewReversal(id=f"@{key}", description=purpose, legs=[{"leg": 0, "amount": amount}])
+        return self.client.create_reversal(f"@{payment}", refund).get("reason", "booked")
 
     def available(self, name: str, currency: str = "EUR") -> str:
         return self.client.get_available(f"@{name}:{currency}")["available"]

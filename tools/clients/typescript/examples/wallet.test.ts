@@ -27,6 +27,15 @@ test("a payment is booked once and reversed once", async (context) => {
   );
 });
 
+test("refunds never exceed their payment", async (context) => {
+  const { wallet } = await setUp(context);
+  await wallet.pay("order", "bakery", "mill", "12.50", "Flour");
+  const refund = () => wallet.refund("refund", "order", "10", "Torn bags");
+  assert.deepEqual([await refund(), await refund()], ["booked", "booked"]);
+  assert.equal(await wallet.refund("more", "order", "2.51", "Late"), "exceeds_reversible_amount");
+  assert.equal(await wallet.available("bakery"), "97.40");
+});
+
 test("a payment without room for its fee moves nothing", async (context) => {
   const { wallet } = await setUp(context);
   assert.equal(await wallet.pay("order", "bakery", "mill", "100", "Flour"), "exceeds_credits");

@@ -61,6 +61,12 @@ export class Wallet {
     return (await this.client.reverseTransaction(`@${key}`)).reason ?? "booked";
   }
 
+  /** Pays back a part of a payment, and keeps its fee. */
+  async refund(key: string, payment: string, amount: string, purpose: string): Promise<string> {
+    const refund = { id: `@${key}`, description: purpose, legs: [{ leg: 0, amount }] };
+    return (await this.client.createReversal(`@${payment}`, refund)).reason ?? "booked";
+  }
+
   async available(name: string, currency = "EUR"): Promise<string> {
     return (await this.client.getAvailable(`@${name}:${currency}`)).available;
   }
