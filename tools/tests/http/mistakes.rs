@@ -115,12 +115,7 @@ fn a_ledger_without_a_scale_neither_stops_decimal_readers_nor_passes_for_decimal
     http.pay(&[transfer(7, 1, 2, 1_250, 987), deposit(8, json!({}))]);
     let after = now.as_str().expect("a cursor");
     let changes = http.get(&format!("/v1/changes?amounts=decimal&after={after}"))["changes"].take();
-    let types = [
-        "account_created",
-        "account_created",
-        "unscaled",
-        "single_phase",
-    ];
+    let types = ["account", "account", "unscaled", "single_phase"];
     assert_eq!(column(&changes, "type"), types);
     assert!(changes[2]["transfer"].is_null());
     assert_eq!(changes[2]["unscaled"]["transfer"]["amount"], "1250");
