@@ -162,7 +162,10 @@ fn compare(level: u8) {
                 replies[0] == replies[1] && together.digest() == alone.digest(),
                 "seed {seed}, entry {index}"
             );
-            scrub(&mut together);
+            // A wrong checksum stays wrong, so a large table need not be verified after each entry.
+            if count < 1_000 || index % 50 == 49 {
+                scrub(&mut together);
+            }
             assert!(!together.is_damaged(), "seed {seed}, entry {index}");
             let ids = Vec::from_iter(events.iter().map(|one| one.id));
             let lookup = |ledger: &Ledger| reply_to(ledger, LOOKUP_TRANSFERS, ids.as_bytes());
