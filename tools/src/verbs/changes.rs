@@ -215,6 +215,10 @@ fn print_group(
             let checked = feed.check(last, cursor)?;
             (anchor, cursor) = (Some(checked), Some(Cursor::of(last, &checked)));
         }
+        if feed.split_at.is_some() {
+            // The page has only served to find the cursor of the change before `--first`.
+            continue;
+        }
         let mut lines = Vec::new();
         for change in changes {
             let position = Cursor::advance(&mut anchor, change);
@@ -226,7 +230,7 @@ fn print_group(
         }
         next = changes.last().map_or(next, |last| last.number.get() + 1);
         left -= changes.len() as u64;
-        if changes.is_empty() && feed.split_at.is_none() {
+        if changes.is_empty() {
             if !arguments.follow {
                 break;
             }
