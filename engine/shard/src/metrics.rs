@@ -52,7 +52,7 @@ pub const REVOCATIONS: u64 = 1 << 62;
 const PAGE_BYTES: usize = 256 << 10;
 
 /// The measurements and reported problems of one shard.
-pub(crate) struct Metrics {
+pub struct Metrics {
     pub(crate) watch: Stopwatch,
     pub(crate) slow: SlowRequests,
     pub(crate) acknowledgements: Acknowledgements,
@@ -95,6 +95,34 @@ impl Metrics {
             revocation_pages: None,
             other_histograms: None,
         }
+    }
+
+    /// Sets the callback whose result appears as the field `beside` in this core's status.
+    pub fn set_status_extension(&mut self, status_extension: StatusExtension) {
+        self.status_extension = Some(status_extension);
+    }
+
+    /// Sets the callback that answers a request for the status with the argument
+    /// [`ANNEX`].
+    pub fn set_status_annex(&mut self, annex: StatusAnnex) {
+        self.status_annex = Some(annex);
+    }
+
+    /// Sets the callback that answers the requests for the status with an argument from
+    /// [`REVOCATIONS`] on.
+    pub fn set_revocation_pages(&mut self, pages: RevocationPages) {
+        self.revocation_pages = Some(pages);
+    }
+
+    /// Sets the callback that encodes further histograms, which follow the core's own in the reply to a
+    /// request for histograms.
+    pub fn set_other_histograms(&mut self, encode: StatusAnnex) {
+        self.other_histograms = Some(encode);
+    }
+
+    /// Sets the function that finds the accounts and the ledgers in a request, so that the busiest can be counted.
+    pub fn find_events_with(&mut self, find: busiest::FindEvents) {
+        self.busiest.find_events = find;
     }
 
     /// Encodes the histograms of the stages if `page` is 0. Otherwise it encodes those with labels, and skips

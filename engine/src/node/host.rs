@@ -300,7 +300,9 @@ impl<M: StateMachine + 'static> Build for Host<M> {
             return Err(EngineError::CopiedInUse { dir });
         }
         if let Some(revocations) = revocations {
-            shard.set_revocation_pages(Box::new(move |number| revocations.page(number)));
+            shard
+                .metrics()
+                .set_revocation_pages(Box::new(move |number| revocations.page(number)));
         }
         Ok(Hosted {
             clock,
@@ -440,25 +442,21 @@ impl<M: StateMachine + 'static> Host<M> {
             shard.set_store_client(offload_thread.store_client(wake));
             shard.limit_old_history(self.old_bytes_max);
         }
-        if let Some(region) = self
-            .report
-            .as_ref()
-            .and_then(SecurityReport::region)
-            .cloned()
-        {
-            shard.set_status_annex(Box::new(move || {
+        let (metrics, report) = (shard.metrics(), self.report.as_ref());
+        if let Some(region) = report.and_then(SecurityReport::region).cloned() {
+            metrics.set_status_annex(Box::new(move || {
                 let bank = region.findings().bank.clone();
                 bank.map(|bank| bank.to_reply()).unwrap_or_default()
             }));
         }
-        shard.find_events_with(super::monitor::operations::find_events);
+        metrics.find_events_with(super::monitor::operations::find_events);
         if core == 0 {
-            shard.set_other_histograms(Box::new(move || self.gateway.histograms()));
+            metrics.set_other_histograms(Box::new(move || self.gateway.histograms()));
         }
         if let Some(reporter) = self.reporter.filter(|_| core == 0) {
-            shard.set_status_extension(Box::new(move || reporter.beside()));
+            metrics.set_status_extension(Box::new(move || reporter.beside()));
         } else if let Some(report) = self.report.filter(SecurityReport::has_news) {
-            shard.set_status_extension(Box::new(move || report.to_json()));
+            metrics.set_status_extension(Box::new(move || report.to_json()));
         }
         Ok(shard)
     }

@@ -14,7 +14,7 @@ use wal::archive::ArchiveError;
 
 use crate::group::sealed_segments::History;
 use crate::history::offload::StoreClient;
-use crate::metrics::StatusExtension;
+use crate::metrics::Metrics;
 use crate::peers::encryption::Encryption;
 use crate::peers::placement::SITE_BYTES_MAX;
 use crate::setup::RetentionOptions;
@@ -24,32 +24,9 @@ use crate::shard::disk_loss::comparison::SetAside;
 use crate::shard::splits::NodeSplits;
 
 impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
-    /// Sets the callback whose result appears as the field `beside` in this core's status.
-    pub fn set_status_extension(&mut self, status_extension: StatusExtension) {
-        self.shared.metrics.status_extension = Some(status_extension);
-    }
-
-    /// Sets the callback that answers a request for the status with the argument
-    /// [`ANNEX`](crate::metrics::ANNEX).
-    pub fn set_status_annex(&mut self, annex: crate::metrics::StatusAnnex) {
-        self.shared.metrics.status_annex = Some(annex);
-    }
-
-    /// Sets the callback that answers the requests for the status with an argument from
-    /// [`REVOCATIONS`](crate::metrics::REVOCATIONS) on.
-    pub fn set_revocation_pages(&mut self, pages: crate::metrics::RevocationPages) {
-        self.shared.metrics.revocation_pages = Some(pages);
-    }
-
-    /// Sets the callback that encodes further histograms, which follow the core's own in the reply to a
-    /// request for histograms.
-    pub fn set_other_histograms(&mut self, encode: crate::metrics::StatusAnnex) {
-        self.shared.metrics.other_histograms = Some(encode);
-    }
-
-    /// Sets the function that finds the accounts and the ledgers in a request, so that the busiest can be counted.
-    pub fn find_events_with(&mut self, find: crate::metrics::busiest::FindEvents) {
-        self.shared.metrics.busiest.find_events = find;
+    /// Returns the core's measurements, to which components outside the core can add their own.
+    pub const fn metrics(&mut self) -> &mut Metrics {
+        &mut self.shared.metrics
     }
 
     /// Sets the address of core 0 of each node, in the order of the layout, for clients that know

@@ -518,11 +518,8 @@ impl Reads {
                 let body = self.end(queue, kind, read);
                 let bytes = body.len().max(REPLY_BYTES_MIN);
                 meter.spend_on_reply(body.len());
-                let position = Position {
-                    index,
-                    term: replica.raft.term(),
-                    leader,
-                };
+                let mut position = Position::applied(replica);
+                position.index = index;
                 let token =
                     (serving.replies).answer_with_token(connection, &head, position, body, stamps);
                 queue.track_reply(token, bytes, now);
