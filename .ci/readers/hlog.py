@@ -64,10 +64,16 @@ def faults_of(reads: Callable[[str], Figures], path: str, log: str, others: list
     expected = {tag: (one["count"], one["p99_ns"], one["max_ns"]) for tag, one in summaries.items()}
     faults = ["the report has fewer than five histograms"] * (len(expected) < 5)
     read = reads(log)
-    faults += [f"{tag}: {read.get(tag)}, not {ours}" for tag, ours in expected.items() if read.get(tag) != ours]
+    faults += [
+        f"{tag}: {read.get(tag)}, not {ours}" for tag, ours in expected.items() if read.get(tag) != ours
+    ]
     with tempfile.NamedTemporaryFile("w") as file:
         # A histogram of the report has the same encoding as one in a line of a log.
-        print(f"Tag=client.e2e,0.000,1.000,0.000,{report['details']['histograms']['client.e2e']}", file=file, flush=True)
+        print(
+            f"Tag=client.e2e,0.000,1.000,0.000,{report['details']['histograms']['client.e2e']}",
+            file=file,
+            flush=True,
+        )
         if (found := reads(file.name).get("client.e2e")) != expected["client.e2e"]:
             faults.append(f"the report's own histogram: {found}, not {expected['client.e2e']}")
     for other in others:

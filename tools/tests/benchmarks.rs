@@ -250,6 +250,34 @@ fn all_repeats_keep_their_histograms_and_a_worse_report_has_an_exit_code() {
     assert_eq!(code("slow.json fast.json"), Some(0));
 }
 
+#[test]
+fn the_table_of_costs_has_every_route_and_every_command() {
+    let costs: toml::Table = (include_str!("../../bench/http/costs.toml").parse()).expect("TOML");
+    let calls = costs["call"].as_array().expect("a list");
+    let listed = |kind| {
+        calls
+            .iter()
+            .filter_map(move |call| call.get(kind)?.as_str())
+    };
+    let (_cluster, mut http) = crate::http::alone("");
+    let description = http.get("/openapi.json");
+    let paths = description["paths"]
+        .as_object()
+        .expect("an object")
+        .values();
+    for route in paths.flat_map(|methods| methods.as_object().expect("an object").values()) {
+        let name = &route["operationId"];
+        assert!(listed("route").any(|one| name == one), "{name}");
+    }
+    let untimed = costs["untimed"].as_table().expect("a table").keys();
+    let known = Vec::from_iter(listed("command").chain(untimed.map(String::as_str)));
+    let begins = |line: &str, command: &str| format!("{line} ").starts_with(&format!("{command} "));
+    for command in &crate::command_line::commands_from("")[1..] {
+        let is_known = |one: &&str| begins(one, command) || begins(command, one);
+        assert!(known.iter().any(is_known), "{command}");
+    }
+}
+
 /// Checks that the saved reports of two simultaneous runs add up, and that a comparison with only one
 /// run on each side claims no difference.
 fn merge_and_compare(folder: &Path, reports: &[Value; 2]) {
