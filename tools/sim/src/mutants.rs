@@ -213,11 +213,13 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "stack-spends-what-an-intent-needs": Books(B::IntentTakesNothing), 0;
         "stack-does-not-wait-for-an-intent": Books(B::RefusedForAnIntent), 0;
         "stack-spends-an-id-for-every-objection": Books(B::EveryObjectionSpends), 0;
-        "stack-last-agent-overrules-a-refusal": Chains(X::LastAgentOverrules), 0;
         "stack-lets-chains-overtake": Chains(X::ChainsOvertake), 0;
         "stack-posts-out-of-order": Chains(X::PostsOutOfOrder), 0;
-        "stack-misses-a-racing-transfer": Chains(X::RacingTransferUnseen), 0;
+        "stack-misses-a-racing-transfer": Chains(X::RacingTransferUnseen), 2;
         "stack-ignores-the-ids-of-other-groups": Chains(X::ForeignIdIgnored), 0;
+    }
+    ["--world payments --with exempt-ids"] {
+        "stack-last-agent-overrules-a-refusal": Chains(X::LastAgentOverrules), 0;
     }
     ["--world payments --with details"] {
         "stack-drops-details": Books(B::DetailsDropped), 0;

@@ -36,6 +36,8 @@ pub enum Trait {
     /// Coordinators split a request at a failed event only from 256 events on, as in production,
     /// and not from 12 on.
     WholeRequests,
+    /// Most of the time, the operator exempts numeric ids from the check against all groups.
+    ExemptIds,
     /// The world has one of the layouts that are made for the production stack, whose distances and
     /// loads are known. Its operator restores clusters and changes their maps.
     #[value(skip)]

@@ -68,6 +68,7 @@ impl WorldName {
             Trait::Routes,
             Trait::LedgerClient,
             Trait::WholeRequests,
+            Trait::ExemptIds,
         ];
         match self {
             Self::Shards => vec![LongLookups, Cores],

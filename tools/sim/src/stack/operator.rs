@@ -168,6 +168,9 @@ impl Stack {
         if world.plan.has(Trait::Erasures) {
             self.change_attachment(world);
         }
+        if world.plan.has(Trait::ExemptIds) {
+            self.choose_unique_ids(world);
+        }
         if world.plan.has(Trait::Routes) && self.chance.permille(30) {
             self.give_wrong_map(world)?;
         }

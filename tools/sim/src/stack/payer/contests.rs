@@ -5,8 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use ledger::id_check::UniqueIds;
+use ledger::instruction::operation::SET_UNIQUE_IDS;
 use ledger::transfer::Transfer;
 use net::tigerbeetle::operation::CREATE_TRANSFERS;
+use transaction::Ask;
 use zerocopy::IntoBytes;
 
 use super::{Payer, batch};
@@ -47,6 +50,27 @@ pub(in crate::stack) fn transfer(
 }
 
 impl Stack {
+    /// Sometimes sets which ids a cluster checks. The request is sent once, and may get lost.
+    pub(in crate::stack) fn choose_unique_ids(&mut self, world: &mut World) {
+        if !self.chance.permille(200) {
+            return;
+        }
+        let cluster = self.chance.place(self.bank.ledger_clusters());
+        let node = self.chance.pick(&world.nodes_of(cluster)[0].members);
+        let setting = match self.chance.permille(800) {
+            true => UniqueIds::Names,
+            false => UniqueIds::All,
+        };
+        if let Some(process) = &mut self.processes[node] {
+            process.services.officers.submit(Ask {
+                group: 0,
+                operation: SET_UNIQUE_IDS,
+                body: vec![setting as u8],
+            });
+            world.note_action(node, "unique-ids-set");
+        }
+    }
+
     /// Sometimes makes a payer's next request a contested transfer, and lets an idle payer send the same id at about
     /// the same time. Returns whether it has made a request.
     pub(super) fn contest(&mut self, world: &World, number: usize) -> bool {
@@ -80,6 +104,9 @@ impl Stack {
 impl World {
     /// Checks that no two groups of a cluster have booked or spent the same contested id.
     pub(in crate::stack) fn judge_contested_transfers(&self) -> Result<(), Broken> {
+        if self.plan.has(Trait::ExemptIds) {
+            return Ok(());
+        }
         let mut users = BTreeMap::new();
         for scope in self.scopes().filter(|scope| self.holder(*scope) == *scope) {
             let all = self.newest(scope, |it| changes(it, 0)).unwrap_or_default();
