@@ -73,7 +73,7 @@ fn read_whole<T: Event>(
     piece_bytes: usize,
     options: &Options,
 ) -> Result<Events<T>, Vec<Fault>> {
-    let mut events = Events::default();
+    let mut events = Events::<T>::default();
     let remarks = read_pieces(&mut bytes, piece_bytes, options, &mut |part| {
         events.append(part);
         true

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use net::request::{Consistency, RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::ConnectionId;
-use raft::ids::{Index, Time};
+use raft::ids::{Index, NodeId, Time};
 use raft::old_history::Wait;
 use raft::ownership::is_misrouted;
 use raft::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
@@ -482,20 +482,9 @@ impl Reads {
             return false;
         };
         let replica = &mut serving.replicas[read.slot as usize];
-        let (head, leader) = (read.request.head, replica.raft.leader());
-        let is_lost = replica.is_void || replica.restores != read.restores;
-        let is_ended = is_lost || !read.awaited.is_empty() || self.cancelled.contains(&read.id());
-        let is_unnamed = raft::caller::is_missing(&replica.machine, head.operation);
-        let is_misrouted =
-            head.operation != SESSION_OF && is_misrouted(head.number, replica.machine.ownership());
-        if is_ended || is_unnamed || is_misrouted || read.wait(replica) == Wait::Failed {
+        let head = read.request.head;
+        if let Some((status, leader)) = self.refusal(&read, replica) {
             self.end(queue, kind, read);
-            let (status, leader) = match is_ended {
-                true => (Status::Unavailable, leader),
-                // Without a leader, this status would mean that the node lacks the group.
-                false if is_misrouted => (Status::UnknownGroup, leader.or(Some(replica.raft.id()))),
-                false => (Status::Busy, leader),
-            };
             (serving.replies).refuse(connection, &head, status, leader);
             return true;
         }
@@ -527,6 +516,25 @@ impl Reads {
             }
         }
         true
+    }
+
+    /// Returns the status with which a read must be refused now, and the leader to name.
+    fn refusal<M: StateMachine>(
+        &self,
+        read: &Read,
+        replica: &Replica<M>,
+    ) -> Option<(Status, Option<NodeId>)> {
+        let (head, leader) = (read.request.head, replica.raft.leader());
+        let is_lost = replica.is_void || replica.restores != read.restores;
+        if is_lost || !read.awaited.is_empty() || self.cancelled.contains(&read.id()) {
+            return Some((Status::Unavailable, leader));
+        }
+        if head.operation != SESSION_OF && is_misrouted(head.number, replica.machine.ownership()) {
+            // Without a leader, this status would mean that the node lacks the group.
+            return Some((Status::UnknownGroup, leader.or(Some(replica.raft.id()))));
+        }
+        let is_unnamed = raft::caller::is_missing(&replica.machine, head.operation);
+        (is_unnamed || read.wait(replica) == Wait::Failed).then_some((Status::Busy, leader))
     }
 
     /// Takes the read of a queue that gets the next slice, and reserves its memory if it is new. A
