@@ -1,7 +1,7 @@
 //! The files in which a node remembers revoked certificates and tokens, so that neither a lost list nor an
 //! older copy of it admits them again.
 
-mod shared;
+mod exchange;
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::config::error::EngineError;
 use crate::config::files::replace_file;
 use crate::config::text;
-pub use crate::network::revocations::shared::{Revocations, RevokedTokens};
+pub use crate::network::revocations::exchange::{Revocations, RevokedTokens};
 
 /// The size limit of a file, which has room for several of the longest lists.
 const BYTES_MAX: u64 = 64 << 20;
