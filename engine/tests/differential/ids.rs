@@ -1,6 +1,7 @@
 //! Tests that an id is used once in races, after an upgrade and under the operator's setting, and that a request of
 //! several batches gets no status that stands for waiting.
 
+use engine::gateway::coordinator::Effect;
 use engine::{Account, AccountFlags, CreateResult, CreateTransferStatus as S, Details};
 use engine::{StateMachine, Transfer, TransferFlags as F};
 use ledger::id_check::UniqueIds;
@@ -162,6 +163,29 @@ fn an_operator_can_exempt_numeric_ids_but_no_names() {
     set(&mut cluster, UniqueIds::All);
     let refused = [S::ExistsWithDifferentDebitAccountId];
     assert_eq!(pay(&mut cluster, &[&[payment(1, 3)]]), refused);
+}
+
+#[test]
+fn many_groups_are_asked_a_few_at_a_time_and_each_of_them_counts() {
+    let mut cluster = with_accounts(Cluster::new(32));
+    assert_eq!(pay(&mut cluster, &[&[payment(8_000, 4)]]), [S::Created]);
+    let events = Vec::from_iter((1..=8_000).map(|id| payment(id, 1)));
+    let (mut out, mut most) = (cluster.begin(op::CREATE_TRANSFERS, &[&events]), 0);
+    let check_bytes = |effect: &Effect| match effect {
+        Effect::Ask { head, body, .. } if head.operation == op::CHECK_TRANSFER_IDS => body.len(),
+        _ => 0,
+    };
+    let results: Vec<CreateResult> = loop {
+        most = most.max(out.iter().map(check_bytes).sum::<usize>());
+        match cluster.step(&mut out) {
+            Progress::Running => {}
+            Progress::Stuck => panic!("the request never ends"),
+            Progress::Replied(_, reply) => break Cluster::results(&reply),
+        }
+    };
+    assert!((1 << 20..=2 << 20).contains(&most), "{most} bytes");
+    let failed = results.iter().position(|result| !result.is_created());
+    assert_eq!((failed, users(&cluster, 8_000)), (Some(7_999), 1));
 }
 
 #[test]

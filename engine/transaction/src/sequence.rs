@@ -309,13 +309,7 @@ impl IntentCoordinator {
         let due = self.due();
         let steps = due.iter().map(|at| self.chains[*at].step());
         let (step, mut requests) = (steps.min().unwrap_or(CommitStep::Done), Vec::new());
-        if [
-            CommitStep::Screen,
-            CommitStep::CheckIds,
-            CommitStep::Examine,
-        ]
-        .contains(&step)
-        {
+        if let CommitStep::Screen | CommitStep::CheckIds | CommitStep::Examine = step {
             self.checking = due;
             self.checking.retain(|at| self.chains[*at].step() == step);
             return self.check_requests();

@@ -56,6 +56,9 @@ pub(crate) const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
 /// node. Each thread may always have one request, whatever its size. Further requests wait in the
 /// gateway, so that the core does not refuse them as busy.
 pub(crate) const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
+/// The bytes of one write's checks of ids from which further groups are asked only as others answer. Each group
+/// gets all ids, and a core refuses the reads that overflow its queue.
+pub(crate) const CHECK_WINDOW_BYTES: usize = 2 * MESSAGE_BYTES_MAX;
 /// The maximum number of one read's sub-requests that are in flight.
 pub(crate) const READ_WINDOW: usize = 128;
 /// The maximum bytes that the answers to one read's sub-requests in flight can have.

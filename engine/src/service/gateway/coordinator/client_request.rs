@@ -27,6 +27,7 @@ use crate::service::gateway::coordinator::affinity::Affinities;
 use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 use crate::service::gateway::coordinator::rerouting::Rerouting;
 use crate::service::gateway::coordinator::routing::Routing;
+use crate::service::gateway::coordinator::sub_requests::SubRequest;
 use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
 use crate::service::gateway::shapes::shape_of;
@@ -65,6 +66,8 @@ pub(super) struct ClientRequest {
     pub(super) body: Bytes,
     /// The ids of the current phase's sub-requests.
     pub(super) sub_requests: Vec<u64>,
+    /// The checks of ids that wait until other groups have answered theirs, each with its id.
+    pub(super) unsent_checks: Vec<(u64, SubRequest)>,
     pub(super) release: Release,
     /// The original operation, if the client uses an older protocol release and `request` was
     /// translated.
@@ -107,6 +110,7 @@ impl ClientRequest {
             request,
             body,
             sub_requests: Vec::new(),
+            unsent_checks: Vec::new(),
             release,
             older,
             shape: shape_of(request.operation),

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ledger::instruction::operation::{RESERVE, RESOLVE};
+use ledger::id_check;
+use ledger::instruction::operation::{CHECK_ACCOUNT_IDS, RESERVE, RESOLVE};
 use net::request::ReplyHead;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::REGISTER;
@@ -19,6 +20,7 @@ use crate::service::gateway::coordinator::plan::{self, Phase, PlannedRequest};
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::sub_requests::{SubRequest, Target};
 use crate::service::gateway::coordinator::{Coordinator, Effect};
+use crate::service::gateway::limits::CHECK_WINDOW_BYTES;
 
 impl Coordinator {
     /// Returns a request's first step: it registers a session, checks the session with group 0, or goes
@@ -110,7 +112,12 @@ impl Coordinator {
         let only_ledger = request.only_ledger().filter(|_| is_read);
         let only_group =
             only_ledger.map(|one| request.directory(&sub_requests.routing).group_of(one));
+        let mut check_bytes = 0;
+        request.unsent_checks.clear();
         for (part, planned) in planned_requests.into_iter().enumerate() {
+            if id_check::is_check(planned.operation) || planned.operation == CHECK_ACCOUNT_IDS {
+                check_bytes += planned.body.len();
+            }
             if shows_session {
                 self.sessions.presence.writes(client, planned.group);
             }
@@ -127,6 +134,9 @@ impl Coordinator {
             };
             match is_read {
                 true => reads.push_back((part_id, sub_request)),
+                false if check_bytes > CHECK_WINDOW_BYTES => {
+                    request.unsent_checks.push((part_id, sub_request));
+                }
                 false => sub_requests.begin(part_id, sub_request, pause_ns, now, out),
             }
         }
@@ -184,6 +194,9 @@ impl Coordinator {
         request.answers[part] = Some(answer);
         request.left -= 1;
         request.received_at = now;
+        if let Some((part_id, check)) = request.unsent_checks.pop() {
+            self.sub_requests.begin(part_id, check, 0, now, out);
+        }
         match request.left {
             0 => self.phase_done(id, now, out),
             _ => (self.reads).part_done(id, request, bytes, &mut self.sub_requests, now, out),
