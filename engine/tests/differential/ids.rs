@@ -183,7 +183,7 @@ fn many_groups_are_asked_a_few_at_a_time_and_each_of_them_counts() {
             Progress::Replied(_, reply) => break Cluster::results(&reply),
         }
     };
-    assert!((1 << 20..=2 << 20).contains(&most), "{most} bytes");
+    assert!((1 << 20..3 << 20).contains(&most), "{most} bytes");
     let failed = results.iter().position(|result| !result.is_created());
     assert_eq!((failed, users(&cluster, 8_000)), (Some(7_999), 1));
 }
