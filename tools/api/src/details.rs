@@ -164,6 +164,15 @@ pub(crate) fn add_transfer(
 ) {
     add_stored(object, stored);
     add_balances(object, stored);
+    add_names(object, transfer, names);
+}
+
+/// Adds those of these names that a transfer's accounts have.
+pub(crate) fn add_names(
+    object: &mut impl Object,
+    transfer: &Transfer,
+    names: &BTreeMap<u128, String>,
+) {
     let members = ["debit_account_name", "credit_account_name"];
     for (member, id) in members.into_iter().zip(accounts_of(transfer)) {
         (names.get(&id).into_iter()).for_each(|name| object.text(member, name));

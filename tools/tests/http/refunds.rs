@@ -151,6 +151,9 @@ fn a_refused_transaction_keeps_its_legs_and_its_details() {
     assert_eq!(column(&refused["legs"], "amount"), ["5", "150.00"]);
     assert_eq!(refused["legs"][1]["id"], refused["refused_leg_id"]);
     assert_eq!(http.get("/v1/transactions/@large?amounts=decimal"), refused);
+    let detailed = http.get("/v1/transactions/@large?details=true");
+    let payers = column(&detailed["legs"], "debit_account_name");
+    assert_eq!(payers, ["bank-yen", "shop"]);
 }
 
 #[test]

@@ -88,10 +88,16 @@ impl Exchange {
         // The list ends before a missing leg, so that each keeps its position.
         let (legs, dates): (Vec<_>, Vec<_>) =
             found.into_iter().map_while(|one| parse(one?)).unzip();
-        Ok(described(
-            &legs,
-            &attachment,
-            dates.first().copied().unwrap_or(0),
-        ))
+        let mut all = described(&legs, &attachment, dates.first().copied().unwrap_or(0));
+        if self.admitted.parameters.options.details != 0 {
+            let names = details::names_in(&self.reader, &legs).await?;
+            for (index, (leg, shown)) in all.iter_mut().enumerate() {
+                // The accounts of another region are not those that have the same ids here.
+                if note.remote.iter().all(|remote| remote.0 != index) {
+                    details::add_names(shown, leg, &names);
+                }
+            }
+        }
+        Ok(all)
     }
 }
