@@ -46,9 +46,10 @@ fn a_malformed_command_in_the_log_changes_nothing() {
     world.create_accounts(&["account 1"]);
     let before = world.ledger.digest();
     for operation in 0..=255_u8 {
-        for bytes in [1, 15, 63, 127, 129] {
-            // The byte 1 is a valid setting of unique ids.
-            let body = vec![1 + u8::from(operation == operation::SET_UNIQUE_IDS); bytes];
+        // The setting of unique ids is one byte.
+        let least = 1 + usize::from(operation == operation::SET_UNIQUE_IDS);
+        for bytes in [least, 15, 63, 127, 129] {
+            let body = vec![1; bytes];
             assert!(reply_to(&world.ledger, operation, &body).is_empty());
             assert!(apply(&mut world.ledger, 77, operation, &body).is_empty());
         }
