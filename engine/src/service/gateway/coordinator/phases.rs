@@ -85,6 +85,7 @@ impl Coordinator {
         now: Time,
         out: &mut Vec<Effect>,
     ) {
+        let (pause_ns, shows_session) = (self.pause_before(id, &phase, now), phase.shows_session());
         let (request, sub_requests) = (self.requests.get_mut(id), &mut self.sub_requests);
         request.stages.begin(phase.stage(), now);
         // A query must see every write up to the timestamp that the groups have declared final
@@ -100,8 +101,6 @@ impl Coordinator {
             }
             _ => Target::Leader,
         };
-        let (pause_ns, shows_session) = (self.turns.enter(id, &phase), phase.shows_session());
-
         let (is_read, mut reads) = (matches!(phase, Phase::Read(_)), VecDeque::new());
         let ids = (sub_requests.last_id + 1..).take(planned_requests.len());
         (request.phase, request.sub_requests) = (phase, ids.collect());
@@ -269,9 +268,7 @@ impl Coordinator {
         self.read_leases.note_end(id, &ended);
         (self.reads).end(id, &ended.sub_requests, &mut self.sub_requests);
         self.sub_requests.remove_all(&ended.sub_requests);
-        if let Some(next) = self.turns.end(id) {
-            (self.sub_requests).hasten(&self.requests.get_mut(next).sub_requests);
-        }
+        self.pass_turn(id);
         Some(ended)
     }
 }

@@ -313,12 +313,13 @@ impl SubRequests {
         }
     }
 
-    /// Lets the next tick send those of these sub-requests that are pausing.
-    pub(super) fn hasten(&mut self, ids: &[u64]) {
+    /// Changes the time at which those of these sub-requests are sent that have had no try yet.
+    pub(super) fn reschedule(&mut self, ids: &[u64], due: Time) {
         for &id in ids {
-            if let Some(SubRequestState::Waits(due)) = self.all.get(&id).map(|one| one.state) {
-                self.due.remove(&(due, id));
-                self.wait_until(id, Time(0));
+            let unsent = self.all.get(&id).filter(|one| one.tries == 0);
+            if let Some(SubRequestState::Waits(former)) = unsent.map(|one| one.state) {
+                self.due.remove(&(former, id));
+                self.wait_until(id, due);
             }
         }
     }
