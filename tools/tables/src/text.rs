@@ -92,7 +92,7 @@ impl<'a> Text<'a> {
 
     fn next_piece(&mut self, bytes: usize) -> Result<Vec<u8>, Fault> {
         let mut piece = Vec::new();
-        match Read::take(&mut *self.input, bytes as u64).read_to_end(&mut piece) {
+        match (&mut self.input).take(bytes as u64).read_to_end(&mut piece) {
             Ok(_) => Ok(piece),
             Err(error) => Err(Fault::new(
                 error.to_string(),

@@ -56,7 +56,7 @@ impl Input {
         let mut bytes = Vec::new();
         let read = self
             .blocks()
-            .and_then(|mut blocks| blocks.read_to_end(&mut bytes));
+            .and_then(|blocks| blocks.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
         read.map(|_| bytes)
             .map_err(|error| unreadable(&error, &self.name))
     }
@@ -102,16 +102,13 @@ struct Blocks<'a> {
 impl Read for Blocks<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.block.position() == self.block.get_ref().len() as u64 {
-            let (
-                Input {
-                    source, checksums, ..
-                },
-                mut block,
-            ) = (&mut *self.input, Vec::new());
-            Read::take(&mut *source, BLOCK_BYTES).read_to_end(&mut block)?;
+            let (source, checksums) = (&mut self.input.source, &mut self.input.checksums);
+            let mut block = Vec::new();
+            source.take(BLOCK_BYTES).read_to_end(&mut block)?;
             let checksum = net::checksum::crc(&block);
             checksums.extend((self.next == checksums.len()).then_some(checksum));
-            if checksums[self.next] != checksum {
+            let has_grown = !block.is_empty() && self.next as u64 * BLOCK_BYTES >= FILE_BYTES_MAX;
+            if checksums[self.next] != checksum || has_grown {
                 return Err(io::Error::other(
                     "the file has changed while it was being read",
                 ));
