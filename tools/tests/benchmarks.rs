@@ -224,8 +224,9 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
 #[test]
 fn all_repeats_keep_their_histograms_and_a_worse_report_has_an_exit_code() {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let flags = "--replicas 1 --batch 10 --duration 1s --repeats 2 --hlog all.hlog";
-    let mut report = report(base.path(), &format!("{SMALL} {flags}"));
+    let line =
+        "bench --data-dir . --accounts 50 --replicas 1 --batch 10 --repeats 2 --hlog all.hlog";
+    let mut report = Shell::new(base.path()).measure(line, &["/repeats/worst"]);
     let count = |all: &Value| {
         let bytes = STANDARD.decode(all["client.e2e"].as_str().unwrap_or_default());
         decode(&bytes.expect("base64")).map_or(0, |values| values.len())
@@ -234,7 +235,12 @@ fn all_repeats_keep_their_histograms_and_a_worse_report_has_an_exit_code() {
     assert!(first > 0 && second > 0);
     assert_eq!(count(&report["details"]["histograms"]), first + second);
     let log = std::fs::read_to_string(base.path().join("all.hlog")).expect("it was written");
-    assert_eq!(log.matches("Tag=client.e2e,").count(), 2);
+    let lines = log
+        .lines()
+        .filter(|line| line.starts_with("Tag=client.e2e,"));
+    let encoded = lines.filter_map(|line| line.rsplit(',').next());
+    let logged = encoded.map(|text| count(&serde_json::json!({ "client.e2e": text })));
+    assert_eq!(logged.sum::<u64>(), first + second);
 
     for (name, rate) in [("fast.json", 900), ("slow.json", 500)] {
         let runs = (rate..rate + 5).map(|rate| serde_json::json!({ "tx_per_s": rate }));
