@@ -120,6 +120,8 @@ pub struct Ledger {
     growth: Option<TableRows>,
     /// The number of groups that the node knows; see [`Self::share_memory_among`].
     node_groups: Option<Arc<AtomicU64>>,
+    /// The rows to a multiple of which a new group pads those that it inherits. They are those of a chapter.
+    padded_rows: usize,
     barriers: Marks,
     /// The page cache for old history, if `read_through` has supplied one.
     cache: Option<PageCache>,
@@ -185,6 +187,7 @@ impl Ledger {
             prefaulted: None,
             growth: None,
             node_groups: None,
+            padded_rows: limits.chapter_rows.max(1),
             barriers: Marks::default(),
             cache: None,
             maintenance: None,
@@ -559,6 +562,7 @@ impl Ledger {
             secret: self.secret,
             moved_erasures: self.moved_erasures.take(),
             node_groups: self.node_groups.take(),
+            padded_rows: self.padded_rows,
             ..Self::empty(self.limits, self.hasher)
         };
         if let Some(source) = source {
@@ -1051,7 +1055,7 @@ impl StateMachine for Ledger {
         let restore = self.restore.take().ok_or(RestoreError::Incomplete)?;
         let ended = restore.end(&mut self.books).and_then(|(clock, expected)| {
             (self.timestamp, self.digest) = (clock.timestamp, clock.digest);
-            self.books.restored_in(self.group);
+            self.books.restored_in(self.group, self.padded_rows);
             if self.digest() == expected {
                 Ok(())
             } else {

@@ -79,7 +79,7 @@ fn redo(plan: &Plan, scope: Scope, group: &BTreeMap<u64, Applied>) -> Result<(),
 
 fn empty_machine(plan: &Plan, scope: Scope) -> Machine {
     let groups = plan.founding_groups(scope.cluster);
-    Machine::reference(plan.asked.workload, scope.group, groups)
+    Machine::reference(plan.asked.workload, scope.group, groups, None)
 }
 
 fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u8>) {

@@ -47,6 +47,16 @@ pub(crate) struct Model {
     pub cache_bytes: Option<usize>,
 }
 
+impl Model {
+    /// Returns the number of rows in a chapter of the replicas.
+    pub(crate) fn chapter_rows(self) -> usize {
+        match self.traits.has(Trait::SmallChapters) {
+            true => SMALL_CHAPTER_ROWS,
+            false => limits().chapter_rows,
+        }
+    }
+}
+
 /// A replica's state machine.
 pub enum Machine {
     /// The production ledger, wrapped in the production sessions.
@@ -59,14 +69,18 @@ impl Machine {
     /// Creates the empty state machine of a group's replica.
     #[must_use]
     pub(crate) fn new(model: Model, group: u64) -> Self {
+        Self::with_padding(model, group, model.chapter_rows())
+    }
+
+    /// A ledger that is split off pads its inherited rows to a multiple of `padded_rows`.
+    fn with_padding(model: Model, group: u64, padded_rows: usize) -> Self {
         if !matches!(model.workload, Workload::Bank | Workload::Chains) {
             return Self::Objects(Objects::default());
         }
         let mut limits = limits();
-        if model.traits.has(Trait::SmallChapters) {
-            limits.chapter_rows = SMALL_CHAPTER_ROWS;
-        }
+        limits.chapter_rows = model.chapter_rows();
         let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
+        ledger.pad_as_with_chapters_of(padded_rows.max(1));
         if let Some(bytes) = model.cache_bytes {
             ledger.read_through(PageCache::of_exactly(bytes));
         }
@@ -74,14 +88,21 @@ impl Machine {
     }
 
     /// Creates an empty state machine with which a checker replays the log of one of a cluster's
-    /// `groups`. It keeps its whole history in memory.
-    pub(crate) fn reference(workload: Workload, group: u64, groups: u64) -> Self {
+    /// `groups`. It keeps its whole history in memory. After a split it numbers its rows as the replicas do, whose chapters have
+    /// `chapter_rows` rows if that is not the usual size.
+    pub(crate) fn reference(
+        workload: Workload,
+        group: u64,
+        groups: u64,
+        chapter_rows: Option<usize>,
+    ) -> Self {
         let model = Model {
             workload,
             traits: Traits::default(),
             cache_bytes: None,
         };
-        let mut machine = Self::new(model, group);
+        let padded_rows = chapter_rows.unwrap_or_else(|| model.chapter_rows());
+        let mut machine = Self::with_padding(model, group, padded_rows);
         if let Some(kept) = machine.kept_mut() {
             kept.assign_group(group, groups);
         }

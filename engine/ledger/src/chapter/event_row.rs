@@ -25,7 +25,7 @@
 //! - A change of an account's attachment is stored like a part of an audit record, with the flag `ATTACHMENT_CHANGE`.
 //!   The account is on the debit side, `code` is the [`AttachmentChange`], and `user_data_64` is the time.
 //! - *Padding* fills the last chapter that a new group has inherited in a split. It is stored like an empty part of an
-//!   audit record, with the flag `PADDING`.
+//!   audit record, with the flag `PADDING`. `user_data_64` is the number of the row after the padding.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -214,14 +214,16 @@ impl EventRow {
         self.is_hidden() && self.has(ATTACHMENT_CHANGE)
     }
 
-    pub(crate) fn padding(timestamp: u64) -> Self {
+    pub(crate) fn padding(end: usize, timestamp: u64) -> Self {
         let mut row = Self::trail(&[], false, timestamp);
         row.add_flags(PADDING);
+        row.0.user_data_64.set(end as u64);
         row
     }
 
-    pub(crate) fn is_padding(&self) -> bool {
-        self.is_hidden() && self.has(PADDING)
+    /// Returns the number of the row after the padding to which this row belongs, or `None` for any other row.
+    pub(crate) fn end_of_padding(&self) -> Option<usize> {
+        (self.is_hidden() && self.has(PADDING)).then(|| self.0.user_data_64.get() as usize)
     }
 
     /// Marks a key row as the first row of a note. Access to the note is governed by the client's rights in `ledger`.

@@ -220,7 +220,7 @@ impl Books {
     /// Completes the restore of a snapshot in this group. If the snapshot comes from the parent from
     /// which this group was split, the group takes over the reassigned ledgers. The open transactions
     /// and the payments with other regions stay with the parent.
-    pub(crate) fn restored_in(&mut self, group: u64) {
+    pub(crate) fn restored_in(&mut self, group: u64, chapter_rows: usize) {
         let is_parent = |own: &Arc<OwnLedgers>| {
             let last = own.directory.last();
             last.is_split && (last.from, last.to) == (own.group, group)
@@ -238,7 +238,9 @@ impl Books {
             self.former_accounts = FormerAccounts::new(Vec::new(), self.hasher);
             if self.features.lean_splits {
                 let timestamp = self.transfers.last_timestamp();
-                self.transfers.rows_mut().pad_chapter(timestamp);
+                self.transfers
+                    .rows_mut()
+                    .pad_chapter(chapter_rows, timestamp);
                 self.index();
             }
             let counts = self.transfers.counts();

@@ -14,6 +14,13 @@ impl Ledger {
         self.node_groups = Some(groups);
     }
 
+    /// Makes a reference ledger pad its inherited rows as one with chapters of this size does, so that both give
+    /// their later rows the same numbers.
+    #[cfg(feature = "testing")]
+    pub const fn pad_as_with_chapters_of(&mut self, rows: usize) {
+        self.padded_rows = rows;
+    }
+
     /// Scales a row limit that was chosen for the initial number of groups down to the current number
     /// of groups.
     #[inline]

@@ -248,8 +248,8 @@ impl Scan {
     /// Returns what the reader is shown of a row.
     fn read(&mut self, books: &Books, row: usize, ahead: &mut BalancesAhead) -> Option<Change> {
         let event = books.transfers.event(TransferRow::new(row));
-        if event.is_padding() {
-            self.rows.start = (books.transfers.rows().end_of_padding(row)).min(self.rows.end);
+        if let Some(end) = event.end_of_padding() {
+            self.rows.start = end.max(row + 1).min(self.rows.end);
             return None;
         }
         let is_internal = is_placeholder(&event);

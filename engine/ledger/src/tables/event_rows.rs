@@ -189,19 +189,14 @@ impl EventRows {
 
     /// Fills the newest chapter with padding, so that it can be written and its rows can leave the memory.
     /// `timestamp` is that of the newest row.
-    pub(crate) fn pad_chapter(&mut self, timestamp: u64) {
-        let size = 1 << self.chapter_set.row_bits().unwrap_or(0);
-        if self.len() % size >= size / PADDED_FROM {
-            for _ in self.len()..self.len().next_multiple_of(size) {
-                self.push(EventRow::padding(timestamp));
+    pub(crate) fn pad_chapter(&mut self, chapter_rows: usize, timestamp: u64) {
+        if self.len() % chapter_rows >= chapter_rows / PADDED_FROM {
+            let end = self.len().next_multiple_of(chapter_rows);
+            for _ in self.len()..end {
+                self.push(EventRow::padding(end, timestamp));
                 self.settle_nothing();
             }
         }
-    }
-
-    /// Returns the row after the padding to which this row belongs.
-    pub(crate) fn end_of_padding(&self, row: usize) -> usize {
-        (row + 1).next_multiple_of(1 << self.chapter_set.row_bits().unwrap_or(0))
     }
 
     /// Frees all memory but that of the rows which are in no chapter, unless those fill a chapter.

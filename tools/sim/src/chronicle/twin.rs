@@ -40,6 +40,8 @@ pub(super) struct TwinSetup {
     pub(super) group: u64,
     /// The number of groups with which the cluster was founded.
     pub(super) groups: u64,
+    /// The number of rows in a chapter of the replicas.
+    pub(super) chapter_rows: usize,
 }
 
 pub(super) struct Twin {
@@ -63,7 +65,12 @@ impl fmt::Debug for Twin {
 
 impl Twin {
     fn new(origin: TwinSetup, base: Option<Vec<u8>>) -> Self {
-        let mut machine = Machine::reference(Workload::Bank, origin.group, origin.groups);
+        let mut machine = Machine::reference(
+            Workload::Bank,
+            origin.group,
+            origin.groups,
+            Some(origin.chapter_rows),
+        );
         if let Some((kept, base)) = machine.kept_mut().zip(base.as_ref()) {
             kept.begin_restore();
             kept.restore_piece(base)

@@ -176,7 +176,11 @@ impl StateMachine for Watched {
             kept.assign_group(group, groups);
         }
         if self.has_horizon {
-            let setup = TwinSetup { group, groups };
+            let setup = TwinSetup {
+                group,
+                groups,
+                chapter_rows: self.model.chapter_rows(),
+            };
             self.chronicle.add_twin(self.scope, setup);
         }
     }
