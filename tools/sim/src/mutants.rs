@@ -219,7 +219,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "stack-ignores-the-ids-of-other-groups": Chains(X::ForeignIdIgnored), 0;
     }
     ["--world payments --with exempt-ids"] {
-        "stack-last-agent-overrules-a-refusal": Chains(X::LastAgentOverrules), 0;
+        "stack-last-agent-overrules-a-refusal": Chains(X::LastAgentOverrules), 1;
     }
     ["--world payments --with details"] {
         "stack-drops-details": Books(B::DetailsDropped), 0;
