@@ -268,7 +268,10 @@ impl Coordinator {
         self.read_leases.note_end(id, &ended);
         (self.reads).end(id, &ended.sub_requests, &mut self.sub_requests);
         self.sub_requests.remove_all(&ended.sub_requests);
-        self.pass_turn(id);
+        if let Some(next) = self.turns.end(id) {
+            let unsent = &self.requests.get_mut(next).sub_requests;
+            self.sub_requests.reschedule(unsent, Time(0));
+        }
         Some(ended)
     }
 }

@@ -41,7 +41,7 @@ impl Turns {
     }
 
     /// Forgets a request that has ended, and returns the parked request whose turn has come.
-    fn end(&mut self, id: u64) -> Option<u64> {
+    pub(super) fn end(&mut self, id: u64) -> Option<u64> {
         self.parked.remove(&id);
         self.running.remove(&id).then_some(())?;
         let next = *self.parked.first()?;
@@ -71,14 +71,6 @@ impl Coordinator {
             }
         }
         pause_ns
-    }
-
-    /// Lets the oldest parked request go on if the request that has ended was a long one.
-    pub(super) fn pass_turn(&mut self, ended: u64) {
-        if let Some(next) = self.turns.end(ended) {
-            let unsent = &self.requests.get_mut(next).sub_requests;
-            self.sub_requests.reschedule(unsent, Time(0));
-        }
     }
 }
 
