@@ -7,31 +7,22 @@
 //!
 //! The types of accounts, transfers and statuses are re-exported here, and the rest of the ledger's
 //! types are in [`ledger`], so a program needs no other dependency.
-//!
-//! All threads and all async code of the engine are in this crate. Each of its folders imports only
-//! from those before it: `config`, `telemetry`, `network`, `runtime`, `storage`, `client`,
-//! `service`, `node`, `server`.
 
-pub mod client;
-pub mod config;
-mod network;
-pub mod node;
-mod runtime;
 mod server;
 mod service;
-mod storage;
-mod telemetry;
 
-pub use crate::client::{log_reader, members};
-pub use crate::config::{archive, clock, error, losses};
-pub use crate::network::{access, addresses, local_users, revocations, tls};
-pub use crate::node::{monitor, protections, security};
-pub use crate::runtime::{core, driver};
+pub use node;
+pub use node::client::{self, log_reader, members};
+pub use node::config::{self, archive, clock, error, losses};
+pub use node::network::{access, addresses, local_users, revocations, tls};
+pub use node::runtime::{core, driver};
+pub use node::storage::{folder, keys, log};
+pub use node::telemetry::notices;
+pub use node::{monitor, protections, security};
+
 pub use crate::server::restore;
 pub use crate::service::background;
-pub use crate::service::{changes, gateway, ledger_client, region, resolver, spill};
-pub use crate::storage::{folder, keys, log};
-pub use crate::telemetry::notices;
+pub use crate::service::{changes, coordinator, gateway, ledger_client, region, resolver, spill};
 
 pub use ledger;
 pub use ledger::account::{Account, AccountFlags};
@@ -52,12 +43,12 @@ pub use raft::state_machine::{
     StateMachine,
 };
 
-pub use crate::client::{Client, ClientError};
-pub use crate::config::size::ByteSize;
-pub use crate::config::{Io, Layout, Limits, NodeAddress, Options};
 pub use crate::error::EngineError;
 pub use crate::folder::FormatOptions;
 pub use crate::ledger_client::{LedgerClient, LedgerClientError, Pending};
 pub use crate::log::format;
-pub use crate::node::{Node, NodeBuilder};
 pub use crate::server::{Server, ServerBuilder, ServerStopper, TestLedger};
+pub use node::client::{Client, ClientError};
+pub use node::config::size::ByteSize;
+pub use node::config::{Io, Layout, Limits, NodeAddress, Options};
+pub use node::{Node, NodeBuilder};

@@ -18,22 +18,22 @@ use std::thread::JoinHandle;
 
 use net::founding::ExpectedFounding;
 
-use crate::client::Client;
-use crate::client::discovery::Discovery;
-use crate::config::Layout;
-use crate::config::clock::{NodeClock, SystemClock};
-use crate::config::error::EngineError;
-use crate::network::revocations::{Revocations, RevokedTokens};
-use crate::network::tls::Tls;
-use crate::runtime::core::Stopper;
-use crate::runtime::driver::wake::Wake;
-use crate::runtime::local_cores::LocalCores;
 pub use crate::server::builder::ServerBuilder;
 pub use crate::server::test_ledger::TestLedger;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError, PolledWorker};
 use crate::service::restore_points::FinalRestorePoint;
 use crate::service::revocation_exchange::RevocationExchange;
-use crate::telemetry::front_ends::FrontEnds;
+use node::client::Client;
+use node::client::discovery::Discovery;
+use node::config::Layout;
+use node::config::clock::{NodeClock, SystemClock};
+use node::config::error::EngineError;
+use node::network::revocations::{Revocations, RevokedTokens};
+use node::network::tls::Tls;
+use node::runtime::core::Stopper;
+use node::runtime::driver::wake::Wake;
+use node::runtime::local_cores::LocalCores;
+use node::telemetry::front_ends::FrontEnds;
 
 /// A running ledger server. Dropping it stops it.
 ///

@@ -3,6 +3,7 @@
 
 pub mod background;
 pub mod changes;
+pub mod coordinator;
 pub mod gateway;
 pub mod ledger_client;
 pub(crate) mod node_services;

@@ -14,7 +14,7 @@ def cargo(*arguments: str) -> str:
 tree = cargo("tree", "--package=quorate", "--edges=normal,no-proc-macro", "--prefix=none")
 used = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
 users: dict[str, list[str]] = defaultdict(list)
-users[Path("tools/admin/assets/land.LICENSE").read_text("utf-8")].append("the map of the console")
+users[Path("engine/admin/assets/land.LICENSE").read_text("utf-8")].append("the map of the console")
 print(
     "The program contains Rust's standard library (MIT OR Apache-2.0), and these libraries from https://crates.io:\n"
 )

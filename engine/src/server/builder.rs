@@ -9,17 +9,6 @@ use std::{fmt, io, thread};
 
 use ledger::ledger::ChunkSource;
 
-use crate::config::archive::ColdOptions;
-use crate::config::clock::SystemClock;
-use crate::config::error::EngineError;
-use crate::config::losses::Losses;
-use crate::config::origin::Origin;
-use crate::config::size::ByteSize;
-use crate::config::{Io, Layout, Options};
-use crate::network::addresses::Addresses;
-use crate::node::monitor::Monitor;
-use crate::node::security::Security;
-use crate::node::{Node, NodeBuilder};
 use crate::server::ledgers::Memory;
 use crate::server::rebuilding::{self, Rebuilding};
 use crate::server::{Server, ServerStopper};
@@ -30,11 +19,22 @@ use crate::service::restore_points::{
     FinalRestorePoint, Periods, RestorePoints, encrypting, store_checks,
 };
 use crate::service::{node_services, spill};
-use crate::storage::folder::{Folder, FormatOptions};
-use crate::storage::keys::{KeysError, Provider};
-use crate::storage::single_start;
-use crate::telemetry::backup::BackupAge;
-use crate::telemetry::notices::TARGET;
+use node::config::archive::ColdOptions;
+use node::config::clock::SystemClock;
+use node::config::error::EngineError;
+use node::config::losses::Losses;
+use node::config::origin::Origin;
+use node::config::size::ByteSize;
+use node::config::{Io, Layout, Options};
+use node::monitor::Monitor;
+use node::network::addresses::Addresses;
+use node::security::Security;
+use node::storage::folder::{Folder, FormatOptions};
+use node::storage::keys::{KeysError, Provider};
+use node::storage::single_start;
+use node::telemetry::backup::BackupAge;
+use node::telemetry::notices::TARGET;
+use node::{Node, NodeBuilder};
 
 /// The settings with which a [`Server`] is started. [`Server::builder`] creates it.
 ///
@@ -388,7 +388,7 @@ impl ServerBuilder {
         let cluster = (self.node.options.cluster).or(format.map(|format| format.layout.cluster));
         match (Folder::open(dir, cluster), format) {
             (Err(EngineError::FolderNotFormatted { .. }), Some(format)) => {
-                crate::storage::log::format(dir, format)?;
+                node::storage::log::format(dir, format)?;
                 Folder::open(dir, cluster)
             }
             (opened, _) => opened,

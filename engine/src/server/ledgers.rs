@@ -11,10 +11,10 @@ use ledger::PageCache;
 use ledger::redaction::MovedErasures;
 use raft::ids::GroupId;
 
-use crate::config::size::ByteSize;
-use crate::config::{Limits, Options, miniature};
 use crate::service::prefault;
-use crate::storage::folder::Folder;
+use node::config::size::ByteSize;
+use node::config::{Limits, Options, miniature};
+use node::storage::folder::Folder;
 
 /// The bytes of memory that an account needs, normally and if accounts are kept in files.
 const ACCOUNT_BYTES: u64 = 180;

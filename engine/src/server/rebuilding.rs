@@ -32,14 +32,14 @@ use shard::sessions::Sessions;
 use wal::archive::folder::{ArchiveThread, FolderArchive};
 use wal::cipher::{self, DataKeys};
 
-use crate::client::Client;
-use crate::config::clock::SystemClock;
-use crate::config::origin::Origin;
 use crate::server::ledgers;
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::with_sessions;
 use crate::service::restore_points::{NodeStore, RestorePoints, block_on};
-use crate::telemetry::notices::TARGET;
+use node::client::Client;
+use node::config::clock::SystemClock;
+use node::config::origin::Origin;
+use node::telemetry::notices::TARGET;
 
 /// The folder in the data folder that has the files of a replay.
 const FOLDER: &str = "rebuilding";

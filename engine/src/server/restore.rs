@@ -48,9 +48,9 @@ pub use self::options::RestoreOptions;
 use self::record::Record;
 use self::run::RestoreRun;
 use self::source::Source;
-use crate::config::clock::SystemClock;
-pub use crate::config::origin::Origin;
-use crate::storage::folder;
+use node::config::clock::SystemClock;
+pub use node::config::origin::Origin;
+use node::storage::folder;
 
 /// The time after which a standby checks again whether it should stop, or look at the store.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);

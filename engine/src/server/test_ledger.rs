@@ -17,12 +17,12 @@ use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
 use self::scratch::Scratch;
-use crate::client::Client;
-use crate::config::clock::TestClock;
-use crate::config::gateway::GatewayOptions;
-use crate::config::{Io, Layout, SEGMENT_BYTES_MIN};
-use crate::runtime::driver::bind;
 use crate::server::Server;
+use node::client::Client;
+use node::config::clock::TestClock;
+use node::config::gateway::GatewayOptions;
+use node::config::{Io, Layout, SEGMENT_BYTES_MIN};
+use node::runtime::driver::bind;
 
 /// The cluster number that TigerBeetle reserves for tests.
 const CLUSTER: u64 = 0;

@@ -26,10 +26,10 @@ use transaction::{Ask, address};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::config::Layout;
-use crate::service::gateway::coordinator::calls::Outcome;
-use crate::service::gateway::coordinator::{Coordinator, Effect};
+use crate::service::coordinator::calls::Outcome;
+use crate::service::coordinator::{Coordinator, Effect};
 use crate::service::gateway::limits::SWEEP_NS;
+use node::config::Layout;
 
 /// The timeout of a call within the cluster.
 const TIMEOUT_NS: u64 = 2_000_000_000;

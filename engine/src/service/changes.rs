@@ -21,10 +21,10 @@ use net::request::Status;
 use raft::ids::GroupId;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
-use crate::client::{Client, ClientError};
 pub use crate::service::changes::cursor::Cursor;
 pub use crate::service::changes::position::Position;
 pub use crate::service::changes::stream::{Event, Stream};
+use node::client::{Client, ClientError};
 
 /// The reason why changes could not be read.
 #[derive(Debug, thiserror::Error)]

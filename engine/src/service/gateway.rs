@@ -22,7 +22,6 @@
 
 mod acceptor;
 pub(crate) mod client_connections;
-pub mod coordinator;
 pub mod counters;
 pub(crate) mod delegates;
 pub mod limits;
@@ -46,20 +45,20 @@ use net::tls::stream::Reception;
 use raft::ids::NodeId;
 use shard::sessions::Sessions;
 
-use crate::config::Layout;
-use crate::config::error::EngineError;
-pub use crate::config::gateway::GatewayOptions;
-use crate::network::addresses::lookup::Lookup;
-use crate::network::local_users::LocalUsers;
-use crate::runtime::core::{Stopper, patiently};
-use crate::runtime::driver::gateway_channel::GatewayChannel;
-use crate::runtime::driver::wake::Wake;
-use crate::runtime::driver::{listen, slice};
 use crate::service::gateway::acceptor::Acceptor;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::serve::{Common, EventLoop};
 use crate::service::region::remote::RemoteRegions;
+use node::config::Layout;
+use node::config::error::EngineError;
+pub use node::config::gateway::GatewayOptions;
+use node::network::addresses::lookup::Lookup;
+use node::network::local_users::LocalUsers;
+use node::runtime::core::{Stopper, patiently};
+use node::runtime::driver::gateway_channel::GatewayChannel;
+use node::runtime::driver::wake::Wake;
+use node::runtime::driver::{listen, slice};
 
 /// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
 /// must use the result as the group's state machine, whether or not it runs a gateway.

@@ -55,20 +55,20 @@ use net::tigerbeetle::operation::Shape;
 use raft::caller::Caller;
 use zerocopy::{Immutable, IntoBytes};
 
-use crate::client::discovery::Discovery;
-use crate::client::search::TIMEOUT;
-use crate::config::Layout;
-use crate::config::clock::{SystemClock, Time};
-use crate::network::addresses::place::Place;
-use crate::network::tls::Tls;
-pub use crate::runtime::local_cores::CORES_PER_CLIENT;
-use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
+use crate::service::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::ledger_client::call::QueuedCall;
 pub use crate::service::ledger_client::details::PendingDetails;
 pub use crate::service::ledger_client::polled::PolledWorker;
 pub use crate::service::ledger_client::slot::Pending;
 use crate::service::ledger_client::worker::{Route, Worker};
+use node::client::discovery::Discovery;
+use node::client::search::TIMEOUT;
+use node::config::Layout;
+use node::config::clock::{SystemClock, Time};
+use node::network::addresses::place::Place;
+use node::network::tls::Tls;
+pub use node::runtime::local_cores::CORES_PER_CLIENT;
 
 /// The maximum bytes of calls that may wait to be sent. Further calls return `Busy`.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -526,7 +526,7 @@ fn reads_that_nobody_waits_for_leave_the_queue_and_writes_stay() {
     drop(client.create_accounts(&[Account::new(1, 1, 1)]));
     drop(client.lookup_accounts(&[1; 100]));
     let (clock, used) = (
-        crate::config::clock::SystemClock,
+        node::config::clock::SystemClock,
         size_of::<u128>() + size_of::<Account>(),
     );
     let deadline = clock.now().plus(60_000_000_000);

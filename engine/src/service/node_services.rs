@@ -31,11 +31,6 @@ use net::founding::ExpectedFounding;
 use raft::caller::Caller;
 use raft::ids::NodeId;
 
-use crate::client::Client;
-use crate::client::discovery::Discovery;
-use crate::config::Layout;
-use crate::config::clock::SystemClock;
-use crate::network::tls::Tls;
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};
 use crate::service::background::thread::ServiceThread;
@@ -44,6 +39,11 @@ use crate::service::region::map_file::MapFile;
 use crate::service::region::remote::RemoteRegions;
 use crate::service::region::survey::Survey;
 use crate::service::region::watch::{self, Finding};
+use node::client::Client;
+use node::client::discovery::Discovery;
+use node::config::Layout;
+use node::config::clock::SystemClock;
+use node::network::tls::Tls;
 
 /// The pause between two rounds of collecting the reports of all regions.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);

@@ -21,10 +21,10 @@ use ledger::ledger::{CHUNK_BYTES, ChunkSource};
 use memmap2::{Advice, MmapMut};
 use raft::ids::NodeId;
 
-use crate::config::Layout;
-use crate::config::clock::SystemClock;
-use crate::runtime::driver::slice;
-use crate::runtime::memory;
+use node::config::Layout;
+use node::config::clock::SystemClock;
+use node::runtime::driver::slice;
+use node::runtime::memory;
 
 /// The bytes of one transfer's row plus the account balances stored with it.
 const TRANSFER_BYTES: u64 = 128 + 64;

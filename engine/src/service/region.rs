@@ -38,12 +38,12 @@ use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 use transaction::routes::Routes;
 
-use crate::config::Layout;
-use crate::config::error::EngineError;
-pub use crate::config::error::region::RegionError;
-use crate::network::addresses::place::Place;
-use crate::network::tls::Tls;
 use crate::service::region::bank::{Bank, NodeReport};
+use node::config::Layout;
+use node::config::error::EngineError;
+pub use node::config::error::region::RegionError;
+use node::network::addresses::place::Place;
+use node::network::tls::Tls;
 
 /// The map of all regions, and the certificates of the local region.
 ///

@@ -39,17 +39,17 @@ use transaction::Ask;
 
 use self::comparison::Comparison;
 pub(crate) use self::last::FinalRestorePoint;
-use crate::client::Client;
-use crate::config::Layout;
-use crate::config::archive::ColdOptions;
-use crate::config::clock::SystemClock;
-use crate::network::tls::Tls;
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::node_services::client_of;
-use crate::storage::keys::FolderKeys;
-use crate::telemetry::backup::BackupAge;
-use crate::telemetry::notices::TARGET;
+use node::client::Client;
+use node::config::Layout;
+use node::config::archive::ColdOptions;
+use node::config::clock::SystemClock;
+use node::network::tls::Tls;
+use node::storage::keys::FolderKeys;
+use node::telemetry::backup::BackupAge;
+use node::telemetry::notices::TARGET;
 
 /// The time between two checks of who leads group 0.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -76,7 +76,7 @@ pub(crate) struct Periods {
 
 impl Default for Periods {
     fn default() -> Self {
-        let (usual, light) = match crate::config::miniature::is_on() {
+        let (usual, light) = match node::config::miniature::is_on() {
             true => (250_000_000, 0),
             false => (2_000_000_000, 10_000_000_000),
         };

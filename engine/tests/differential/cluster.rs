@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use engine::coordinator::{ClientConnectionId, Coordinator, Effect};
 use engine::gateway::with_sessions;
 use engine::{Admission, Asker, Command, GroupId, Index, Layout, NodeAddress, StateMachine};
 use ledger::change::{Change, ChangeEvent, ChangesFilter};

@@ -1,7 +1,7 @@
 //! Tests that an id is used once in races, after an upgrade and under the operator's setting, and that a request of
 //! several batches gets no status that stands for waiting.
 
-use engine::gateway::coordinator::Effect;
+use engine::coordinator::Effect;
 use engine::{Account, AccountFlags, CreateResult, CreateTransferStatus as S, Details};
 use engine::{StateMachine, Transfer, TransferFlags as F};
 use ledger::id_check::UniqueIds;

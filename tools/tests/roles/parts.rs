@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use engine::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use engine::coordinator::{ClientConnectionId, Coordinator, Effect};
 use engine::gateway::once::CREATE_ACCOUNTS_ONCE;
 use engine::{
     Account, Admission, Asker, Client, Command, FormatOptions, GroupId, Node, Refusal, StateMachine,

@@ -18,7 +18,7 @@ struct Layers {
     exempts_tests: bool,
 }
 
-const CRATES: [Layers; 4] = [
+const CRATES: [Layers; 5] = [
     Layers {
         root: "engine/shard/src/",
         order: "limits operations bucket clock founding setup mutants io sessions group metrics peers turn context \
@@ -32,8 +32,13 @@ const CRATES: [Layers; 4] = [
         exempts_tests: true,
     },
     Layers {
+        root: "engine/node/src/",
+        order: "config telemetry network runtime storage client node",
+        exempts_tests: true,
+    },
+    Layers {
         root: "engine/src/",
-        order: "config telemetry network runtime storage client service node server",
+        order: "service server",
         exempts_tests: true,
     },
     Layers {

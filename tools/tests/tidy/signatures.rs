@@ -10,7 +10,7 @@ use super::tree::{Finding, Tree};
 /// The folder, the name and the most methods of each type that tends to collect every new feature.
 const METHODS_MAX: [(&str, &str, usize); 2] = [
     ("engine/shard/src/", "Shard", 79),
-    ("engine/src/service/gateway/", "Coordinator", 49),
+    ("engine/src/service/", "Coordinator", 49),
 ];
 
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {

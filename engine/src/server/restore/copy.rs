@@ -17,14 +17,14 @@ use wal::archive::folder::{ArchiveThread, FolderArchive};
 use wal::cipher::{self, DataKeys};
 
 use super::{ObjectError, RestoreFailure};
-use crate::client::ClientError;
-use crate::config::Limits;
-use crate::config::error::EngineError;
 use crate::server::ledgers;
 use crate::server::restore::source::run_locally;
 use crate::service::changes::Source;
 use crate::service::gateway::with_sessions;
-use crate::telemetry::notices::TARGET;
+use node::client::ClientError;
+use node::config::Limits;
+use node::config::error::EngineError;
+use node::telemetry::notices::TARGET;
 
 /// A copy of one group's ledger that follows the backup.
 pub struct GroupCopy {

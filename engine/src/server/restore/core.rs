@@ -18,10 +18,10 @@ use wal::archive::folder::{ArchiveThread, FolderArchive};
 
 use super::RestoreFailure;
 use super::source::{Source, run_locally};
-use crate::config::error::EngineError;
-use crate::storage::folder::{self, ARCHIVE, FormatOptions};
-use crate::storage::keys::FolderKeys;
-use crate::storage::log;
+use node::config::error::EngineError;
+use node::storage::folder::{self, ARCHIVE, FormatOptions};
+use node::storage::keys::FolderKeys;
+use node::storage::log;
 
 /// The function that creates the empty state machine of a group.
 pub(super) type NewMachine<'a> = &'a (dyn Fn(u64) -> Sessions<Ledger> + Sync);
@@ -207,7 +207,7 @@ impl Core {
         }
         let keys = keys.map(FolderKeys::of_log).transpose()?;
         log::create(&self.dir, format, self.number, keys, &self.written)?;
-        crate::config::files::sync_dir(&self.dir)
+        node::config::files::sync_dir(&self.dir)
     }
 
     /// Deletes the files that these snapshots do not need.

@@ -6,9 +6,9 @@ use backup::catalog::{RouteError, utc};
 use backup::error::ObjectError;
 use backup::replay::ReplayError;
 
-use crate::config::error::EngineError;
-use crate::config::origin::Origin;
-use crate::storage::keys::KeysError;
+use node::config::error::EngineError;
+use node::config::origin::Origin;
+use node::storage::keys::KeysError;
 
 /// The reason why a restore or a standby has failed.
 #[derive(Debug, thiserror::Error)]

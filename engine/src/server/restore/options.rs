@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use super::RestoreFailure;
 use super::record::{Backup, Record};
-use crate::config::error::EngineError;
-use crate::config::{Layout, Limits, NodeAddress};
-use crate::network::addresses::Addresses;
-use crate::network::addresses::place::Place;
-use crate::storage::folder::{self, FormatOptions};
-use crate::storage::keys::Provider;
+use node::config::error::EngineError;
+use node::config::{Layout, Limits, NodeAddress};
+use node::network::addresses::Addresses;
+use node::network::addresses::place::Place;
+use node::storage::folder::{self, FormatOptions};
+use node::storage::keys::Provider;
 
 /// The source of a restore, and the node that it prepares. The number of groups and the limits come
 /// from the backup.

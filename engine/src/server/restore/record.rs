@@ -17,9 +17,9 @@ use shard::group::manifest::Manifest;
 use shard::sessions::Sessions;
 
 use super::{RestoreFailure, RestoreOptions};
-use crate::config::error::EngineError;
-use crate::config::files::replace_file;
-use crate::storage::folder::{self, Lock};
+use node::config::error::EngineError;
+use node::config::files::replace_file;
+use node::storage::folder::{self, Lock};
 
 const RECORD: &str = folder::RESTORE_RECORD;
 /// The name under which a record is written before it is renamed.

@@ -22,15 +22,15 @@ use super::core::{Core, Goal, NewMachine, OldHistory};
 use super::record::{self, Backup, Reached, Record};
 use super::source::Source;
 use super::{Progress, Report, RestoreFailure, RestoreOptions};
-use crate::config::error::EngineError;
-use crate::config::files::sync_dir;
-use crate::config::origin::Origin;
 use crate::server::ledgers;
 use crate::service::gateway::with_sessions;
 use crate::service::spill;
-use crate::storage::folder::{self, FormatOptions, Lock};
-use crate::storage::keys::{self, FolderKeys, KeysError};
-use crate::storage::log;
+use node::config::error::EngineError;
+use node::config::files::sync_dir;
+use node::config::origin::Origin;
+use node::storage::folder::{self, FormatOptions, Lock};
+use node::storage::keys::{self, FolderKeys, KeysError};
+use node::storage::log;
 
 /// The number of times that a run starts over after it has deleted a damaged local file.
 const DAMAGED_FILES_MAX: usize = 64;

@@ -16,10 +16,10 @@ use cold::store::remote::{Remote, Wake};
 use cold::store::{Busy, Ended, ObjectStore, StoreError, Task};
 
 use super::{RestoreFailure, RestoreOptions};
-use crate::config::archive::ColdOptions;
-use crate::config::clock::SystemClock;
-use crate::config::error::EngineError;
-use crate::storage::keys::{Provider, read_cold_keys};
+use node::config::archive::ColdOptions;
+use node::config::clock::SystemClock;
+use node::config::error::EngineError;
+use node::storage::keys::{Provider, read_cold_keys};
 
 /// The number of attempts of each request while a restore looks for the objects that it needs. They
 /// take about two seconds if the store refuses connections. Downloads retry as usual.

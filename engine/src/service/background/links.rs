@@ -9,15 +9,15 @@ use net::founding::ExpectedFounding;
 use raft::ids::Time;
 
 use super::Runner;
-use crate::client::discovery::Discovery;
-use crate::client::search::{OVERDUE_NS, Search};
-use crate::config::Layout;
-use crate::config::clock::SystemClock;
-use crate::network::tls::Tls;
-use crate::service::gateway::coordinator::Effect;
+use crate::service::coordinator::Effect;
 use crate::service::gateway::limits::SWEEP_NS;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::region::remote::RemoteRegions;
+use node::client::discovery::Discovery;
+use node::client::search::{OVERDUE_NS, Search};
+use node::config::Layout;
+use node::config::clock::SystemClock;
+use node::network::tls::Tls;
 
 /// The poll token for one further event source on which the thread may wait, besides its connections.
 pub(crate) const OTHER_SOURCE: Token = Token(usize::MAX);

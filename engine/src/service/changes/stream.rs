@@ -25,10 +25,10 @@ use net::request::Status;
 use raft::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::client::ClientError;
 use crate::service::changes::cursor::Cursor;
 use crate::service::changes::position::{AccountCursor, InGroup, Position};
 use crate::service::changes::{ChangesError, Source, read_changes};
+use node::client::ClientError;
 
 /// The fewest changes that a read of one group requests.
 const PAGE_MIN: usize = 16;

@@ -13,8 +13,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token, Waker};
 
-use crate::network::local_users::{LocalUsers, Stranger, UserCheck};
 use crate::service::gateway::limits::CLIENT_CONNECTIONS_MAX;
+use node::network::local_users::{LocalUsers, Stranger, UserCheck};
 
 /// The poll token of the listener.
 pub(super) const LISTENER: Token = Token(usize::MAX);

@@ -30,13 +30,13 @@ use raft::caller::Caller;
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
-use crate::config::clock::SystemClock;
-use crate::network::local_users::Stranger;
-use crate::service::gateway::coordinator::ClientConnectionId;
+use crate::service::coordinator::ClientConnectionId;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
 use crate::service::gateway::origins::{Origin, origin_of, origin_of_name};
-use crate::telemetry::notices::Severity;
+use node::config::clock::SystemClock;
+use node::network::local_users::Stranger;
+use node::telemetry::notices::Severity;
 
 #[derive(Debug)]
 struct ClientConnection {

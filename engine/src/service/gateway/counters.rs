@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 use net::founding::ExpectedFounding;
 use serde_json::{Value, json};
 
-use crate::telemetry::front_ends::{FrontEnds, Members, TimedRequest};
-use crate::telemetry::notices::{Notices, Severity};
+use node::telemetry::front_ends::{FrontEnds, Members, TimedRequest};
+use node::telemetry::notices::{Notices, Severity};
 
 /// A number that some threads change and others read.
 #[derive(Debug, Default)]

@@ -35,7 +35,7 @@ use transaction::mutants::{Mutant, is_planted};
 use transaction::request_chains::ChainSpan;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::service::gateway::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
+use crate::service::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
 use crate::service::gateway::route::crossing::Refusal;
 pub(crate) use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,

@@ -12,20 +12,20 @@ use mio::{Events, Poll, Token};
 use net::tigerbeetle::message::Message;
 use raft::ids::Time;
 
-use crate::config::Layout;
-use crate::config::clock::SystemClock;
-use crate::network::addresses::lookup::Lookup;
-use crate::runtime::driver::busy_poll::BusyPoll;
-use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::service::coordinator::notes::Note;
+use crate::service::coordinator::{Coordinator, Effect};
 use crate::service::gateway::acceptor::{Acceptor, Inlet, LISTENER};
 use crate::service::gateway::client_connections::ClientConnections;
-use crate::service::gateway::coordinator::notes::Note;
-use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::gateway::{GatewaySetup, delegates, limits};
-use crate::telemetry::notices::Severity;
+use node::config::Layout;
+use node::config::clock::SystemClock;
+use node::network::addresses::lookup::Lookup;
+use node::runtime::driver::busy_poll::BusyPoll;
+use node::runtime::driver::gateway_channel::GatewayChannel;
+use node::telemetry::notices::Severity;
 
 /// The token of the waker by which other threads wake the gateway.
 pub(crate) const WAKER: Token = Token(usize::MAX - 1);

@@ -34,14 +34,14 @@ use raft::caller::Caller;
 use raft::ids::{NodeId, Time};
 use rustc_hash::FxHashMap;
 
-use crate::config::Layout;
-use crate::network::addresses::host_name::HostName;
-use crate::network::known_cores::KnownCores;
-use crate::runtime::driver::gateway_channel::GatewayChannel;
-use crate::runtime::local_cores::NodeChannels;
-use crate::service::gateway::coordinator::roster::Found;
+use crate::service::coordinator::roster::Found;
 use crate::service::gateway::limits;
 use crate::service::region::remote::RemoteRegions;
+use node::config::Layout;
+use node::network::addresses::host_name::HostName;
+use node::network::known_cores::KnownCores;
+use node::runtime::driver::gateway_channel::GatewayChannel;
+use node::runtime::local_cores::NodeChannels;
 
 /// The refusal to record when either side has rejected a certificate. It is permanent, because the
 /// next connection would fail as well.
@@ -810,7 +810,7 @@ impl Connection {
 fn questions_do_not_wait_for_a_node_that_only_listens() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it listens");
-    let layout = Layout::new(1, vec![crate::config::NodeAddress { id: 1, address }], 1, 1);
+    let layout = Layout::new(1, vec![node::config::NodeAddress { id: 1, address }], 1, 1);
     let (mut upstreams, poll) = (
         Upstreams::new(&layout, ExpectedFounding::default(), 0),
         mio::Poll::new().expect("a file"),

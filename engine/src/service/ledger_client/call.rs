@@ -12,7 +12,7 @@ use raft::ids::Time;
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::service::gateway::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
+use crate::service::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
 use crate::service::gateway::limits::{PAUSE_NS_MAX, PAUSE_NS_MIN};
 use crate::service::ledger_client::LedgerClientError;
 use crate::service::ledger_client::slot::{Filled, Pending, Slot};

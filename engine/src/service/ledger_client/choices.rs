@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use net::demand::{Demand, Durability, Freshness};
 
-use crate::client::discovery::Discovery;
-use crate::config::Layout;
-use crate::network::addresses::place::Place;
-use crate::network::tls::Tls;
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::worker::{Route, Worker};
 use crate::service::ledger_client::{LedgerClient, LedgerClientError, endpoints};
+use node::client::discovery::Discovery;
+use node::config::Layout;
+use node::network::addresses::place::Place;
+use node::network::tls::Tls;
 
 /// How long connecting may take, for each gateway.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -16,7 +16,7 @@ use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 use ring::hmac;
 
-use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
+use crate::service::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError, Pending};
 
 /// Returns the secret from which the encryption key of an account's attachment is derived. Nobody can guess it, but it

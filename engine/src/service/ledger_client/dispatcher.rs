@@ -35,9 +35,8 @@ use net::waits::Waits;
 use raft::caller::Caller;
 use raft::ids::Time;
 
-use crate::client::search::OVERDUE_NS;
-use crate::service::gateway::coordinator::rerouting::{naming, take_version};
-use crate::service::gateway::coordinator::withdrawal::OF_LEDGER_CLIENT;
+use crate::service::coordinator::rerouting::{naming, take_version};
+use crate::service::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::upstreams::waits;
 use crate::service::ledger_client::call::{Charge, Key, Progress, QueuedCall};
@@ -45,6 +44,7 @@ use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::silent_groups::SilentGroups;
 use crate::service::ledger_client::slot::Filled;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
+use node::client::search::OVERDUE_NS;
 
 /// The number of sessions.
 pub(super) const SESSIONS: usize = 4;

@@ -21,14 +21,14 @@ use net::tls::stream::Wire;
 use raft::caller::Caller;
 use raft::ids::Time;
 
-use crate::network::addresses::host_name::HostName;
-use crate::network::addresses::place::Place;
-use crate::network::tls::Tls;
-use crate::service::gateway::coordinator::rerouting::take_version;
-use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
-use crate::service::gateway::coordinator::{IS_READING, READING};
+use crate::service::coordinator::rerouting::take_version;
+use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
+use crate::service::coordinator::{IS_READING, READING};
 use crate::service::gateway::delegates::Delegation;
 use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
+use node::network::addresses::host_name::HostName;
+use node::network::addresses::place::Place;
+use node::network::tls::Tls;
 
 const TOKEN: Token = Token(usize::MAX - 1);
 const PING_NS: u64 = SILENT_NS / 4;

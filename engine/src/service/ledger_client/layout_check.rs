@@ -9,9 +9,9 @@ use net::client::ClientError;
 use net::session::SessionError;
 use raft::ids::Time;
 
-use crate::client::search::{Reply, Search};
-use crate::config::Layout;
-use crate::network::addresses::place::Place;
+use node::client::search::{Reply, Search};
+use node::config::Layout;
+use node::network::addresses::place::Place;
 
 /// The check of a layout, during which the client sends no request.
 pub(super) struct LayoutCheck {

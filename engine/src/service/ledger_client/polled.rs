@@ -11,12 +11,12 @@ use std::{fmt, io};
 use mio::Events;
 use raft::ids::Time;
 
-use crate::client::discovery::Discovery;
-use crate::runtime::driver::gateway_channel::GatewayChannel;
-use crate::runtime::driver::wake::Wake;
-use crate::runtime::local_cores::LocalCores;
 use crate::service::ledger_client::worker::{EVENTS, Route, Work, Worker};
 use crate::service::ledger_client::{LedgerClient, LedgerClientError};
+use node::client::discovery::Discovery;
+use node::runtime::driver::gateway_channel::GatewayChannel;
+use node::runtime::driver::wake::Wake;
+use node::runtime::local_cores::LocalCores;
 
 /// The worker of a client from [`Server::polled_client`](crate::Server::polled_client). Dropping it
 /// fails the client's calls with `Closed`.
@@ -137,12 +137,12 @@ mod tests {
     use ledger::status::CreateAccountStatus;
 
     use super::*;
-    use crate::config::clock::SystemClock;
-    use crate::config::{Io, Layout, Options, SEGMENT_BYTES_MIN};
-    use crate::node::Node;
-    use crate::runtime::driver::bind;
     use crate::service::gateway::with_sessions;
-    use crate::storage::folder::FormatOptions;
+    use node::Node;
+    use node::config::clock::SystemClock;
+    use node::config::{Io, Layout, Options, SEGMENT_BYTES_MIN};
+    use node::runtime::driver::bind;
+    use node::storage::folder::FormatOptions;
 
     fn start(folder: &Path, local_cores: &LocalCores) -> Node {
         let options = Options {
@@ -179,7 +179,7 @@ mod tests {
             segment_bytes: SEGMENT_BYTES_MIN,
             ..Layout::single_node(8, port.local_addr().unwrap().as_socket().unwrap(), 1)
         };
-        crate::storage::log::format(folder.path(), &FormatOptions::new(layout, 1)).unwrap();
+        node::storage::log::format(folder.path(), &FormatOptions::new(layout, 1)).unwrap();
         let node = start(folder.path(), &local_cores);
 
         // The client knows only an address at which nobody answers, so TCP cannot serve it.

@@ -10,7 +10,7 @@ use net::tigerbeetle::message::Request;
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
 use raft::ids::Time;
 
-use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
+use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
 use crate::service::ledger_client::call::QueuedCall;
 use crate::service::ledger_client::dispatcher::{Outgoing, SESSIONS, body_of};

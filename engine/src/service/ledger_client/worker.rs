@@ -21,11 +21,7 @@ use net::tigerbeetle::message::{Announced, Envelope, Message};
 use raft::ids::Time;
 use shard::shard::reads::{CANCEL, PROBE};
 
-use crate::client::discovery::Discovery;
-use crate::client::search::{OVERDUE_NS, Search};
-use crate::config::clock::SystemClock;
-use crate::runtime::driver::wake::Wake;
-use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use crate::service::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::ledger_client::call::{Charge, QueuedCall};
@@ -34,6 +30,10 @@ use crate::service::ledger_client::dispatcher::{Dispatcher, Outgoing, SESSIONS, 
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::layout_check::LayoutCheck;
 use crate::service::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX};
+use node::client::discovery::Discovery;
+use node::client::search::{OVERDUE_NS, Search};
+use node::config::clock::SystemClock;
+use node::runtime::driver::wake::Wake;
 
 const WAKER: Token = Token(usize::MAX);
 pub(super) const EVENTS: usize = 256;

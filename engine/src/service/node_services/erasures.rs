@@ -19,12 +19,12 @@ use ledger::instruction::operation::{GET_DIRECTORY, GET_ERASURES};
 use ledger::redaction::MovedErasures;
 use transaction::Ask;
 
-use crate::client::Client;
-use crate::config::clock::SystemClock;
-use crate::config::miniature;
 use crate::service::background::thread::ServiceThread;
-use crate::storage::set_aside_expiry::{delete, expired};
-use crate::telemetry::notices::TARGET;
+use node::client::Client;
+use node::config::clock::SystemClock;
+use node::config::miniature;
+use node::storage::set_aside_expiry::{delete, expired};
+use node::telemetry::notices::TARGET;
 
 /// The time after which a request to a group is given up until the next round.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,8 +11,8 @@ use net::tls::name::{Holder, Label};
 use transaction::regions;
 use transaction::regions::peering::Peering;
 
-use crate::client;
 use crate::service::region::{Region, host_and_port};
+use node::client;
 
 /// The timeout for one attempt at one peering port.
 const TIMEOUT: Duration = Duration::from_secs(2);

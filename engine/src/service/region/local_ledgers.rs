@@ -11,7 +11,7 @@ use raft::ids::GroupId;
 use transaction::regions::Regions;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::client::Client;
+use node::client::Client;
 
 /// The number of accounts that one request reads.
 const PAGE: u32 = 2_000;

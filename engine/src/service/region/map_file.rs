@@ -16,12 +16,12 @@ use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 
-use crate::client::Client;
-use crate::config::Layout;
-use crate::config::files::replace_file;
 use crate::service::region::local_ledgers::{LocalLedgers, gives_away};
 use crate::service::region::{Region, Source, read_map};
-use crate::telemetry::notices::TARGET;
+use node::client::Client;
+use node::config::Layout;
+use node::config::files::replace_file;
+use node::telemetry::notices::TARGET;
 
 /// The file in the data folder that has the last map which has passed the checks. It is empty until there is one.
 pub(crate) const REMEMBERED: &str = "map-used";

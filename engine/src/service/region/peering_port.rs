@@ -42,17 +42,17 @@ use net::transport::tcp::TcpTransport;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Transport};
 use raft::ids::{NodeId, Time};
 
-use crate::config::Layout;
-use crate::config::clock::SystemClock;
-use crate::config::error::EngineError;
-use crate::network::tls::Tls;
-use crate::runtime::driver::listen;
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};
 use crate::service::background::thread::ServiceThread;
 use crate::service::region::Region;
 use crate::service::region::peering_port::service::{Output, PeeringService};
 use crate::service::region::peering_port::vote_senders::VoteSenders;
+use node::config::Layout;
+use node::config::clock::SystemClock;
+use node::config::error::EngineError;
+use node::network::tls::Tls;
+use node::runtime::driver::listen;
 
 /// The maximum number of connections, which allows a few for each node of each region.
 const CONNECTIONS_MAX: usize = 4096;

@@ -20,13 +20,13 @@ use transaction::reconcile::{Interrupted, Reconciler};
 pub use transaction::regions::Regions;
 use transaction::{Ask, address};
 
-use crate::client::discovery::Discovery;
-use crate::client::{Client, ClientError, connect};
-use crate::config::NodeAddress;
-use crate::config::clock::SystemClock;
-use crate::network::tls::Tls;
 use ledger::instruction::operation;
 use ledger::lost_rows::LossReport;
+use node::client::discovery::Discovery;
+use node::client::{Client, ClientError, connect};
+use node::config::NodeAddress;
+use node::config::clock::SystemClock;
+use node::network::tls::Tls;
 
 /// The pause before a node that has just started is queried for its map again.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -14,10 +14,10 @@ use transaction::regions::Regions;
 use transaction::routes::Routes;
 use transaction::sequence::Across;
 
-use crate::config::Layout;
-use crate::config::error::EngineError;
-use crate::network::addresses::place::Place;
 use crate::service::region::{Region, host_and_port, name_of};
+use node::config::Layout;
+use node::config::error::EngineError;
+use node::network::addresses::place::Place;
 
 /// The interval at which an unresponsive decision cluster is probed.
 const PROBE_EVERY_NS: u64 = 5_000_000_000;

@@ -20,10 +20,10 @@ use transaction::regions::peering::Peering;
 use transaction::regions::{self, Regions};
 
 use self::probe::{Probe, ProbeResult};
-use crate::config::Layout;
-use crate::config::clock::SystemClock;
 use crate::service::region::bank::{Bank, Health, Link, NodeReport, RegionReport, RegionView};
 use crate::service::region::{Findings, Region, Source};
+use node::config::Layout;
+use node::config::clock::SystemClock;
 
 /// The number of rounds over which payments are counted.
 const TRAFFIC_ROUNDS: usize = 10;

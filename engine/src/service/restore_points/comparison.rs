@@ -11,8 +11,8 @@ use cold::store::{StoreError, Task};
 use raft::ids::Time;
 
 use super::{RestorePoints, block_on};
-use crate::client::Client;
-use crate::config::clock::SystemClock;
+use node::client::Client;
+use node::config::clock::SystemClock;
 
 /// The nanoseconds between two checks, and between those after a restore point was missed.
 const USUAL_NS: u64 = 60_000_000_000;

@@ -26,11 +26,11 @@ use shard::metrics::kinds::{CLEAR_DATA, KEYS_DIFFER, KEYS_MISSING};
 use shard::metrics::trouble::Trouble;
 
 use super::{LOOK_EVERY, NodeStore, PAUSE_FIRST, PAUSE_MAX, RestorePoints, on_store, pause};
-use crate::client::Client;
-use crate::config::clock::SystemClock;
 use crate::service::background::thread::ServiceThread;
-use crate::storage::keys::StoreRecord;
-use crate::telemetry::notices::TARGET;
+use node::client::Client;
+use node::config::clock::SystemClock;
+use node::storage::keys::StoreRecord;
+use node::telemetry::notices::TARGET;
 
 const SECOND: u64 = 1_000_000_000;
 

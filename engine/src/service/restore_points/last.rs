@@ -21,11 +21,11 @@ use transaction::Ask;
 use zerocopy::FromBytes;
 
 use super::{NodeStore, RestorePoints, block_on};
-use crate::client::Client;
-use crate::config::clock::SystemClock;
-use crate::runtime::core::Stopper;
-use crate::telemetry::backup::BackupAge;
-use crate::telemetry::notices::TARGET;
+use node::client::Client;
+use node::config::clock::SystemClock;
+use node::runtime::core::Stopper;
+use node::telemetry::backup::BackupAge;
+use node::telemetry::notices::TARGET;
 
 /// The time for which a stopping node waits for the backup.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

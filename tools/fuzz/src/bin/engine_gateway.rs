@@ -6,5 +6,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    let _ = engine::gateway::coordinator::fuzz::check(bytes);
+    let _ = engine::coordinator::fuzz::check(bytes);
 });

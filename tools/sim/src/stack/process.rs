@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::config::{Layout, NodeAddress};
-use engine::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use engine::coordinator::{ClientConnectionId, Coordinator, Effect};
 use engine::gateway::limits::SWEEP_NS;
 use engine::region::peering_port::service::Output;
 use ledger::id_check::is_check;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use engine::background::Runner;
 use engine::config::Layout;
-use engine::gateway::coordinator::Effect;
+use engine::coordinator::Effect;
 use engine::region::peering_port::service::PeeringService;
 use raft::ids::Time;
 use transaction::regions::Regions;

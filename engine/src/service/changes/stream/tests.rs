@@ -12,7 +12,7 @@ use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 
 use super::*;
-use crate::client::ClientError;
+use node::client::ClientError;
 
 const GROUPS: u64 = 3;
 

@@ -9,9 +9,9 @@ use net::tls::name::Holder;
 use net::tls::stream::Wire;
 
 use super::ClientConnections;
-use crate::network::local_users::Stranger;
-use crate::service::gateway::coordinator::ClientConnectionId;
-use crate::telemetry::notices::Severity;
+use crate::service::coordinator::ClientConnectionId;
+use node::network::local_users::Stranger;
+use node::telemetry::notices::Severity;
 
 /// Returns a fault if the connection has a certificate that is not a client's. Only clients may use
 /// this port, because it can move money.

@@ -1,7 +1,7 @@
 //! Closes the TLS connections that must end although their sockets report no event.
 
 use super::ClientConnections;
-use crate::service::gateway::coordinator::ClientConnectionId;
+use crate::service::coordinator::ClientConnectionId;
 
 impl ClientConnections {
     /// Closes the connections whose certificate is no longer trusted, and those that have sent

@@ -3,7 +3,7 @@
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_TRANSFERS};
 
 use super::*;
-use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
+use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
 
 const SLOW: Time = Time(SLOW_READ_NS);
 

@@ -9,8 +9,8 @@ use raft::ids::{Index, Time};
 use raft::state_machine::{Admission, Command, StateMachine};
 
 use super::*;
-use crate::config::Layout;
 use crate::service::background::Runner;
+use node::config::Layout;
 
 const MOVED: u32 = 7;
 const SECOND: u64 = 1_000_000_000;

@@ -17,7 +17,7 @@ use transaction::votes::{self, BallotBox};
 use transaction::{Ask, address};
 
 use crate::service::background::Runner;
-use crate::service::gateway::coordinator::Effect;
+use crate::service::coordinator::Effect;
 use crate::service::region::name_of;
 use crate::service::region::peering_port::forward::{Forwarder, PeeringRequest, create_accounts};
 use crate::service::region::peering_port::queue::Queue;

@@ -15,10 +15,10 @@ use raft::ids::Time;
 use transaction::regions;
 use transaction::regions::peering::Peering;
 
-use crate::config::clock::SystemClock;
 use crate::service::region::Region;
 use crate::service::region::bank::{Health, RegionReport};
 use crate::service::region::foreign::{connect, exchange};
+use node::config::clock::SystemClock;
 
 const PAUSE: Duration = Duration::from_millis(1_500);
 /// The time without an answer after which a region is silent. It covers a pause, a request that times

@@ -1,0 +1,210 @@
+//! Checks the ids of a request's transfers against all groups, before each group executes its part.
+//!
+//! ```text
+//! claim (the parts' groups) --> check (all) --> examine (all) --> give up claims --> the parts
+//!                                   |               |                                   ^
+//!                                   +---------------+------- no conflict ---------------+
+//! ```
+//!
+//! - A part is sent only after its claim was committed and all groups were read afterwards, or after its claim was
+//!   given up. Its group then refuses it, and its events run as transactions, which resolve the conflict.
+//! - No two parts mention the same id, because routing makes transactions of such events.
+//! - The parts themselves are the same with and without the check, so a retry finds the replies of the first attempt.
+
+use bytes::Bytes;
+use ledger::id_check::{CLAIM_IDS, CLAIM_IDS_TOLD};
+use ledger::instruction::operation::{CREATE_TRANSFERS, EXAMINE_TRANSFERS};
+use ledger::pieces::is_piece;
+use ledger::transfer::{Transfer, TransferFlags};
+use net::tigerbeetle::batches;
+use transaction::id_check::{self, Conflict, Findings};
+use zerocopy::IntoBytes;
+
+use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
+use crate::service::coordinator::plan::{self, Phase, PlannedRequest};
+use crate::service::coordinator::routing::Routing;
+use crate::service::gateway::origins::Origin;
+use crate::service::gateway::route::{Part, Spread};
+
+/// A write that waits for the check of its ids.
+#[derive(Debug)]
+pub(super) struct IdCheck {
+    spread: Spread,
+    /// The sub-requests of the write itself.
+    writes: Vec<PlannedRequest>,
+    /// The ascending ids of each part.
+    ids: Vec<Vec<u128>>,
+    round: Round,
+}
+
+#[derive(Debug)]
+enum Round {
+    Claim,
+    Check,
+    /// These events are examined, each with the number of its group.
+    Examine(Vec<(u64, Transfer)>),
+    GiveUp,
+}
+
+impl ClientRequest {
+    /// Returns the step that begins a split write: the check of its ids if they need one, or else the write.
+    pub(super) fn begin_write(
+        &self,
+        spread: Spread,
+        writes: Vec<PlannedRequest>,
+        routing: &Routing,
+    ) -> RequestStep {
+        let needs_check = self.request.operation == CREATE_TRANSFERS
+            && !writes.is_empty()
+            && self.directory(routing).groups() > 1
+            && routing.unique_ids.covers(spread.events());
+        if !needs_check {
+            return RequestStep::Enter(Phase::Spread(spread), writes);
+        }
+        let ids_of = |part: &Part| ascending(part.transfers().iter().map(|one| one.id.get()));
+        let ids = Vec::from_iter(spread.parts.iter().map(ids_of));
+        let parts = spread.parts.iter().zip(&ids);
+        let claims = Vec::from_iter(parts.map(|(part, ids)| claim(part.group, ids, self.origin)));
+        let check = IdCheck {
+            spread,
+            writes,
+            ids,
+            round: Round::Claim,
+        };
+        RequestStep::Enter(Phase::Ids(Box::new(check)), claims)
+    }
+
+    /// Returns the step after a round of the check.
+    pub(super) fn ids_checked(&mut self, answers: &[Bytes], routing: &Routing) -> RequestStep {
+        let Phase::Ids(mut check) = std::mem::replace(&mut self.phase, Phase::Session) else {
+            unreachable!("the caller has seen the phase");
+        };
+        let (round, planned) = check.next(answers, self.directory(routing).groups(), self.origin);
+        if planned.is_empty() {
+            return RequestStep::Enter(Phase::Spread(check.spread), check.writes);
+        }
+        check.round = round;
+        RequestStep::Enter(Phase::Ids(check), planned)
+    }
+}
+
+impl IdCheck {
+    /// Returns whether the current round's sub-requests belong to the session. The others are reads.
+    pub(super) const fn is_in_session(&self) -> bool {
+        matches!(self.round, Round::Claim | Round::GiveUp)
+    }
+
+    /// Returns the next round. It has no sub-requests if the check is over.
+    fn next(&self, answers: &[Bytes], groups: u64, origin: Origin) -> (Round, Vec<PlannedRequest>) {
+        let mut conflicting = Vec::new();
+        match &self.round {
+            Round::Claim => return (Round::Check, self.questions(groups)),
+            Round::Check if answers.iter().any(|answer| id_check::is_claimed(answer)) => {
+                conflicting.extend(self.spread.parts.iter().map(|part| part.group));
+            }
+            Round::Check => {
+                let suspects = self.suspects(answers);
+                if !suspects.is_empty() {
+                    let events = Vec::from_iter(suspects.iter().map(|(_, event)| *event));
+                    let body = Bytes::copy_from_slice(events.as_bytes());
+                    let planned = plan::of_all(groups, EXAMINE_TRANSFERS, &body);
+                    return (Round::Examine(suspects), planned);
+                }
+            }
+            Round::Examine(suspects) => {
+                for (nth, (group, event)) in suspects.iter().enumerate() {
+                    let findings = Findings::of(answers, nth);
+                    // A pending transfer that was created after its lookup counts as later than its post.
+                    let conflict = (findings.about_id(*group))
+                        .or_else(|| findings.about_references(*group, event))
+                        .filter(|conflict| !matches!(conflict, Conflict::PendingIn(_)));
+                    conflicting.extend(conflict.map(|_| *group));
+                }
+                conflicting.dedup();
+            }
+            Round::GiveUp => {}
+        }
+        let give_up = |group| claim(group, &[], origin);
+        (
+            Round::GiveUp,
+            conflicting.into_iter().map(give_up).collect(),
+        )
+    }
+
+    /// Asks every group, because even a group that is asked for nothing confirms that it has not been split.
+    fn questions(&self, groups: u64) -> Vec<PlannedRequest> {
+        let parts = || self.spread.parts.iter().zip(&self.ids);
+        let mut ids = Vec::new();
+        for (part, own) in parts() {
+            ids.extend(own.iter().map(|id| (*id, part.group)));
+        }
+        ids.sort();
+        let question = |group| {
+            let own = parts().find(|(part, _)| part.group == group);
+            let (events, own) = own.map_or((&[][..], &[][..]), |(part, own)| {
+                (part.transfers(), &own[..])
+            });
+            let holds = events.iter().filter_map(named_hold);
+            let holds = ascending(holds.filter(|id| own.binary_search(id).is_err()));
+            let accounts = ascending(events.iter().filter_map(accounts_of).flatten());
+            let ask = id_check::ask(group, &ids, &accounts, &holds);
+            PlannedRequest {
+                group,
+                operation: ask.operation,
+                body: ask.body.into(),
+            }
+        };
+        (0..groups).map(question).collect()
+    }
+
+    /// Returns the events that mention something that a group has reported, part by part.
+    fn suspects(&self, answers: &[Bytes]) -> Vec<(u64, Transfer)> {
+        let suspicious = id_check::suspicious(answers);
+        let is_suspect = |event: &&Transfer| {
+            let references = accounts_of(event).into_iter().flatten();
+            let mut all = references.chain(named_hold(event)).chain([event.id.get()]);
+            !is_piece(event) && all.any(|id| suspicious.contains(&id))
+        };
+        let mut suspects = Vec::new();
+        for part in self.spread.parts.iter().filter(|_| !suspicious.is_empty()) {
+            let own = part.transfers().iter().filter(is_suspect);
+            suspects.extend(own.map(|event| (part.group, *event)));
+        }
+        suspects
+    }
+}
+
+fn ascending(ids: impl Iterator<Item = u128>) -> Vec<u128> {
+    let mut ids = Vec::from_iter(ids);
+    ids.sort_unstable();
+    ids.dedup();
+    ids
+}
+
+/// Returns the accounts that a transfer needs. A post or a void takes them from its pending transfer.
+fn accounts_of(event: &Transfer) -> Option<[u128; 2]> {
+    let moves = !is_piece(event) && !event.flags().has(TransferFlags::RESOLVING);
+    moves.then(|| [event.debit_account_id.get(), event.credit_account_id.get()])
+}
+
+/// Returns the pending transfer of a post or a void that names a ledger. Any other has been looked up.
+fn named_hold(event: &Transfer) -> Option<u128> {
+    let is_named = event.ledger != 0 && event.flags().has(TransferFlags::RESOLVING);
+    is_named.then(|| event.pending_id.get())
+}
+
+/// Returns the sub-request that claims these ids in a group, or gives up the claim if there are none.
+fn claim(group: u64, ids: &[u128], origin: Origin) -> PlannedRequest {
+    let mut body = Vec::from_iter(ids.iter().flat_map(|id| id.to_le_bytes()));
+    batches::close(&mut body, 0, &[ids.len() as u16], size_of::<u128>());
+    let mut operation = CLAIM_IDS;
+    if group != 0 {
+        operation = CLAIM_IDS_TOLD;
+        body.extend_from_slice(&origin.to_le_bytes());
+    }
+    PlannedRequest {
+        group,
+        operation,
+        body: body.into(),
+    }
+}

@@ -1,0 +1,277 @@
+//! The reads that some requests for transfers need before they can be split over groups.
+//!
+//! - A post or a void may omit its ledger, so its pending transfer is looked up. The event's own id is
+//!   looked up too, because an event whose id is already used must go to the group that has used it.
+//! - The old history is searched only in a second round, for the pending transfers that no group has
+//!   elsewhere. The post of an open pending transfer thus never waits for the object store.
+//! - A chain may have an event in a ledger that is not in the node's map of regions. If this cluster
+//!   has the event's account in that ledger, the ledger is local. Otherwise it may belong to a region
+//!   that only other nodes know so far, and one of those nodes may be executing the chain. So the chain
+//!   is treated as a transaction with a part in an unknown region, and is refused only once no node can
+//!   commit it any more.
+
+use bytes::Bytes;
+use ledger::account::Account;
+use ledger::instruction::operation;
+use ledger::limits::EVENTS_MAX;
+use ledger::pieces::is_piece;
+use ledger::transfer::{Transfer, TransferFlags};
+use net::tigerbeetle::batches::Batches;
+use rustc_hash::{FxHashMap, FxHashSet};
+use transaction::address;
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U128;
+
+use crate::service::coordinator::plan::{PlannedRequest, of_all};
+use crate::service::gateway::route::{self, Ledgers, Spread};
+
+/// The lookups of one request.
+#[derive(Debug)]
+pub(super) struct Lookups {
+    /// The number of leading answers that contain transfers, one for each group, and the number of
+    /// those after them that contain used ids. The remaining answers contain accounts.
+    transfer_answers: usize,
+    id_answers: usize,
+    /// The events whose ledgers are not in the map of regions, each with its index in the request.
+    unmapped: Vec<(usize, Transfer)>,
+    round: Round,
+}
+
+/// The gateway looks up pending transfers in at most two rounds, which differ in how much history they search.
+#[derive(Debug)]
+enum Round {
+    /// The first round searches everything but the old history.
+    Local,
+    /// The second round searches the whole history for the transfers that the first did not find. The map holds
+    /// each transfer that the first round found, by its id.
+    Whole(FxHashMap<u128, Transfer>),
+}
+
+/// After a round of lookups, the gateway either runs another round or distributes the request to its groups.
+pub(super) enum Next {
+    Round(Lookups, Vec<PlannedRequest>),
+    Spread(Spread),
+}
+
+impl Lookups {
+    /// Returns the lookups of a request with their reads; `None` if it needs none.
+    pub(super) fn of(
+        batches: &Batches<'_>,
+        ledgers: Ledgers<'_>,
+    ) -> Option<(Self, Vec<PlannedRequest>)> {
+        Self::of_round(batches, ledgers, Round::Local)
+    }
+
+    fn of_round(
+        batches: &Batches<'_>,
+        ledgers: Ledgers<'_>,
+        round: Round,
+    ) -> Option<(Self, Vec<PlannedRequest>)> {
+        let look_up = |operation, ids: Vec<u128>| match ids.is_empty() {
+            true => Vec::new(),
+            false => {
+                let body: Vec<u8> = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
+                of_all(ledgers.directory.groups(), operation, &body.into())
+            }
+        };
+        let needs_history =
+            |id: &u128| matches!(&round, Round::Whole(found) if !found.contains_key(id));
+        // With a single group, a post or a void can only go to that group, so its pending transfer
+        // needs no lookup.
+        let mut planned = match (ledgers.directory.groups(), &round) {
+            (1, _) => Vec::new(),
+            (_, Round::Local) => look_up(
+                operation::LOOKUP_LOCAL_TRANSFERS,
+                route::unknown_ledgers(batches),
+            ),
+            (_, Round::Whole(_)) => {
+                let ids = route::unknown_ledgers(batches)
+                    .into_iter()
+                    .filter(needs_history);
+                look_up(operation::LOOKUP_TRANSFERS, ids.collect())
+            }
+        };
+        let transfer_answers = planned.len();
+        if transfer_answers > 0 {
+            // Also search the used ids for `pending_id`, because that is the only way to find the
+            // pending transfer of a client that may write but not read.
+            let ids = without_ledger(batches).flat_map(|(_, event)| {
+                [
+                    Some(event.id.get()),
+                    Some(event.pending_id.get()).filter(needs_history),
+                ]
+            });
+            for ids in Vec::from_iter(ids.flatten()).chunks(EVENTS_MAX) {
+                planned.extend(look_up(operation::FIND_USED_IDS, ids.to_vec()));
+            }
+        }
+        let lookups = Self {
+            transfer_answers,
+            id_answers: planned.len() - transfer_answers,
+            unmapped: route::unmapped_events(batches, ledgers),
+            round,
+        };
+        let debited = lookups
+            .unmapped
+            .iter()
+            .map(|(_, event)| event.debit_account_id.get());
+        planned.extend(look_up(operation::LOOKUP_ACCOUNTS, debited.collect()));
+        (!planned.is_empty()).then_some((lookups, planned))
+    }
+
+    /// Splits the request by what was found, or plans the second round; `None` if an answer is malformed.
+    pub(super) fn next(
+        &self,
+        body: &Bytes,
+        ledgers: Ledgers<'_>,
+        answers: &[Bytes],
+    ) -> Option<Next> {
+        let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
+        let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
+        let (mut pendings, mut used) =
+            (FxHashMap::<u128, Transfer>::default(), FxHashMap::default());
+        // If several groups have the id, use the lowest group, as a lookup does.
+        for answer in transfers {
+            for one in <[Transfer]>::ref_from_bytes(answer).ok()? {
+                pendings.entry(one.id.get()).or_insert(*one);
+            }
+        }
+        for (group, answer) in (0..ledgers.directory.groups()).cycle().zip(ids) {
+            for id in <[U128]>::ref_from_bytes(answer).ok()? {
+                used.entry(id.get()).or_insert(group);
+            }
+        }
+        let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
+        let is_missing = |(_, event): (usize, &Transfer)| {
+            !pendings.contains_key(&event.pending_id.get()) && !used.contains_key(&event.id.get())
+        };
+        match &self.round {
+            Round::Local if !transfers.is_empty() && without_ledger(&batches).any(is_missing) => {
+                let (lookups, planned) = Self::of_round(&batches, ledgers, Round::Whole(pendings))?;
+                return Some(Next::Round(lookups, planned));
+            }
+            Round::Local => {}
+            Round::Whole(found) => pendings.extend(found),
+        }
+        let mut local = FxHashSet::default();
+        for answer in accounts {
+            let found = <[Account]>::ref_from_bytes(answer).ok()?.iter();
+            local.extend(found.map(|one| (one.id, one.ledger)));
+        }
+        let unmapped = self.unmapped.iter();
+        let nowhere =
+            unmapped.filter(|(_, one)| !local.contains(&(one.debit_account_id, one.ledger)));
+        let nowhere = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
+        let ledger_of = |pending: u128| pendings.get(&pending).map(|one| one.ledger.get());
+        Some(Next::Spread(ledgers.in_all_versions(|ledgers| {
+            let mut assigned = nowhere.clone();
+            if self.id_answers > 0 {
+                assigned.extend(assign_groups(&batches, ledgers, &used, &pendings));
+            }
+            route::transfers_among(body, &batches, ledgers, &assigned, ledger_of)
+        })))
+    }
+}
+
+fn all<'a>(batches: &Batches<'a>) -> &'a [Transfer] {
+    <[Transfer]>::ref_from_bytes(batches.elements()).expect("whole transfers")
+}
+
+/// Returns the posts and voids that name no ledger, each with its index.
+fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a Transfer)> {
+    let events = all(batches).iter().enumerate();
+    events.filter(|(_, event)| route::names_no_ledger(event))
+}
+
+/// Returns the index and the group of each post or void that names no ledger. `used` has the groups
+/// that have used the events' own ids, and `pendings` the transfers that they name.
+///
+/// A retry finds the rows of the first attempt, and must still be split in the same way. So a stored row counts only
+/// if the request cannot have made it, or if the event was sent to that row's group in the first attempt.
+fn assign_groups(
+    batches: &Batches<'_>,
+    ledgers: Ledgers<'_>,
+    used: &FxHashMap<u128, u64>,
+    pendings: &FxHashMap<u128, Transfer>,
+) -> Vec<(usize, u64)> {
+    // The groups of the request's events with each id. An event that names no ledger has `None`.
+    let mut named: FxHashMap<u128, Vec<Option<u64>>> = FxHashMap::default();
+    for event in all(batches).iter().filter(|event| !is_piece(event)) {
+        let group = (event.ledger != 0).then(|| ledgers.group_of(event.ledger.get()));
+        named.entry(event.id.get()).or_default().push(group);
+    }
+    let used = |id| {
+        Some(
+            ledgers
+                .directory
+                .ancestor_at(*used.get(&id)?, ledgers.version),
+        )
+    };
+    let group_of = |event: &Transfer| {
+        let (id, pending) = (event.id.get(), event.pending_id.get());
+        let found = pendings.get(&pending);
+        let stored = found.map(|one| ledgers.group_of(one.ledger.get()));
+        let Some(groups) = named.get(&pending) else {
+            let own = used(id).filter(|_| named.get(&id).is_some_and(|all| all.len() == 1));
+            return own.or(stored).or_else(|| used(pending));
+        };
+        let is_hold = found.is_some_and(|one| one.flags().has(TransferFlags::PENDING));
+        let is_older =
+            |group: &u64| !groups.contains(&Some(*group)) && (is_hold || !groups.contains(&None));
+        let first = groups.iter().flatten().next().copied();
+        stored.filter(is_older).or(first)
+    };
+    let events = without_ledger(batches);
+    events
+        .map(|(at, event)| (at, group_of(event).unwrap_or(0)))
+        .collect()
+}
+
+#[test]
+fn only_the_pending_transfers_that_no_group_has_at_hand_are_searched_in_old_history() {
+    use zerocopy::IntoBytes;
+
+    let directory = ledger::directory::Directory::new(2);
+    let ledgers = Ledgers::local(&directory);
+    let posts = [(11, 1), (12, 2)].map(|(id, hold)| Transfer::new(id, 0, 0).posting(hold));
+    let mut body = posts.as_bytes().to_vec();
+    net::tigerbeetle::batches::close(&mut body, 0, &[2], size_of::<Transfer>());
+    let body = Bytes::from(body);
+    let batches = Batches::parse(&body, size_of::<Transfer>()).expect("it was closed");
+    let of_group_0 = |planned: &[PlannedRequest]| {
+        let own = planned.iter().filter(|one| one.group == 0);
+        Vec::from_iter(own.map(|one| (one.operation, one.body.to_vec())))
+    };
+    let ids = |ids: &[u128]| ids.as_bytes().to_vec();
+    let answers = |holds: &[u128]| {
+        let holds = Vec::from_iter(holds.iter().map(|id| Transfer::new(*id, 1, 1)));
+        [&[], holds.as_bytes(), &[], &[]].map(Bytes::copy_from_slice)
+    };
+
+    let (first, planned) = Lookups::of(&batches, ledgers).expect("they name no ledger");
+    let expected = [
+        (operation::LOOKUP_LOCAL_TRANSFERS, ids(&[1, 2])),
+        (operation::FIND_USED_IDS, ids(&[11, 12])),
+    ];
+    assert_eq!(of_group_0(&planned), expected);
+    assert!(matches!(
+        first.next(&body, ledgers, &answers(&[1, 2])),
+        Some(Next::Spread(_))
+    ));
+
+    let Some(Next::Round(second, planned)) = first.next(&body, ledgers, &answers(&[1])) else {
+        panic!("the second hold is missing");
+    };
+    let expected = [
+        (operation::LOOKUP_TRANSFERS, ids(&[2])),
+        (operation::FIND_USED_IDS, ids(&[11, 12, 2])),
+    ];
+    assert_eq!(of_group_0(&planned), expected);
+    let Some(Next::Spread(spread)) = second.next(&body, ledgers, &answers(&[2])) else {
+        panic!("there is no third round");
+    };
+    assert_eq!(
+        Vec::from_iter(spread.parts.iter().map(|part| part.group)),
+        [1]
+    );
+}
