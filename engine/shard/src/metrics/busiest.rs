@@ -21,8 +21,10 @@ use serde::{Deserialize, Serialize};
 use self::sketch::Sketch;
 
 /// The number of samples that a core aims at in each period, and the length of a period in nanoseconds.
-const SAMPLES: u64 = 256;
+const SAMPLES: u64 = 64;
 const PERIOD_NS: u64 = 125_000_000;
+/// The number of samples after which a burst widens the distance before its period ends.
+const BURST_SAMPLES: u64 = 512;
 /// The length of a window in nanoseconds.
 const WINDOW_NS: u64 = 10_000_000_000;
 /// The most accounts, clients and ledgers that a core reports.
@@ -118,7 +120,7 @@ impl Sampler {
             at += self.skip + 1;
             take(at as usize - 1, self.stride);
             self.samples += 1;
-            match self.samples < 2 * SAMPLES {
+            match self.samples < BURST_SAMPLES {
                 // A fixed distance could always hit the same position in chains of linked transfers.
                 true => self.skip = self.random.below(2 * self.stride - 1),
                 false => self.set_stride(4 * self.stride),
@@ -294,15 +296,15 @@ mod tests {
             sampled.set(sampled.get() + 1);
             "cards".to_owned()
         };
-        for (nth, body) in (0..200_000).zip(bodies.iter().cycle()) {
-            busiest.count(147, body, 1, &caller, Time(nth * SECOND / 40_000));
+        for (nth, body) in (0..190_000).zip(bodies.iter().cycle()) {
+            busiest.count(147, body, 1, &caller, Time(nth * SECOND / 10_000));
         }
-        assert!(sampled.get() < 45 * SAMPLES, "{}", sampled.get());
-        let report = busiest.report(Time(0), Time(5 * SECOND));
-        assert_eq!(report.operations, [(147, [200_000, 20_000_000])]);
+        assert!(sampled.get() < 19 * 9 * SAMPLES, "{}", sampled.get());
+        let report = busiest.report(Time(0), Time(19 * SECOND));
+        assert_eq!(report.operations, [(147, [190_000, 19_000_000])]);
         assert_eq!(report.accounts.len(), 2, "{:?}", report.accounts);
         let all = [&report.accounts[..], &report.ledgers, &report.clients].concat();
-        let truth = [("1", 4e6), ("2", 1e6), ("5", 20e6), ("cards", 20e6)];
+        let truth = [("1", 3.8e6), ("2", 0.95e6), ("5", 19e6), ("cards", 19e6)];
         for ((name, count), (true_name, true_count)) in all.iter().zip(truth) {
             let error = *count as f64 / true_count - 1.0;
             assert!(name == true_name && error.abs() < 0.15, "{all:?}");
