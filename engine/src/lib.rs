@@ -32,13 +32,13 @@ pub use ledger::status::{
     CreateAccountStatus, CreateResult, CreateTransferStatus, DetailStatus, PutStatus,
 };
 pub use ledger::transfer::{Transfer, TransferFlags};
+pub use machine::caller::Caller;
+pub use machine::ids::{GroupId, Index, NodeId};
 pub use net::demand::{Durability, Freshness};
 pub use net::tls::name::Holder;
-pub use raft::caller::Caller;
-pub use raft::ids::{GroupId, Index, NodeId};
 pub use shard::group::manifest;
 
-pub use raft::state_machine::{
+pub use machine::state_machine::{
     Admission, Asker, ChapterBytes, Command, QueryCost, QuerySlice, Refusal, RestoreError,
     StateMachine,
 };

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::Io;
+use machine::ids::NodeId;
 use net::checksum::crc;
 use net::frame::{Codec, FrameError, HEADER_CRC_AT, Header, Kind};
 use net::handshake::Hello;
@@ -18,7 +19,6 @@ use net::outbound::Outbound;
 use net::refusal::Refusal;
 use net::request::RequestHead;
 use net::transport::Outgoing;
-use raft::ids::NodeId;
 
 use crate::cluster::Cluster;
 use crate::counter::{add, summing};

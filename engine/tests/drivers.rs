@@ -12,6 +12,7 @@ use engine::config::Io;
 use engine::core::Cores;
 use engine::driver::CoreConfig;
 use engine::error::EngineError;
+use machine::ids::Time;
 use net::client::{ClientConnection, ClientError, ClientOptions};
 use net::config::TransportConfig;
 use net::frame::{Codec, Kind};
@@ -19,7 +20,6 @@ use net::limits::{CLIENT_BULK_BYTES_MAX, Limits};
 use net::refusal::Refusal;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::session::SessionError;
-use raft::ids::Time;
 
 use crate::echo::{ECHO, EchoBuild, LATER, PANIC, PEERS, REQUESTS, WRITE};
 use crate::ports::free_address;

@@ -166,7 +166,7 @@ impl<T: Transport> Turn for Echo<T> {
         NextTurn::Wait(
             self.later
                 .iter()
-                .map(|later| raft::ids::Time(later.0))
+                .map(|later| machine::ids::Time(later.0))
                 .min(),
         )
     }

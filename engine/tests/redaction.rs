@@ -5,9 +5,9 @@ use engine::{GroupId, Limits};
 use ledger::account::Account;
 use ledger::instruction::operation::PUT_ATTACHMENTS;
 use ledger::pieces::Events;
+use machine::ids::Index;
+use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::batches;
-use raft::ids::Index;
-use raft::state_machine::{Asker, Command, StateMachine};
 use shard::sessions::number;
 
 use crate::machines::bank;

@@ -8,7 +8,7 @@ mod fixture;
 
 use std::fs;
 
-use raft::levels::LEVEL_MIN;
+use machine::levels::LEVEL_MIN;
 use serde_json::Value;
 
 use crate::processes::{files_below, until};

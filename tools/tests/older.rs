@@ -13,7 +13,7 @@ use ledger::account::Account;
 use ledger::filter::AccountFilter;
 use ledger::instruction::operation;
 use ledger::transfer::Transfer;
-use raft::levels::LEVEL_MIN;
+use machine::levels::LEVEL_MIN;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::cluster::Cluster;

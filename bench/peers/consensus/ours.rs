@@ -2,9 +2,9 @@
 //!
 //! - The core does not handle payloads. To it, an entry is an index and a length.
 
+use machine::ids::{Index, NodeId, Time};
 use raft::config::{Config, Restored};
 use raft::effects::Effects;
-use raft::ids::{Index, NodeId, Time};
 use raft::liveness::Liveness;
 use raft::membership::Membership;
 use raft::raft::Raft;

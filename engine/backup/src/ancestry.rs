@@ -8,8 +8,8 @@
 use cold::kinds::Kind;
 use cold::store::{Listed, StoreError, Task};
 use ledger::inventory::Position;
-use raft::old_history::INDEX_FILES;
-use raft::ownership::Split;
+use machine::old_history::INDEX_FILES;
+use machine::ownership::Split;
 
 use crate::error::ObjectError;
 use crate::name;

@@ -23,7 +23,7 @@ pub(crate) mod restore_points;
 use std::collections::BTreeSet;
 
 use cold::name::Segment;
-use raft::ownership::Split;
+use machine::ownership::Split;
 
 pub use self::error::{RouteError, utc};
 use self::group::{GroupObjects, Obstacle};

@@ -6,7 +6,7 @@
 //! groups contain no effect without its cause.
 
 use ledger::Ledger;
-use raft::state_machine::{Asker, Command};
+use machine::state_machine::{Asker, Command};
 use shard::sessions::Sessions;
 
 /// Returns the first timestamp that an entry would take if it were applied next, or 0 if it would

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cold::store::{StoreError, Task};
 use shard::founding::{NodeFounding, StoredHistory};
-use shard::history::orders::Standing;
+use shard::log_archive::orders::Standing;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::ObjectError;

@@ -37,7 +37,7 @@ use bytes::Bytes;
 use cold::offload::Policy;
 use futures_lite::future::or;
 use ledger::erasure::Erasure;
-use raft::ownership::Split;
+use machine::ownership::Split;
 use shard::sessions::Once;
 use transaction::Ask;
 

@@ -5,7 +5,7 @@
 //! restore point's own time or any earlier one.
 
 use cold::name::ContentHash;
-use raft::ownership::Split;
+use machine::ownership::Split;
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
 use zerocopy::FromBytes;

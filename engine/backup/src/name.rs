@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use cold::kinds::Kind;
 use cold::name::ContentHash;
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 
 /// The prefix of the names of all restore points.
 pub const MOMENTS: &str = Kind::Moment.row().place;

@@ -16,7 +16,7 @@ use cold::limits::CHUNK_BYTES;
 use cold::object::{Decoder, HEAD_BYTES_MAX};
 use cold::offload::Policy;
 use futures_lite::future::zip;
-use raft::old_history::{FileAnswer, FileError};
+use machine::old_history::{FileAnswer, FileError};
 
 use crate::error::ObjectError;
 use crate::name::{self, Owner};
@@ -74,7 +74,7 @@ pub(crate) async fn each_page(
     Ok(())
 }
 
-/// Returns the answer to [`raft::old_history::FileOrder::List`]. A chapter counts only if its blocks
+/// Returns the answer to [`machine::old_history::FileOrder::List`]. A chapter counts only if its blocks
 /// are consecutive and the last one is not full.
 pub(crate) async fn list_chapters(
     store: &Store,

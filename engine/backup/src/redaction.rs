@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cold::name::Segment;
 use cold::store::StoreError;
-use raft::redaction::Redactor;
+use machine::redaction::Redactor;
 use shard::group::redaction::Owners;
 
 pub use self::versions::delete_old_versions;

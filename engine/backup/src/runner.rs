@@ -15,7 +15,7 @@ use cold::retry::ATTEMPTS_MAX;
 use cold::store::{Ended, ObjectStore, Outcome, StoreError, Task};
 use cold::store_port::StorePort;
 use foundation::executor;
-use raft::ownership::Split;
+use machine::ownership::Split;
 
 use crate::clock::ClockReading;
 

@@ -3,7 +3,7 @@
 //! It combines the cold tier's scheduler, which uploads, finds and merges sealed segments, with the
 //! procedures that *survey* a group (read the end of its stored log), upload its snapshots and apply
 //! its retention. A node runs the uploader in its offload thread, and the simulator runs it in
-//! simulated time. Both only pass the calls of [`shard::history::offload::StoreClient`] to it, and its
+//! simulated time. Both only pass the calls of [`shard::log_archive::offload::StoreClient`] to it, and its
 //! answers back to the group's core.
 //!
 //! - Every request passes the [`Guard`], and every survey begins by checking the store's identity.
@@ -31,8 +31,8 @@ use cold::scheduler::Scheduler;
 use cold::store::ObjectStore;
 use cold::tier::Tier;
 use sealed::SegmentReader;
-use shard::history::offload::{LookupOutcome, LookupResult, StoreCounts, Upload, UploadResult};
-use shard::history::orders::{Event, Standing};
+use shard::log_archive::offload::{LookupOutcome, LookupResult, StoreCounts, Upload, UploadResult};
+use shard::log_archive::orders::{Event, Standing};
 
 use self::old_history::{OLD_READ_ATTEMPTS, OLD_READS_AT_ONCE, OLD_UPLOADS_AT_ONCE, PreviousStore};
 use self::procedures::Queue;

@@ -5,7 +5,7 @@ use ledger::Ledger;
 use ledger::account::Account;
 use ledger::instruction::operation as op;
 use ledger::limits::Limits;
-use raft::state_machine::{Asker, StateMachine};
+use machine::state_machine::{Asker, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use shard::sessions::{Once, REGISTER, Sessions, number};

@@ -7,7 +7,7 @@ use ledger::detail_lookup::{DetailKey, DetailLookup, DetailPart};
 use ledger::erasure::{Erasure, ErasurePage};
 use ledger::instruction::operation as op;
 use ledger::pieces::{Events, Subject};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use shard::group::entry::EntryKind;
 use shard::sessions::Sessions;
 use shard::snapshot::restoring::restore_one;

@@ -11,7 +11,7 @@ use cold::manifest::{Manifest, Retention, Stored};
 use cold::offload::Policy;
 use ledger::instruction::operation as op;
 use ledger::pieces::Events;
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use sealed::SegmentReader;
 use shard::group::entry::{EntryHead, EntryKind};
 use shard::group::packing::Packed;

@@ -17,14 +17,14 @@ use cold::chores::Plan;
 use cold::offload::Policy;
 use cold::store::memory::Memory;
 use cold::store::{ObjectStore, Outcome, Task};
-use raft::ids::{EntryId, Index, NodeId, Term};
+use machine::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::Membership;
 use sealed::{Codec, Entry, SegmentSpec, SegmentWriter, Taken};
 use shard::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
 use shard::group::sealed_segments::History;
-use shard::history::merge::merge_segments;
-use shard::history::offload::Upload;
-use shard::history::orders::{Event, Mismatch, Order, StoredLog};
+use shard::log_archive::merge::merge_segments;
+use shard::log_archive::offload::Upload;
+use shard::log_archive::orders::{Event, Mismatch, Order, StoredLog};
 use wal::archive::Name;
 
 use crate::simulated_time::{EPOCH, finish};

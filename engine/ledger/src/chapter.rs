@@ -36,7 +36,7 @@ use std::sync::Arc;
 
 use core::ops::Range;
 
-use raft::state_machine::{ChapterBytes, RestoreError};
+use machine::state_machine::{ChapterBytes, RestoreError};
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};

@@ -31,15 +31,15 @@ use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use raft::caller::{self, Caller};
-use raft::ids::Index;
-use raft::levels::Features;
-use raft::old_history::{OldHistory, Recall};
-use raft::ownership::Ownership;
-use raft::redaction::Redactor;
-use raft::residency::Residency;
-use raft::sender::Sender;
-use raft::state_machine::{
+use machine::caller::{self, Caller};
+use machine::ids::Index;
+use machine::levels::Features;
+use machine::old_history::{OldHistory, Recall};
+use machine::ownership::Ownership;
+use machine::redaction::Redactor;
+use machine::residency::Residency;
+use machine::sender::Sender;
+use machine::state_machine::{
     Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, HeldCommands, QueryCost,
     QueryProgress, QuerySlice, Refusal, RestoreError, StateMachine, TableFill, TransferRows,
 };

@@ -1,6 +1,6 @@
 //! The ledger: accounts, transfers and their rules, as a deterministic state machine.
 //!
-//! A [`ledger::Ledger`] applies committed commands ([`raft::state_machine::StateMachine`]). Each
+//! A [`ledger::Ledger`] applies committed commands ([`machine::state_machine::StateMachine`]). Each
 //! command is a request exactly as the client sent it: an [`instruction`] whose body is an array of
 //! 128-byte events, which are read without copying. Events are validated in order, by rules with a
 //! documented precedence ([`status`]). A valid transfer is stored as a row and changes the balances

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::chapter::chapter_order::Shape;

@@ -9,7 +9,7 @@
 //!   date a post before the decision to commit, and a restore could then include only part of the
 //!   chain.
 
-use raft::sender::Sender;
+use machine::sender::Sender;
 use zerocopy::IntoBytes;
 
 use crate::instruction::operation::{CLOSE_TIME, RESERVE, RESOLVE};

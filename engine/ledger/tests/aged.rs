@@ -11,12 +11,12 @@ use std::sync::Arc;
 use ledger::PageCache;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
-use raft::ids::Index;
-use raft::old_history::{
+use machine::ids::Index;
+use machine::old_history::{
     Conditions, FileAnswer, FileError, FileOrder, INDEX_FILES, OldHistory, Recall, Report, Source,
     Wait,
 };
-use raft::state_machine::{QueryProgress, QuerySlice, StateMachine};
+use machine::state_machine::{QueryProgress, QuerySlice, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 

@@ -6,9 +6,9 @@ use ledger::instruction::operation as op;
 use ledger::mark::{Marked, Marks};
 use ledger::transaction::{Answer, Reserve, Resolve, State};
 use ledger::transfer::Transfer;
-use raft::ids::Index;
-use raft::sender::Sender;
-use raft::state_machine::{BackupMark, Refusal, StateMachine};
+use machine::ids::Index;
+use machine::sender::Sender;
+use machine::state_machine::{BackupMark, Refusal, StateMachine};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::commands::{command, execute, query, restore_pieces, take_snapshot};

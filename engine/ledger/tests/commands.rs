@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use raft::ids::Index;
-use raft::state_machine::{Command, RestoreError, StateMachine};
+use machine::ids::Index;
+use machine::state_machine::{Command, RestoreError, StateMachine};
 use zerocopy::FromBytes;
 
 pub(crate) const fn command(index: u64, time: u64, operation: u8, payload: &[u8]) -> Command<'_> {

@@ -3,7 +3,7 @@
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use raft::state_machine::{Admission, Refusal, StateMachine};
+use machine::state_machine::{Admission, Refusal, StateMachine};
 use zerocopy::IntoBytes;
 
 use crate::commands::take_snapshot;

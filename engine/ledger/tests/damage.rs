@@ -7,7 +7,7 @@ use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_A
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use zerocopy::IntoBytes;
 
 use crate::commands::{apply, attach_next, reply_to, scrub, take_snapshot};

@@ -10,7 +10,7 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::state_machine::{Refusal, RestoreError, StateMachine};
+use machine::state_machine::{Refusal, RestoreError, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use zerocopy::{FromZeros, IntoBytes};

@@ -7,8 +7,8 @@ use ledger::instruction::operation::{
 };
 use ledger::limits::{HORIZON_LEVEL, Limits, SPARSE_LEVEL};
 use ledger::transfer::Transfer;
-use raft::old_history::INDEX_FILES;
-use raft::state_machine::StateMachine;
+use machine::old_history::INDEX_FILES;
+use machine::state_machine::StateMachine;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::aged::{Aged, Busy};
@@ -406,7 +406,7 @@ fn a_cold_read_of_changes_misses_nothing_behind_a_long_run_of_placeholders() {
     use zerocopy::FromZeros;
 
     let aged = Aged::new(LIMITS, 1, MIB, Some(0));
-    let mut life = Life::at_level(raft::levels::LEVEL_MAX, aged, rising);
+    let mut life = Life::at_level(machine::levels::LEVEL_MAX, aged, rising);
     for round in 1..=3 {
         life.live(100 * round);
         let mut notes = ledger::pieces::Events::default();

@@ -10,8 +10,8 @@ use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::lost_rows::LostRows;
 use ledger::snapshot::frame_checksum;
-use raft::caller;
-use raft::state_machine::StateMachine;
+use machine::caller;
+use machine::state_machine::StateMachine;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::commands::{apply, attach_due, restore_pieces, take_snapshot};

@@ -8,7 +8,7 @@ use ledger::filter::AccountFilter;
 use ledger::instruction::operation;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zerocopy::{FromZeros, IntoBytes};
 

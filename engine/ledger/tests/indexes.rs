@@ -10,8 +10,8 @@ use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::pieces::Events;
 use ledger::transfer::Transfer;
-use raft::ids::Index;
-use raft::state_machine::{QuerySlice, StateMachine};
+use machine::ids::Index;
+use machine::state_machine::{QuerySlice, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::commands::{apply, attach_due, records};

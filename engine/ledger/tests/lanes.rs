@@ -10,8 +10,8 @@ use ledger::instruction::operation::{
 };
 use ledger::ledger::Ledger;
 use ledger::limits::{LANES_LEVEL, LANES_MAX};
-use raft::levels::{LEVEL_MAX, LEVEL_MIN};
-use raft::state_machine::StateMachine;
+use machine::levels::{LEVEL_MAX, LEVEL_MIN};
+use machine::state_machine::StateMachine;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::commands::{self, query, restore_pieces, take_snapshot};

@@ -13,9 +13,9 @@ use ledger::lost_rows::{LossReport, LostRows};
 use ledger::period::{BalanceAt, Moment};
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::Transfer;
-use raft::levels::ORIGINS_LEVEL;
-use raft::old_history::INDEX_FILES;
-use raft::state_machine::{Refusal, StateMachine};
+use machine::levels::ORIGINS_LEVEL;
+use machine::old_history::INDEX_FILES;
+use machine::state_machine::{Refusal, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::aged::{Aged, Busy};

@@ -4,7 +4,7 @@ use ledger::capacity::{Capacity, TableRows};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, LimitsError, ROWS_MAX};
-use raft::state_machine::{Admission, Refusal, StateMachine};
+use machine::state_machine::{Admission, Refusal, StateMachine};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::commands::{apply, restore_pieces, take_snapshot};

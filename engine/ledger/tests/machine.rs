@@ -3,7 +3,7 @@
 use ledger::audit::Audit;
 use ledger::id_index::id_hash;
 use ledger::instruction::operation;
-use raft::state_machine::{Admission, Refusal, StateMachine};
+use machine::state_machine::{Admission, Refusal, StateMachine};
 use zerocopy::IntoBytes;
 
 use crate::commands::{apply, query, reply_to};

@@ -9,7 +9,7 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use raft::state_machine::{ChapterBytes, Handover, StateMachine};
+use machine::state_machine::{ChapterBytes, Handover, StateMachine};
 use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::IntoBytes;
 

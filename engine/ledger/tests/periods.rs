@@ -8,7 +8,7 @@ use ledger::change::{ChangeEvent, ChangeKind, ChangedAccount};
 use ledger::instruction::operation;
 use ledger::limits::MOMENTS_MAX;
 use ledger::period::{AccountSums, BalanceAt, Moment, SumsFilter};
-use raft::state_machine::{Refusal, StateMachine};
+use machine::state_machine::{Refusal, StateMachine};
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::script::{ROOMY, World};

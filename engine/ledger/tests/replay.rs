@@ -7,8 +7,8 @@ use ledger::mutants::{Mutant, plant};
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::{Answer, Reserve, Resolve, State};
 use ledger::transfer::Transfer;
-use raft::levels::{LEVEL_MIN, SPARSE_LEVEL};
-use raft::state_machine::StateMachine;
+use machine::levels::{LEVEL_MIN, SPARSE_LEVEL};
+use machine::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::commands::{apply, records};

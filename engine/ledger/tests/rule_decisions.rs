@@ -15,8 +15,8 @@ use ledger::regime::TrailFilter;
 use ledger::status::{CreateTransferStatus, PutRulesStatus, PutStatus};
 use ledger::transaction::{Context, Reserve, Resolve};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::caller::{Caller, NAMED};
-use raft::state_machine::StateMachine;
+use machine::caller::{Caller, NAMED};
+use machine::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use rules::calendar::{Calendar, Every};
@@ -242,7 +242,7 @@ impl RulesRun {
             versions: 0,
             refused: Vec::new(),
         };
-        run.twin.upgrade(raft::levels::RULES_LEVEL);
+        run.twin.upgrade(machine::levels::RULES_LEVEL);
         for (ledger, at) in
             (1..=LEDGERS).flat_map(|ledger| (0..ACCOUNTS).map(move |at| (ledger, at)))
         {
@@ -260,7 +260,7 @@ impl RulesRun {
     }
 
     fn raise_to_level_6(&mut self, first_kind: u64) {
-        self.twin.upgrade(raft::levels::ORIGINS_LEVEL);
+        self.twin.upgrade(machine::levels::ORIGINS_LEVEL);
         (self.model.is_at_level_6, self.first_kind) = (true, first_kind);
     }
 

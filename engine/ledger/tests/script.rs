@@ -28,8 +28,8 @@ use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::levels::LEVEL_MIN;
-use raft::state_machine::StateMachine;
+use machine::levels::LEVEL_MIN;
+use machine::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::commands::{command, execute, records, reply_to};

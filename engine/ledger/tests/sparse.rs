@@ -4,7 +4,7 @@
 use ledger::instruction::operation;
 use ledger::limits::SPARSE_LEVEL;
 use ledger::transfer::Transfer;
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use zerocopy::IntoBytes;
 
 use crate::history::{Pair, Past, scattered};

@@ -16,7 +16,7 @@ use ledger::limits::Limits;
 use ledger::status::CreateResult;
 use ledger::transaction::{Answer, Context, MOVED, RESTARTED, Reserve, Resolve, State};
 use ledger::transfer::Transfer;
-use raft::state_machine::{Admission, StateMachine};
+use machine::state_machine::{Admission, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::commands::{attach_due, command, execute, query, reply_to};
@@ -307,7 +307,7 @@ fn capacity(ledger: &Ledger) -> Capacity {
 
 #[test]
 fn a_group_drops_the_other_groups_holds_also_if_it_was_split_at_an_earlier_level() {
-    for level in [raft::levels::LEVEL_MIN, raft::levels::LEVEL_MAX] {
+    for level in [machine::levels::LEVEL_MIN, machine::levels::LEVEL_MAX] {
         let mut parent = with_holds(empty_at(0, level));
         let child = split_off(&mut parent);
         for (group, mut running, payer) in [(0, parent, 11), (1, child, 12)] {

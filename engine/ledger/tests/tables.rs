@@ -9,7 +9,7 @@ use ledger::limits::Limits;
 use ledger::operations::{OPERATIONS, Operation};
 use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::TransferFlags;
-use raft::state_machine::{Admission, StateMachine};
+use machine::state_machine::{Admission, StateMachine};
 
 const PAGE: &str = include_str!("../../../docs/ledger.md");
 

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SPARSE_LEVEL};
-use raft::state_machine::{Command, StateMachine};
+use machine::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 

@@ -26,6 +26,8 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use machine::caller::Caller;
+use machine::ids::{GroupId, NodeId, Time};
 use net::checksum::crc;
 use net::client::{ClientConnection, ClientError as ConnectionError, ClientOptions};
 use net::founding::ExpectedFounding;
@@ -33,8 +35,6 @@ use net::frame::Kind;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::SessionError;
 use net::tls::fault::Fault;
-use raft::caller::Caller;
-use raft::ids::{GroupId, NodeId, Time};
 
 use crate::client::discovery::Discovery;
 use crate::client::leaders::{Attempts, Leaders, Outcome};

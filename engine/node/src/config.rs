@@ -25,8 +25,8 @@ pub mod text;
 
 use std::net::SocketAddr;
 
+use machine::ids::{GroupId, NodeId};
 use net::placement;
-use raft::ids::{GroupId, NodeId};
 use serde::Deserialize;
 use xxhash_rust::xxh3::Xxh3;
 

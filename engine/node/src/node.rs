@@ -15,11 +15,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use machine::ids::{GroupId, NodeId};
+use machine::state_machine::StateMachine;
 use net::config::TransportConfig;
 use net::founding::ExpectedFounding;
 use net::frame::Codec;
-use raft::ids::{GroupId, NodeId};
-use raft::state_machine::StateMachine;
 
 use crate::client::Client;
 use crate::client::discovery::Discovery;

@@ -2,7 +2,7 @@
 //!
 //! "Never" is the largest value, so the earlier of two alarms is their minimum.
 
-use crate::ids::Time;
+use machine::ids::Time;
 
 /// The time at which a timer expires, or `NEVER` if the timer is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,9 +8,9 @@
 //!   voters), and every decision needs a quorum of both. Leaving it drops the outgoing half.
 //! - The configuration remembers the ids of removed nodes, and refuses to add them again.
 
-use crate::ids::NodeId;
 use crate::membership::{Kind, Member, Membership, MembershipError, Place, RETIRED_MAX};
 use crate::quorum::{Overlap, Quorum};
+use machine::ids::NodeId;
 
 /// A change that affects one member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 //! All limits are positive. A proposal of one entry always fits when nothing else is uncommitted.
 
 use crate::effects::HardState;
-use crate::ids::{EntryId, Index, NodeId};
 use crate::membership::Membership;
 use crate::term_log::LogError;
+use machine::ids::{EntryId, Index, NodeId};
 
 /// The timing and limits of one replica.
 ///

@@ -6,10 +6,10 @@
 //!   generations increase by one.
 //! - Only the newest configuration can be uncommitted, because a leader proposes one at a time.
 
-use crate::ids::Index;
 use crate::membership::Membership;
 use crate::rare::Rare;
 use crate::wire::CONFIGURATIONS_MAX;
+use machine::ids::Index;
 
 /// The bytes of configurations that fit into one message beside the descriptors of its entries.
 const APPEND_BYTES_MAX: usize = 6_000;
@@ -153,8 +153,8 @@ impl Configurations {
 
 #[test]
 fn an_append_has_no_more_configurations_than_its_receiver_reads() {
-    use crate::ids::NodeId;
     use crate::target::Target;
+    use machine::ids::NodeId;
 
     let small = Membership::of_voters(&[NodeId(1)]).expect("one voter");
     let mut large = small.clone();

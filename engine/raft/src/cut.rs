@@ -5,10 +5,10 @@
 
 use crate::config::Config;
 use crate::configurations::Configurations;
-use crate::ids::{Index, Term};
 use crate::message::Runs;
 use crate::tail::Tail;
 use crate::term_log::TermLog;
+use machine::ids::{Index, Term};
 
 /// The parts of the leader's state that building an `Append` needs, borrowed for one drain.
 pub(crate) struct View<'a> {

@@ -1,10 +1,10 @@
 //! The actions that a replica requests from its caller: persist, send, apply, answer reads, and set
 //! a timer.
 
-use crate::ids::{EntryId, Index, NodeId, PersistSeq, ReadId, Term, Time};
 use crate::membership::Membership;
 use crate::message::Message;
 use crate::rare::Rare;
+use machine::ids::{EntryId, Index, NodeId, PersistSeq, ReadId, Term, Time};
 
 /// The actions that a replica has requested since the last call of `Raft::drain`.
 ///

@@ -9,12 +9,12 @@
 
 use crate::alarm::{Alarm, Alarms};
 use crate::effects::{ReadAborted, Role};
-use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::liveness::Liveness;
 use crate::membership::Membership;
 use crate::message::{AppendOutcome, Body};
 use crate::quorum::VoteResult;
 use crate::raft::Raft;
+use machine::ids::{EntryId, Index, NodeId, Term, Time};
 
 impl Raft {
     /// Starts an election at once, with a pre-vote if that is enabled. Intended for tests and

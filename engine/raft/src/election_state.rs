@@ -11,9 +11,9 @@ use core::hash::{Hash, Hasher};
 use foundation::split_mix::SplitMix64;
 
 use crate::alarm::Alarms;
-use crate::ids::{NodeId, Term, Time};
 use crate::membership::Membership;
 use crate::quorum::VoteResult;
+use machine::ids::{NodeId, Term, Time};
 
 /// The highest rank that lengthens the election delay. Higher ranks wait as long as this one.
 const RANK_MAX: u32 = 8;

@@ -10,10 +10,10 @@
 use crate::alarm::Alarms;
 use crate::config::Damage;
 use crate::effects::Role;
-use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::membership::Membership;
 use crate::message::{Append, AppendOutcome, Body};
 use crate::raft::Raft;
+use machine::ids::{EntryId, Index, NodeId, Term, Time};
 
 impl Raft {
     pub(crate) fn on_append(&mut self, from: NodeId, append: &Append) {

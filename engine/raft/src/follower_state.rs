@@ -6,7 +6,7 @@
 //! - The follower remembers the leader's commit index even if its own log does not reach that far
 //!   yet.
 
-use crate::ids::{Index, Time};
+use machine::ids::{Index, Time};
 
 /// A follower's replication state for one leader in one term.
 #[derive(Clone, Debug, Default)]

@@ -16,8 +16,8 @@
 use std::collections::BTreeMap;
 
 use crate::effects::Role;
-use crate::ids::{EntryId, Index, NodeId, Term};
 use crate::raft::Raft;
+use machine::ids::{EntryId, Index, NodeId, Term};
 
 /// The observed history of one group, against which the current state of its replicas is checked.
 #[derive(Clone, Debug, Default, Hash)]

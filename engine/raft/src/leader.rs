@@ -10,13 +10,13 @@
 
 use crate::alarm::{Alarm, Alarms};
 use crate::effects::{Made, Role};
-use crate::ids::{EntryId, Index, NodeId, Time};
 use crate::leader_state::LeaderState;
 use crate::liveness::Liveness;
 use crate::membership::Membership;
 use crate::message::{AppendOutcome, AppendReply, Body, Message};
 use crate::progress::Flow;
 use crate::raft::Raft;
+use machine::ids::{EntryId, Index, NodeId, Time};
 
 impl Raft {
     pub(crate) fn become_leader(&mut self) {

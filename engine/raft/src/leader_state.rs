@@ -8,12 +8,12 @@
 //!   5.4.2).
 
 use crate::alarm::Alarm;
-use crate::ids::{Index, NodeId, Time};
 use crate::membership::Membership;
 use crate::progress::Progress;
 use crate::quorum::{VOTERS_MAX, committed};
 use crate::reads::Reads;
 use crate::tail::Tail;
+use machine::ids::{Index, NodeId, Time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {

@@ -24,12 +24,10 @@
 //! | [`message`], [`wire`] | messages and their encoding |
 //! | [`liveness`] | failure detection, with one table for all groups |
 //! | [`raft`], `mail`, `alarm`, `prefetch` | the replica, its outbox and timers, and cache prefetching |
-//! | `machine`, with [`state_machine`] | the interface of a state machine, which is not part of consensus |
 
 pub mod change;
 pub mod config;
 pub mod effects;
-pub mod ids;
 pub mod invariants;
 pub mod liveness;
 pub mod membership;
@@ -57,7 +55,6 @@ mod follower;
 mod follower_state;
 mod leader;
 mod leader_state;
-mod machine;
 mod mail;
 mod prefetch;
 mod reads;
@@ -67,7 +64,4 @@ mod status;
 mod storage;
 mod tail;
 
-pub use crate::machine::{
-    caller, levels, old_history, ownership, redaction, residency, sender, state_machine,
-};
 pub use crate::raft::Raft;

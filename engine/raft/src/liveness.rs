@@ -7,7 +7,7 @@
 //! - Times are on this node's clock. A node that was never heard from has no entry.
 //! - The entries are sorted by node id and are never removed.
 
-use crate::ids::{NodeId, Time};
+use machine::ids::{NodeId, Time};
 
 /// The nanoseconds for which a node may stay silent beyond the election timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,9 +8,9 @@
 
 use crate::alarm::Alarm;
 use crate::effects::{Effects, ReadAborted};
-use crate::ids::{Index, NodeId, ReadId, Time};
 use crate::message::Message;
 use crate::reads::Forwarded;
+use machine::ids::{Index, NodeId, ReadId, Time};
 
 /// A replica's outbox and forwarded reads. The flags are stored inline with the replica's hot
 /// fields, and the lists are on the heap.

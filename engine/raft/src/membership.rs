@@ -11,10 +11,10 @@
 
 use std::sync::Arc;
 
-use crate::ids::{Index, NodeId};
 use crate::pool::Pool;
 use crate::quorum::{Quorum, QuorumError, VOTERS_MAX, VoteResult, committed};
 use crate::target::Target;
+use machine::ids::{Index, NodeId};
 
 /// The most members a configuration may list.
 pub const MEMBERS_MAX: usize = 32;

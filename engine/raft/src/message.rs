@@ -10,9 +10,9 @@
 
 use core::ops::RangeInclusive;
 
-use crate::ids::{EntryId, Index, NodeId, ReadId, Term};
 use crate::membership::Membership;
 use crate::rare::Rare;
+use machine::ids::{EntryId, Index, NodeId, ReadId, Term};
 
 /// The maximum number of term runs (consecutive entries of one term) in an `Append`. Further
 /// entries go into the next message.

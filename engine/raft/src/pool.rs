@@ -12,11 +12,11 @@ mod spread;
 use std::sync::Arc;
 
 pub use self::spread::{Candidate, spread};
-use crate::ids::{Index, NodeId};
 use crate::membership::Membership;
 use crate::raft::Raft;
 use crate::requests::ReconfigureError;
 use crate::target::{Target, TargetError};
+use machine::ids::{Index, NodeId};
 
 /// The most nodes in a pool.
 pub const NODES_MAX: usize = 128;

@@ -12,11 +12,11 @@
 
 use crate::config::Config;
 use crate::cut::{AppendRange, View};
-use crate::ids::{EntryId, Index, NodeId};
 use crate::membership::Member;
 use crate::message::{Append, AppendOutcome, Body, Message, Runs, push};
 use crate::rare::Rare;
 use crate::ring::Ring;
+use machine::ids::{EntryId, Index, NodeId};
 
 /// The mode in which a leader replicates to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

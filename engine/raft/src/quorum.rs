@@ -11,7 +11,7 @@
 //! quorums must also intersect each other, because several candidates can compete for the same
 //! term.
 
-use crate::ids::Index;
+use machine::ids::Index;
 
 /// The maximum number of voters in a configuration, or in each half of a joint configuration.
 pub const VOTERS_MAX: usize = 15;

@@ -9,9 +9,9 @@
 //!   writes while the commit quorum's size is being lowered.
 //! - Answers from learners do not count, and a replica that has lost durable state does not answer.
 
-use crate::ids::{Index, NodeId};
 use crate::membership::Membership;
 use crate::raft::Raft;
+use machine::ids::{Index, NodeId};
 
 /// One replica's answer to a quorum read.
 #[derive(Clone, Debug, PartialEq, Eq)]

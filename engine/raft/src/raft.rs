@@ -17,7 +17,6 @@ use crate::cut::{AppendRange, View};
 use crate::effects::{Effects, HardState, Install, Role, RoleChange};
 use crate::election_state::ElectionState;
 use crate::follower_state::FollowerState;
-use crate::ids::{EntryId, Index, NodeId, PersistSeq, Term, Time};
 use crate::leader_state::LeaderState;
 use crate::liveness::Liveness;
 use crate::mail::Mail;
@@ -26,6 +25,7 @@ use crate::message::{AppendOutcome, AppendReply, Body, Message, push};
 use crate::recovery::Recovery;
 use crate::storage::Storage;
 use crate::term_log::TermLog;
+use machine::ids::{EntryId, Index, NodeId, PersistSeq, Term, Time};
 
 /// The consensus state of one replica. There is one per group and node, owned by the shard of one
 /// core.

@@ -12,7 +12,7 @@ use core::hash::{Hash, Hasher};
 use std::collections::VecDeque;
 
 use crate::effects::ReadAborted;
-use crate::ids::{Index, NodeId, ReadId, Time};
+use machine::ids::{Index, NodeId, ReadId, Time};
 
 /// A read that waits for a round to confirm the leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

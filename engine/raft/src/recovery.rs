@@ -24,9 +24,9 @@
 use crate::alarm::Alarms;
 use crate::config::{Damage, Restored};
 use crate::effects::{Made, Role};
-use crate::ids::{EntryId, Index, NodeId, Term, Time};
 use crate::membership::Membership;
 use crate::raft::Raft;
+use machine::ids::{EntryId, Index, NodeId, Term, Time};
 
 /// The progress of a damaged replica's recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -19,12 +19,12 @@
 
 use crate::change::{Change, ChangeError, Transition};
 use crate::effects::Made;
-use crate::ids::{Index, NodeId, ReadId, Time};
 use crate::leader_state::Transfer;
 use crate::membership::Membership;
 use crate::message::{Body, Message};
 use crate::quorum::Quorum;
 use crate::raft::{ProposeError, Raft};
+use machine::ids::{Index, NodeId, ReadId, Time};
 
 /// A request to change a group's members, and optionally its quorum sizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

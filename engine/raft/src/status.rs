@@ -5,11 +5,11 @@ use core::hash::{Hash, Hasher};
 
 use crate::config::{Config, Damage};
 use crate::effects::Role;
-use crate::ids::{EntryId, Index, NodeId, Term};
 use crate::membership::Membership;
 use crate::progress::{PeerStatus, Progress};
 use crate::raft::Raft;
 use crate::term_log::TermLog;
+use machine::ids::{EntryId, Index, NodeId, Term};
 
 /// Hashes the state that determines a replica's future behaviour, so that a model checker can merge
 /// equal states. Clocks, random numbers and the state that `peer_reset` renews are left out.

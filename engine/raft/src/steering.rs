@@ -13,13 +13,13 @@
 
 use crate::change::{Change, Transition};
 use crate::effects::Role;
-use crate::ids::{Index, NodeId};
 use crate::membership::Membership;
 use crate::progress::Flow;
 use crate::quorum::Quorum;
 use crate::raft::Raft;
 use crate::requests::{MembershipChange, ReconfigureError};
 use crate::target::Target;
+use machine::ids::{Index, NodeId};
 
 /// The number of unsent entries below which a member counts as caught up.
 const LAG_MAX: u64 = 64;

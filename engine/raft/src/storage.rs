@@ -9,10 +9,10 @@
 use core::hash::{Hash, Hasher};
 
 use crate::effects::{Append, HardState, Made, Persist};
-use crate::ids::{Index, NodeId, PersistSeq};
 use crate::message::Message;
 use crate::rare::Rare;
 use crate::ring::Ring;
+use machine::ids::{Index, NodeId, PersistSeq};
 
 /// One replica's persist requests, and the messages that wait for them.
 #[derive(Clone, Debug, Default)]

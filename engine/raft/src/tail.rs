@@ -10,8 +10,8 @@
 //! - A proposal whose entries have the same size as the previous ones extends the newest span, so a
 //!   steady stream needs only one span.
 
-use crate::ids::Index;
 use crate::ring::Ring;
+use machine::ids::Index;
 
 /// A span other than the newest: its last index, and the total bytes proposed up to that index.
 #[derive(Clone, Copy, Debug, Default)]

@@ -8,9 +8,9 @@
 //! - Setting a target changes no quorum. The leader applies it step by step; see
 //!   [`crate::steering`].
 
-use crate::ids::NodeId;
 use crate::membership::{MEMBERS_MAX, Membership};
 use crate::quorum::{Quorum, QuorumError};
+use machine::ids::NodeId;
 
 /// The maximum length in bytes of a node's address, which is a host name and a port.
 pub const ADDRESS_BYTES_MAX: usize = 260;

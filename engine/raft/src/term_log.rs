@@ -10,8 +10,8 @@
 
 use core::ops::RangeInclusive;
 
-use crate::ids::{EntryId, Index, Term};
 use crate::message::Runs;
+use machine::ids::{EntryId, Index, Term};
 
 /// The terms of a log's entries. The newest run is cached in the first fields, so most calls do not
 /// read the list of runs.

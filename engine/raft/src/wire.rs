@@ -37,12 +37,12 @@
 
 use std::sync::Arc;
 
-use crate::ids::{EntryId, Index, NodeId, ReadId, Term};
 use crate::membership::{Kind, Member, Membership, MembershipError, Place};
 use crate::message::{Append, AppendOutcome, AppendReply, Body, Message, RUNS_MAX, Runs};
 use crate::pool::{self, Assignment, Pool};
 use crate::quorum::Quorum;
 use crate::target::{Sizes, Target};
+use machine::ids::{EntryId, Index, NodeId, ReadId, Term};
 
 /// The most configurations one `Append` may carry.
 pub(crate) const CONFIGURATIONS_MAX: usize = 64;

@@ -3,9 +3,9 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
+use machine::ids::{Index, NodeId, Time};
 use raft::config::{Config, Restored};
 use raft::effects::Effects;
-use raft::ids::{Index, NodeId, Time};
 use raft::liveness::Liveness;
 use raft::membership::Membership;
 use raft::raft::Raft;

@@ -3,9 +3,9 @@
 //! Every message must survive a round trip, and altered or arbitrary bytes must be refused or be
 //! canonical.
 
+use machine::ids::{EntryId, Index, NodeId, ReadId, Term};
 use proptest::prelude::*;
 use raft::change::Change;
-use raft::ids::{EntryId, Index, NodeId, ReadId, Term};
 use raft::membership::{Kind, Membership, Place};
 use raft::message::{Append, AppendOutcome, AppendReply, Body, Message, Runs};
 use raft::rare::Rare;

@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use machine::ids::{EntryId, Index, NodeId, ReadId, Term, Time};
 use raft::config::{Config, Damage, Restored};
 use raft::effects::{Effects, HardState, Made, Persist, Role};
-use raft::ids::{EntryId, Index, NodeId, ReadId, Term, Time};
 use raft::invariants::RaftInvariants;
 use raft::liveness::Liveness;
 use raft::membership::Membership;

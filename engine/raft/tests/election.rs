@@ -1,9 +1,9 @@
 //! Tests of leader election: which replica wins, when a leader steps down, and that an idle group
 //! sends nothing.
 
+use machine::ids::Term;
 use raft::change::{Change, Transition};
 use raft::effects::Role;
-use raft::ids::Term;
 use raft::message::{Body, Message};
 use raft::requests::MembershipChange;
 

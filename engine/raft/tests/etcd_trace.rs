@@ -14,9 +14,9 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::{Index, NodeId};
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{Index, NodeId};
 use raft::message::{AppendOutcome, Body, Message};
 use raft::mutants::Mutant;
 use raft::raft::Raft;

@@ -12,9 +12,9 @@ use core::hash::{Hash, Hasher};
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::DefaultHasher;
 
+use machine::ids::{EntryId, Index, NodeId, PersistSeq, ReadId, Term, Time};
 use raft::config::{Config, Damage, Restored};
 use raft::effects::{Effects, HardState, Made, Role};
-use raft::ids::{EntryId, Index, NodeId, PersistSeq, ReadId, Term, Time};
 use raft::invariants::{RaftInvariants, Violation};
 use raft::liveness::Liveness;
 use raft::membership::Membership;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::{Index, NodeId};
 use raft::change::{Change, ChangeError};
-use raft::ids::{Index, NodeId};
 use raft::membership::{Kind, Membership, Place};
 use raft::quorum::{Quorum, VoteResult, committed};
 

@@ -10,10 +10,10 @@
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
 
+use machine::ids::{EntryId, Index, NodeId, Term};
 use raft::change::Transition;
 use raft::config::Config;
 use raft::effects::HardState;
-use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::{Kind, Membership, Place};
 use raft::message::Body;
 use raft::requests::MembershipChange;

@@ -8,8 +8,8 @@
 //!   total, all sets are tested as well.
 //! - Every change that is refused as incompatible must really have two disjoint quorums.
 
+use machine::ids::{Index, NodeId};
 use raft::change::{Change, ChangeError};
-use raft::ids::{Index, NodeId};
 use raft::membership::Membership;
 use raft::quorum::{Quorum, VoteResult, committed};
 

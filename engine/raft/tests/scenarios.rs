@@ -20,9 +20,9 @@
 
 use std::path::Path;
 
+use machine::ids::{Index, NodeId};
 use raft::change::{Change, Transition};
 use raft::config::{Config, Damage};
-use raft::ids::{Index, NodeId};
 use raft::membership::{Kind, Membership, Place};
 use raft::progress::Flow;
 use raft::quorum::Quorum;

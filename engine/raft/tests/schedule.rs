@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::NodeId;
 use raft::change::{Change, Transition};
 use raft::config::Damage;
-use raft::ids::NodeId;
 use raft::quorum::Quorum;
 use raft::quorum_read::QuorumRead;
 use raft::requests::MembershipChange;
@@ -36,7 +36,7 @@ struct Chaos {
     aside: BTreeMap<NodeId, Disk>,
     /// The reads in progress, each with its node, that node's incarnation, its id, and the highest
     /// index committed when it began.
-    reads: Vec<(NodeId, u64, raft::ids::ReadId, u64)>,
+    reads: Vec<(NodeId, u64, machine::ids::ReadId, u64)>,
 }
 
 impl Chaos {

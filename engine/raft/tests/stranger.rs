@@ -4,9 +4,9 @@
 //! The property test and the fuzz target share this code. Some disk writes complete along the way,
 //! and the replica's indexes must be consistent after every message.
 
+use machine::ids::{NodeId, Time};
 use raft::config::{Config, Restored};
 use raft::effects::Effects;
-use raft::ids::{NodeId, Time};
 use raft::liveness::Liveness;
 use raft::membership::Membership;
 use raft::message::Message;

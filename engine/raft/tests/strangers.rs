@@ -1,8 +1,8 @@
 //! Property tests that send a replica random, well-formed messages which no correct peer would
 //! send.
 
+use machine::ids::{EntryId, Index, NodeId, Term};
 use proptest::prelude::*;
-use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::message::{Append, AppendReply, Body, Message};
 use raft::wire::encode;
 

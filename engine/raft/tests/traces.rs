@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::NodeId;
 use raft::effects::Role;
-use raft::ids::NodeId;
 use raft::mutants::Mutant;
 
 use crate::cluster::node;

@@ -1,7 +1,7 @@
 //! Checks that no input causes a panic when it is decoded or evaluated as rules. A property test and a
 //! fuzz target share this check.
 
-use raft::caller::Caller;
+use machine::caller::Caller;
 
 use crate::facts::Facts;
 use crate::judge::{Judge, Memo};

@@ -12,7 +12,7 @@
 
 use std::sync::OnceLock;
 
-use raft::caller::Caller;
+use machine::caller::Caller;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::facts::{Facts, Field};

@@ -6,7 +6,7 @@
 
 use std::ops::BitAnd;
 
-use raft::caller::Caller;
+use machine::caller::Caller;
 
 use crate::facts::Facts;
 use crate::judge::MarkBits;

@@ -1,6 +1,6 @@
 //! The ledgers in which each client may act.
 
-use raft::caller::Caller;
+use machine::caller::Caller;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::numbers::Numbers;

@@ -1,6 +1,6 @@
 //! The interface through which a shard reads the time.
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 /// A source of time. The shard reads it a few times per turn of its event loop and passes the readings
 /// to Raft, which never reads a clock itself.

@@ -4,11 +4,11 @@
 //! A service borrows the shared parts of the shard through `Context`, works within the budget of a
 //! `Slice`, and returns a `NextRun` that says when it has to run again.
 
+use machine::ids::{NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::frame::Kind;
 use net::transport::{Outgoing, Transport};
-use raft::ids::{NodeId, Time};
-use raft::state_machine::StateMachine;
 use wal::{Damage, Device};
 
 use crate::group::Groups;

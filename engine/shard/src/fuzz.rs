@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raft::ids::Index;
+use machine::ids::Index;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::group::entry::EntryHead;
@@ -56,7 +56,7 @@ pub fn check_payload(bytes: &[u8]) {
         assert_eq!([&label.encode(), packet].concat(), bytes);
     }
     let _ = lone_entry(&Bytes::copy_from_slice(bytes), Index(1));
-    let _ = crate::history::parse(bytes);
+    let _ = crate::log_archive::parse(bytes);
 }
 
 /// Parses `bytes` as the session table of a snapshot, in pieces of `cut` bytes and after a valid

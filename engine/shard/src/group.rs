@@ -26,7 +26,7 @@ pub(crate) mod splitting;
 pub(crate) mod stall;
 pub mod window;
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use rustc_hash::FxHashMap;
 
 use crate::group::replica::Replica;

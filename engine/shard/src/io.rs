@@ -1,7 +1,7 @@
 //! The I/O interfaces that all parts of a shard share.
 
+use machine::ids::Time;
 use net::transport::Transport;
-use raft::ids::Time;
 use wal::archive::{Archive, Completion, Name};
 use wal::marks::PeerMark;
 use wal::{Device, Lsn, Wal};

@@ -32,9 +32,9 @@ pub mod founding;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod group;
-pub mod history;
 mod io;
 pub mod limits;
+pub mod log_archive;
 mod log_space;
 pub mod metrics;
 #[cfg(feature = "testing")]

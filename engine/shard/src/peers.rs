@@ -33,11 +33,11 @@ pub(crate) mod standing;
 
 use std::collections::VecDeque;
 
+use machine::ids::{GroupId, NodeId, Time};
+use machine::levels::LEVEL_MIN;
 use net::envelope::{EnvelopeBuilder, Fitness, Heartbeat};
 use net::placement::NodeCore;
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
-use raft::ids::{GroupId, NodeId, Time};
-use raft::levels::LEVEL_MIN;
 use raft::liveness::{Grace, Liveness};
 
 use crate::limits;

@@ -41,20 +41,20 @@ pub(crate) mod table;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use net::tigerbeetle::batches::{self, Batches};
-use raft::caller::{self, Caller, NAMED};
-use raft::ids::Index;
-use raft::levels::Features;
-use raft::old_history::{OldHistory, Recall};
-use raft::ownership::Ownership;
-use raft::redaction::Redactor;
-use raft::residency::Residency;
-use raft::sender::Sender;
-use raft::state_machine::QueryProgress;
-use raft::state_machine::{
+use machine::caller::{self, Caller, NAMED};
+use machine::ids::Index;
+use machine::levels::Features;
+use machine::old_history::{OldHistory, Recall};
+use machine::ownership::Ownership;
+use machine::redaction::Redactor;
+use machine::residency::Residency;
+use machine::sender::Sender;
+use machine::state_machine::QueryProgress;
+use machine::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
     Refusal, RestoreError, StateMachine, TableFill, TransferRows,
 };
+use net::tigerbeetle::batches::{self, Batches};
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -703,7 +703,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.lacks_timestamps(time)
     }
 
-    fn backup_mark(&self) -> Option<raft::state_machine::BackupMark> {
+    fn backup_mark(&self) -> Option<machine::state_machine::BackupMark> {
         self.inner.backup_mark()
     }
 

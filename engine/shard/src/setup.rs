@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use machine::ids::{GroupId, NodeId};
 use net::placement::{self, NodeCore};
-use raft::ids::{GroupId, NodeId};
 use raft::membership::{Membership, MembershipError};
 
 use crate::founding::NodeFounding;

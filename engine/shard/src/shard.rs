@@ -30,10 +30,10 @@ pub(crate) mod sites;
 pub(crate) mod splits;
 pub(crate) mod status;
 
+use machine::ids::{GroupId, Time};
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use raft::effects::Role;
-use raft::ids::{GroupId, Time};
-use raft::state_machine::StateMachine;
 use wal::{Device, Wal};
 
 use crate::clock::Clock;

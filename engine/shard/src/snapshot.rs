@@ -13,7 +13,7 @@ pub(crate) mod shortages;
 pub(crate) mod state_scrub;
 pub(crate) mod state_upload;
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::snapshot::chapter_scrub::ChapterScrub;
 use crate::snapshot::fetch::Fetches;

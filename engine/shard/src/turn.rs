@@ -16,9 +16,9 @@ mod unsent;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use machine::ids::{NodeId, Time};
 use net::transport::Event;
 use raft::effects::{Effects, Install};
-use raft::ids::{NodeId, Time};
 use raft::message::Message;
 use wal::Lsn;
 

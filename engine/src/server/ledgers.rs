@@ -9,7 +9,7 @@ use ledger::limits::{Limits as LedgerLimits, ROWS_MAX};
 
 use ledger::PageCache;
 use ledger::redaction::MovedErasures;
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 
 use crate::service::prefault;
 use node::config::size::ByteSize;

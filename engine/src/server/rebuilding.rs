@@ -24,8 +24,8 @@ use backup::identity::{Expectation, Found};
 use backup::replay::{Files, Rebuilder, ReplayError, store_chapter};
 use backup::runner::{Runner, Store};
 use ledger::ledger::{ChunkSource, Ledger};
-use raft::ids::GroupId;
-use raft::old_history::INDEX_FILES;
+use machine::ids::GroupId;
+use machine::old_history::INDEX_FILES;
 use serde_json::Value;
 use shard::metrics::kinds::HISTORY_MISSING;
 use shard::sessions::Sessions;
@@ -382,7 +382,7 @@ struct Watch<'a> {
 }
 
 impl Watch<'_> {
-    fn splits(&mut self) -> Result<Vec<raft::ownership::Split>, Failure> {
+    fn splits(&mut self) -> Result<Vec<machine::ownership::Split>, Failure> {
         Ok(self
             .client
             .with_directory(|_, directory| directory.splits().collect())?)

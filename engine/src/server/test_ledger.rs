@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use std::{io, thread};
 
 use ledger::instruction::operation::CLOSE_TIME;
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use socket2::Socket;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;

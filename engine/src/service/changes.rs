@@ -17,8 +17,8 @@ use ledger::directory::{Directory, Listing};
 use ledger::instruction::operation::{GET_CHANGES, GET_DIRECTORY, LOOKUP_DETAILS};
 use ledger::limits::CHANGES_MAX;
 use ledger::pieces::Subject;
+use machine::ids::GroupId;
 use net::request::Status;
-use raft::ids::GroupId;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
 pub use crate::service::changes::cursor::Cursor;

@@ -65,14 +65,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ledger::directory::Directory;
+use machine::caller::Caller;
+use machine::ids::Time;
 use net::request::RequestHead;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Eviction, Message, Pong, Reason, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, REGISTER};
 use net::tigerbeetle::reader::Frame;
-use raft::caller::Caller;
-use raft::ids::Time;
 use transaction::regions::Regions;
 use transaction::routes::Routes;
 

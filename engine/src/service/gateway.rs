@@ -40,9 +40,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
+use machine::ids::NodeId;
 use mio::{Poll, Waker};
 use net::tls::stream::Reception;
-use raft::ids::NodeId;
 use shard::sessions::Sessions;
 
 use crate::service::gateway::acceptor::Acceptor;
@@ -64,7 +64,7 @@ use node::runtime::driver::{listen, slice};
 /// must use the result as the group's state machine, whether or not it runs a gateway.
 #[must_use]
 pub fn with_sessions(
-    group: raft::ids::GroupId,
+    group: machine::ids::GroupId,
     ledger: ledger::ledger::Ledger,
 ) -> Sessions<ledger::ledger::Ledger> {
     Sessions::new(ledger, once::LEDGER_ONCE, group.0 == 0).with_claims(&once::LEDGER_CLAIMS)

@@ -49,10 +49,10 @@ use ledger::period::{AccountSums, BalanceAt, Moment, SumsFilter};
 use ledger::pieces::Events;
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
+use machine::caller::Caller;
 use net::client::ClientError;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::Shape;
-use raft::caller::Caller;
 use zerocopy::{Immutable, IntoBytes};
 
 use crate::service::coordinator::withdrawal::WITH_DUPLICATES;

@@ -26,10 +26,10 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 use std::{io, thread};
 
+use machine::caller::Caller;
+use machine::ids::NodeId;
 use mio::Waker;
 use net::founding::ExpectedFounding;
-use raft::caller::Caller;
-use raft::ids::NodeId;
 
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};

@@ -18,8 +18,8 @@ use std::thread;
 use std::time::Duration;
 
 use ledger::ledger::{CHUNK_BYTES, ChunkSource};
+use machine::ids::NodeId;
 use memmap2::{Advice, MmapMut};
-use raft::ids::NodeId;
 
 use node::config::Layout;
 use node::config::clock::SystemClock;

@@ -30,9 +30,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use machine::ids::NodeId;
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
-use raft::ids::NodeId;
 use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};

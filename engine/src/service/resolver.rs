@@ -8,7 +8,7 @@
 
 use std::io;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 use crate::service::background::thread::ServiceThread;
 use crate::service::node_services;

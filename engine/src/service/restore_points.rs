@@ -33,8 +33,8 @@ use cold::offload::Policy;
 use cold::store::StoreError;
 use cold::store::remote::Remote;
 use ledger::instruction::operation::GET_MARKS;
+use machine::ids::{NodeId, Time};
 use net::founding::ExpectedFounding;
-use raft::ids::{NodeId, Time};
 use transaction::Ask;
 
 use self::comparison::Comparison;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use bytes::Bytes;
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use shard::metrics::REVOCATIONS;
 
 use crate::service::background::thread::ServiceThread;

@@ -10,14 +10,14 @@ use ledger::change::{Change, ChangeEvent, ChangesFilter};
 use ledger::instruction::operation::GET_CHANGES;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
+use machine::ids::Time;
+use machine::ownership::is_misrouted;
+use machine::state_machine::Refusal;
 use net::request::{RequestHead, Status};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Announced, Envelope, Message, Request};
 use net::tigerbeetle::operation::{REGISTER, REGISTER_BYTES};
-use raft::ids::Time;
-use raft::ownership::is_misrouted;
-use raft::state_machine::Refusal;
 use shard::sessions::SESSION_OF;
 use shard::sessions::Sessions;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
@@ -75,7 +75,7 @@ impl Cluster {
             transfers_max,
             ..LIMITS
         };
-        Self::of(groups, limits, raft::levels::LEVEL_MAX)
+        Self::of(groups, limits, machine::levels::LEVEL_MAX)
     }
 
     pub(super) fn at_level(groups: u64, level: u8) -> Self {
@@ -302,7 +302,7 @@ impl Cluster {
             }
             Ok(Admission::Read) => group.query(operation, payload, &mut body),
             Ok(_) => group.apply_for(sender, command, &mut body),
-            Err(Refusal::UnknownOperation) if group.level() < raft::levels::LEVEL_MAX => {
+            Err(Refusal::UnknownOperation) if group.level() < machine::levels::LEVEL_MAX => {
                 reply.status = Status::UnknownOperation
             }
             Err(refusal) => panic!("operation {operation} is refused: {refusal:?}"),

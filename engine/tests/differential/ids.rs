@@ -106,14 +106,14 @@ fn one_of_the_clients_that_race_for_an_id_uses_it() {
 
 #[test]
 fn ids_from_before_the_upgrade_count_and_their_duplicates_stay_usable() {
-    let mut cluster = with_accounts(Cluster::at_level(4, raft::levels::LEVEL_MIN));
+    let mut cluster = with_accounts(Cluster::at_level(4, machine::levels::LEVEL_MIN));
     let missing = payment(3, 1).between(10, 99);
     for event in [payment(1, 1), payment(1, 2), payment(2, 1)] {
         assert_eq!(pay(&mut cluster, &[&[event]]), [S::Created]);
     }
     assert_eq!(pay(&mut cluster, &[&[missing]]), [S::CreditAccountNotFound]);
     for group in &mut cluster.groups {
-        group.raise(raft::levels::LEVEL_MAX);
+        group.raise(machine::levels::LEVEL_MAX);
     }
     for (event, status) in [
         (payment(1, 1), S::Exists),

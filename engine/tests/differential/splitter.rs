@@ -6,8 +6,8 @@ use engine::gateway::with_sessions;
 use ledger::directory::{Directory, Step, StepStatus};
 use ledger::instruction::operation::REASSIGN;
 use ledger::ledger::Ledger;
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use machine::ids::Index;
+use machine::state_machine::{Command, StateMachine};
 use shard::sessions::Sessions;
 
 use super::cluster::LIMITS;

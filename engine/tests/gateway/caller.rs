@@ -10,11 +10,11 @@ use engine::clock::SystemClock;
 use ledger::account::Account;
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
+use machine::ids::Time;
 use net::tigerbeetle::message::{Announced, Envelope, Message, Ping, Reply, Request};
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_ACCOUNTS, REGISTER};
 use net::tigerbeetle::reader::{Frame, Reader};
 use net::tigerbeetle::{Release, batches};
-use raft::ids::Time;
 use zerocopy::{FromBytes, IntoBytes};
 
 pub(crate) const CLUSTER: u64 = 77;

@@ -8,9 +8,9 @@ use ledger::Ledger;
 use ledger::capacity::{Capacity, TableRows};
 use ledger::instruction::operation::RAISE_LIMITS;
 use ledger::limits::Limits;
+use machine::ids::Index;
+use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::operation::CREATE_ACCOUNTS;
-use raft::ids::Index;
-use raft::state_machine::{Asker, Command, StateMachine};
 use shard::sessions;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -54,7 +54,7 @@ fn a_request_whose_room_was_taken_after_its_admission_is_not_remembered() {
         ..Limits::default()
     };
     let mut machine = with_sessions(GroupId(0), Ledger::new(limits).expect("valid limits"));
-    machine.raise(raft::levels::LEVEL_MAX);
+    machine.raise(machine::levels::LEVEL_MAX);
     let mut apply = |client: u32, request, operation, payload: &[u8]| {
         let sender = Asker {
             client: client.into(),

@@ -6,7 +6,7 @@
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::transaction::{Reserve, Resolve, number};
 use ledger::transfer::TransferFlags;
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use transaction::mutants::{Mutant, plant};
 use transaction::regions::{PATIENCE_NS_DEFAULT, Regions};
 use transaction::sequence::{Across, Chain, IntentCoordinator};

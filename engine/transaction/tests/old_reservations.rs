@@ -3,7 +3,7 @@
 
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::transaction::{Reserve, Resolve, number};
-use raft::levels::LEVEL_MAX;
+use machine::levels::LEVEL_MAX;
 use zerocopy::IntoBytes;
 
 use crate::world::{Site, World, transfer};

@@ -5,7 +5,7 @@ use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
 use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use transaction::history_check::HistoryCheck;
 use transaction::sequence::{Across, Chain, IntentCoordinator};
 use transaction::{Ask, address, numbers};

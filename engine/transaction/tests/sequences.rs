@@ -15,7 +15,7 @@ use ledger::account::{Account, AccountFlags};
 use ledger::change::ChangeEvent;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus as S};
 use ledger::transfer::{Transfer, TransferFlags as F};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use transaction::sequence::{Chain, Member, split_small_requests};
 
 use self::cluster::{Cluster, Coordinator};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use shard::group::entry::{EntryHead, EntryKind};
-use shard::history::{AnswerHead, Cursor, PieceHead};
+use shard::log_archive::{AnswerHead, Cursor, PieceHead};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chronicle::Applied;

@@ -14,7 +14,7 @@ use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::request::Consistency;
-use shard::history::ENTRIES;
+use shard::log_archive::ENTRIES;
 use shard::sessions::REGISTER;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use ledger::instruction::operation::PUT_ATTACHMENTS;
-use raft::state_machine::Command;
+use machine::state_machine::Command;
 
 pub(crate) use self::books::Books;
 pub use self::watched::{Flaw, Watched};

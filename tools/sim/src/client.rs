@@ -392,7 +392,7 @@ impl Client {
         let chance = self
             .demands
             .as_mut()
-            .filter(|_| request.operation != shard::history::ENTRIES)?;
+            .filter(|_| request.operation != shard::log_archive::ENTRIES)?;
         let node = 1 + chance.place(self.setup.nodes.len()) as u32;
         let (demand, permille) = if is_write(request.operation) {
             (
@@ -521,11 +521,11 @@ impl Wire {
 
     pub(crate) fn request_for(
         &mut self,
-        caller: Option<raft::caller::Caller>,
+        caller: Option<machine::caller::Caller>,
         head: &RequestHead,
         body: &bytes::Bytes,
     ) -> Result<(), net::transport::SendError> {
-        let name = caller.as_ref().map_or("", raft::caller::Caller::as_str);
+        let name = caller.as_ref().map_or("", machine::caller::Caller::as_str);
         let bulk = if body.is_empty() {
             &[][..]
         } else {

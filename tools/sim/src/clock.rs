@@ -4,7 +4,7 @@
 //!   restart.
 //! - The wall clock may show anything.
 
-use raft::ids::Time;
+use machine::ids::Time;
 use shard::clock::Clock;
 
 /// The wall-clock time at the start of a run, in nanoseconds since the Unix epoch.

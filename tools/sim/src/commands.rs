@@ -3,9 +3,9 @@
 //! - A command goes to the leader. If Raft refuses it, it has no effect.
 //! - At least a majority of the nodes remain voters.
 
+use machine::ids::{GroupId, NodeId, Time};
 use raft::change::{Change, Transition};
 use raft::effects::Role;
-use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::Membership;
 use raft::quorum::Quorum;
 use raft::requests::MembershipChange;

@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::NodeId;
 use raft::config::Damage;
-use raft::ids::NodeId;
 use raft::membership::Membership;
 use wal::archive::memory::MemoryStore;
 use wal::device::UNREADABLE;

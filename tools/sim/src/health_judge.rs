@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 use admin::cluster::{self, Cluster, Page, Silence};
 use admin::readiness::Readiness;
+use machine::ids::Term;
 use raft::effects::Role;
-use raft::ids::Term;
 use shard::clock::Clock;
 use shard::metrics::report::CoreReport;
 

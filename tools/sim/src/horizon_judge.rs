@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::old_history::{INDEX_FILES, Report};
-use raft::state_machine::StateMachine;
+use machine::old_history::{INDEX_FILES, Report};
+use machine::state_machine::StateMachine;
 use wal::archive::{FileKind, Name};
 
 use crate::chance::Chance;

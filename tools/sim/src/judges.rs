@@ -9,9 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use machine::ids::{GroupId, Index, NodeId};
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{GroupId, Index, NodeId};
 use raft::invariants::{RaftInvariants, Violation};
 use raft::raft::Raft;
 use shard::group::replica::Replica;

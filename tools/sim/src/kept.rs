@@ -1,7 +1,7 @@
 //! The state that a replica had made durable, which must survive a restart.
 
+use machine::ids::{Index, NodeId};
 use raft::config::Damage;
-use raft::ids::{Index, NodeId};
 use raft::raft::Raft;
 
 use crate::seen::Seen;

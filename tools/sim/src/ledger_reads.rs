@@ -4,7 +4,7 @@ use ledger::change::{Change, ChangesFilter};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::transaction::{Answer, OpenFilter, OpenTransaction, Resolve, TELL};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 /// Returns the elements of the reply to a read.

@@ -9,8 +9,8 @@ use engine::gateway::with_sessions;
 use ledger::PageCache;
 use ledger::ledger::Ledger;
 use ledger::operations::Operation;
-use raft::ids::GroupId;
-use raft::state_machine::{Admission, Asker, Command, Refusal, StateMachine};
+use machine::ids::GroupId;
+use machine::state_machine::{Admission, Asker, Command, Refusal, StateMachine};
 use shard::sessions::{REGISTER, Sessions};
 
 use crate::objects::{self, Objects};

@@ -1,9 +1,9 @@
 //! A node: its machine, its clocks, its disks, and its process, which may stop and restart.
 
 use backup::identity::Found;
+use machine::ids::{NodeId, Time};
 use net::config::TransportConfig;
 use net::frame::Codec;
-use raft::ids::{NodeId, Time};
 use shard::founding::{FoundingRecord, NodeFounding};
 use shard::group::sealed_segments::History;
 use shard::recovery::open::OpenError;
@@ -303,7 +303,7 @@ impl Node {
         &self,
         plan: &Plan,
         chronicle: &Chronicle,
-    ) -> impl Fn(raft::ids::GroupId) -> Watched + use<> {
+    ) -> impl Fn(machine::ids::GroupId) -> Watched + use<> {
         let Self {
             cluster,
             number,

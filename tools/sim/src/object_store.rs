@@ -31,8 +31,8 @@ use cold::store::{Busy, Ended, ObjectStore, Outcome, StoreError, Task};
 use cold::tier::{Finished, Tier};
 use shard::group::receipt::Receipt;
 use shard::group::sealed_segments::{History, IndexRanges};
-use shard::history::merge::merge_segments;
-use shard::history::offload::{
+use shard::log_archive::merge::merge_segments;
+use shard::log_archive::offload::{
     LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult,
 };
 

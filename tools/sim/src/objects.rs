@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::state_machine::{Admission, Command, Refusal};
+use machine::state_machine::{Admission, Command, Refusal};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The operation that reads the numbers at a key.

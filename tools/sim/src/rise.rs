@@ -3,7 +3,7 @@
 //!
 //! An upgrade stops all nodes of the cluster. They start again one by one, while other faults go on.
 
-use raft::levels::LEVEL_MIN;
+use machine::levels::LEVEL_MIN;
 
 use crate::chance::Chance;
 use crate::machine::{Workload, is_write};

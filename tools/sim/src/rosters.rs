@@ -13,8 +13,8 @@ pub(crate) mod pools;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::ids::{GroupId, NodeId, Time};
-use raft::levels::LEVEL_MAX;
+use machine::ids::{GroupId, NodeId, Time};
+use machine::levels::LEVEL_MAX;
 use raft::membership::{Kind::Voter, Membership, Place};
 use raft::pool::Assignment;
 use raft::target::{Sizes, Target};

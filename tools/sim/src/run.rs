@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use machine::ids::NodeId;
 use raft::effects::Role;
-use raft::ids::NodeId;
 use serde::Serialize;
 use wal::archive::FileKind;
 use wal::archive::memory::MemoryStore;
@@ -350,7 +350,7 @@ fn unequal(world: &World) -> Option<Broken> {
                     expected: 0,
                 });
             };
-            use raft::state_machine::StateMachine as _;
+            use machine::state_machine::StateMachine as _;
             let applied = replica.applied.0;
             let is = (applied, replica.machine.digest());
             let expected = *first.entry(scope).or_insert(is);

@@ -1,7 +1,7 @@
 //! Damages different log entries on each node of a cluster, so that every entry keeps a good copy
 //! but no node has all entries.
 
-use raft::ids::{GroupId, Index};
+use machine::ids::{GroupId, Index};
 
 use crate::node::Ending;
 use crate::world::World;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::instruction::operation::PUT_ATTACHMENTS;
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use sealed::{Codec, SegmentReader};
 use shard::group::entry::{EntryHead, EntryKind};
 use shard::group::packing::Packed;

@@ -2,8 +2,8 @@
 //!
 //! - If all numbers are equal, the replica has not changed since.
 
+use machine::ids::NodeId;
 use raft::effects::Role;
-use raft::ids::NodeId;
 use shard::group::replica::Replica;
 
 /// The observed state of one replica.

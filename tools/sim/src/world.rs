@@ -282,7 +282,7 @@ impl World {
                 self.nodes.push(Node {
                     number: node,
                     cluster: number,
-                    id: raft::ids::NodeId(at as u32 + 1),
+                    id: machine::ids::NodeId(at as u32 + 1),
                     members: members.clone(),
                     founders: cluster.founders(),
                     groups: plan.founding_groups(number),
@@ -912,7 +912,7 @@ impl World {
 fn hoard<M>(replica: &Replica<M>) -> u64 {
     let (window, settled) = (&replica.window, replica.applied.min(replica.durable));
     let indexes = window.first().0..=settled.0.min(window.last().0);
-    let entries = indexes.filter_map(|index| window.get(raft::ids::Index(index)));
+    let entries = indexes.filter_map(|index| window.get(machine::ids::Index(index)));
     entries.map(|entry| entry.payload.len() as u64).sum()
 }
 

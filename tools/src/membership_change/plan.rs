@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::members::{GroupVoters, Target, assignment_body, order_body};
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use raft::membership::RETIRED_MAX;
 use raft::pool::{Assignment, Candidate, GROUPS_MAX, Pool, spread};
 

@@ -125,7 +125,7 @@ fn failure(arguments: &Arguments, error: &LogReadError) -> Failure {
 }
 
 fn line(entry: &LogEntry) -> EntryLine {
-    let (caller, operation, _) = raft::caller::split(entry.operation, &entry.payload);
+    let (caller, operation, _) = machine::caller::split(entry.operation, &entry.payload);
     EntryLine {
         index: entry.index,
         term: entry.term,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use admin::load::core_share;
 use clap::Args;
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use raft::pool::Assignment;
 use serde::Serialize;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use engine::GroupId;
-use raft::levels::{LEVEL_MAX, LEVEL_MIN};
+use machine::levels::{LEVEL_MAX, LEVEL_MIN};
 use serde::Deserialize;
 use serde_json::Value;
 

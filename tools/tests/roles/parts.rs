@@ -9,13 +9,13 @@ use engine::{
     Account, Admission, Asker, Client, Command, FormatOptions, GroupId, Node, Refusal, StateMachine,
 };
 use ledger::instruction::operation::LOOKUP_ACCOUNTS;
+use machine::ids::{Index, Time};
+use machine::sender::Sender;
 use net::request::Status;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message, Ping, Request};
 use net::tigerbeetle::operation::REGISTER;
 use net::tigerbeetle::reader::Reader;
-use raft::ids::{Index, Time};
-use raft::sender::Sender;
 use zerocopy::IntoBytes;
 
 use super::*;

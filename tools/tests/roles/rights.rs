@@ -292,7 +292,7 @@ fn no_operation_at_a_core_reaches_a_forbidden_ledger() {
     narrow.set_patience(std::time::Duration::from_secs(1));
     assert!(
         narrow
-            .request(GroupId(0), raft::caller::NAMED, named)
+            .request(GroupId(0), machine::caller::NAMED, named)
             .is_err()
     );
     check_unchanged(&bank);

@@ -13,11 +13,12 @@ use super::tree::{Finding, Tree};
 const FOUNDATION: &str = "wal/foundation";
 
 /// The crates that the `engine` crate may import.
-const BELOW_THE_ENGINE: [&str; 10] = [
+const BELOW_THE_ENGINE: [&str; 11] = [
     "wal",
     "wal/sealed",
     "wal/cold",
     "net",
+    "engine/machine",
     "engine/raft",
     "engine/rows",
     "engine/ledger",
@@ -28,23 +29,31 @@ const BELOW_THE_ENGINE: [&str; 10] = [
 
 /// Each member of the workspace, with the crates that it may import (docs/internals/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 23] = [
+const PLAN: [(&str, &[&str]); 24] = [
     (FOUNDATION, &[]),
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &["wal"]),
     ("net", &[]),
-    ("engine/raft", &[]),
+    ("engine/machine", &[]),
+    ("engine/raft", &["engine/machine"]),
     ("engine/rows", &[]),
-    ("engine/rules", &["engine/raft"]),
+    ("engine/rules", &["engine/machine"]),
     (
         "engine/ledger",
-        &["engine/raft", "engine/rows", "engine/rules"],
+        &["engine/machine", "engine/rows", "engine/rules"],
     ),
     ("engine/transaction", &["engine/rules", "engine/ledger"]),
     (
         "engine/shard",
-        &["wal", "wal/sealed", "net", "engine/raft", "engine/rows"],
+        &[
+            "wal",
+            "wal/sealed",
+            "net",
+            "engine/machine",
+            "engine/raft",
+            "engine/rows",
+        ],
     ),
     (
         "engine/backup",
@@ -52,6 +61,7 @@ const PLAN: [(&str, &[&str]); 23] = [
             "wal",
             "wal/sealed",
             "wal/cold",
+            "engine/machine",
             "engine/raft",
             "engine/ledger",
             "engine/transaction",
@@ -92,6 +102,7 @@ const PLAN: [(&str, &[&str]); 23] = [
             "wal/sealed",
             "wal/cold",
             "net",
+            "engine/machine",
             "engine/raft",
             "engine/ledger",
             "engine/transaction",
@@ -123,6 +134,7 @@ const PLAN: [(&str, &[&str]); 23] = [
     (
         "tools",
         &[
+            "engine/machine",
             "engine/raft",
             "wal",
             "wal/sealed",

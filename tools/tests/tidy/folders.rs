@@ -22,7 +22,7 @@ const CRATES: [Layers; 5] = [
     Layers {
         root: "engine/shard/src/",
         order: "limits operations bucket clock founding setup mutants io sessions group metrics peers turn context \
-                history snapshot log_space shard recovery fuzz",
+                log_archive snapshot log_space shard recovery fuzz",
         exempts_tests: false,
     },
     Layers {

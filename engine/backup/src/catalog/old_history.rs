@@ -10,7 +10,7 @@ use std::ops::Range;
 use cold::object::{HEAD_BYTES_MAX, read_head};
 use cold::store::Listed;
 use ledger::inventory::{ChapterOrder, LINK_BYTES, Link};
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 
 use crate::error::ObjectError;
 use crate::name;

@@ -15,8 +15,8 @@ use futures_lite::future::or;
 use ledger::directory::Listing;
 use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
-use raft::levels::Features;
-use raft::ownership::Split;
+use machine::levels::Features;
+use machine::ownership::Split;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 

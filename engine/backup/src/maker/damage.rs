@@ -19,7 +19,7 @@ use std::convert::Infallible;
 use cold::kinds::Kind;
 use foundation::executor::until;
 use futures_lite::future::or;
-use raft::levels::Features;
+use machine::levels::Features;
 
 use super::object::Object;
 use super::{MakerState, SECOND};

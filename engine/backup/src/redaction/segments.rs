@@ -5,7 +5,7 @@ use std::error::Error;
 
 use cold::manifest::{Manifest, Stored};
 use cold::name::Segment;
-use raft::redaction::Redactor;
+use machine::redaction::Redactor;
 use sealed::{SegmentReader, SegmentWriter, Taken};
 use shard::group::redaction::{Erased, Owners, redact};
 

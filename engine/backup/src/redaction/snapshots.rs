@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use cold::name::ContentHash;
 use cold::offload::GRACE;
 use cold::store::StoreError;
-use raft::redaction::Redactor;
+use machine::redaction::Redactor;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::locked;

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::chapter_name;
 

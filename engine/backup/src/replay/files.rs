@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use raft::old_history::INDEX_FILES;
-use raft::state_machine::{ChapterBytes, StateMachine};
+use machine::old_history::INDEX_FILES;
+use machine::state_machine::{ChapterBytes, StateMachine};
 use shard::group::chapter_list::ChapterList;
 use shard::group::fault::Fault;
 use shard::group::manifest::{FileId, Manifest, chapter_name};

@@ -1,6 +1,6 @@
 //! Loads the state from which a replay continues: a base snapshot from the store, or a local checkpoint.
 
-use raft::ids::{EntryId, Index, NodeId};
+use machine::ids::{EntryId, Index, NodeId};
 use raft::membership::Membership;
 use shard::group::chapter_list::{self, ChapterList};
 use shard::group::fault::{Fault, FaultKind};

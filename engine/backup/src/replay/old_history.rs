@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::task::Poll;
 
-use raft::ids::Index;
-use raft::old_history::{
+use machine::ids::Index;
+use machine::old_history::{
     Conditions, FileAnswer, FileError, FileOrder, INDEX_FILES, OldHistory, Source, Wait,
 };
-use raft::state_machine::{QuerySlice, StateMachine};
+use machine::state_machine::{QuerySlice, StateMachine};
 use shard::group::manifest::chapter_name;
 use wal::archive::{ArchiveError, Completion, Name};
 

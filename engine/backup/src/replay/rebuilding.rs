@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use cold::offload::Policy;
 use ledger::inventory::{Link, Position, VolumeHead};
-use raft::old_history::PEER_READ_BYTES;
+use machine::old_history::PEER_READ_BYTES;
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::chapter_name;
 use wal::archive::Contents;

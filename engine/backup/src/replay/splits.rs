@@ -1,8 +1,8 @@
 //! Restores a group that was split off another to a time before its first stored snapshot, by replaying
 //! the logs of its ancestors and repeating the splits.
 
-use raft::ids::Index;
-use raft::state_machine::StateMachine;
+use machine::ids::Index;
+use machine::state_machine::StateMachine;
 use shard::group::chapter_list::ChapterList;
 
 use super::{FIRST_ENTRY, Files, Machine, Replay, ReplayError};

@@ -5,7 +5,7 @@
 //!   shows that the store has an identical file. So a standby's disk does not grow with the history.
 //! - A replay that has gone back to an earlier time removes the files that it wrote for the later time.
 
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::chapter_name;
 

@@ -1,7 +1,7 @@
 //! Starts the uploader's checks of the store's identity, and reports their results to the cores.
 
 use cold::store::ObjectStore;
-use shard::history::orders::Event;
+use shard::log_archive::orders::Event;
 
 use super::{Answer, Uploader};
 

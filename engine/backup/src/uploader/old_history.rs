@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::task::Poll;
 
 use cold::store::ObjectStore;
-use raft::old_history::FileError;
+use machine::old_history::FileError;
 use shard::founding::StoredHistory;
-use shard::history::orders::{Event, Order};
+use shard::log_archive::orders::{Event, Order};
 
 use super::procedures::{Done, Queue};
 use super::{Answer, Uploader, Work};

@@ -8,7 +8,7 @@ use std::task::Poll;
 use cold::manifest::Manifest;
 use cold::store::ObjectStore;
 use foundation::executor;
-use shard::history::orders::{Event, Mismatch, Order, StoredLog};
+use shard::log_archive::orders::{Event, Mismatch, Order, StoredLog};
 
 use super::survey::{explain, survey};
 use super::{Answer, OTHER_STORE_FOR_NS, Uploader, Work};

@@ -2,7 +2,7 @@
 
 use cold::manifest::Manifest;
 use shard::group::receipt::Receipt;
-use shard::history::orders::{Mismatch, StoredLog};
+use shard::log_archive::orders::{Mismatch, StoredLog};
 
 use crate::error::ObjectError;
 use crate::ownership::{NEW_PREFIX, stored_entry};

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use cold::object::{HEAD_BYTES_MAX, read_head};
 use ledger::Ledger;
 use ledger::inventory::{ChapterOrder, Link, Position, VOLUME_CHILDREN, VolumeHead};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use shard::sessions::Sessions;
 
 use super::{BLOCKS_AT_ONCE, Verification};

@@ -26,8 +26,8 @@ use ledger::Ledger;
 use ledger::account::Account;
 use ledger::instruction::operation as op;
 use ledger::limits::Limits;
-use raft::ids::Index;
-use raft::state_machine::{Admission, StateMachine};
+use machine::ids::Index;
+use machine::state_machine::{Admission, StateMachine};
 use sealed::Entry;
 use transaction::Ask;
 use zerocopy::IntoBytes;
@@ -210,7 +210,7 @@ impl Cluster {
         let new_group = |number| {
             let mut ledger = Ledger::new(Limits::default()).unwrap();
             ledger.assign_group(number, groups);
-            ledger.raise(raft::levels::LEVEL_MAX);
+            ledger.raise(machine::levels::LEVEL_MAX);
             let (log, is_silent, uploads) = (Vec::new(), false, true);
             Rc::new(RefCell::new(Group {
                 ledger,

@@ -6,9 +6,9 @@ use backup::uploader::{Answer, Settings, Uploader};
 use cold::chores::Plan;
 use ledger::instruction::operation as op;
 use shard::group::sealed_segments::History;
-use shard::history::merge::merge_segments;
-use shard::history::offload::Upload;
-use shard::history::orders::Order;
+use shard::log_archive::merge::merge_segments;
+use shard::log_archive::offload::Upload;
+use shard::log_archive::orders::Order;
 
 use super::cluster::{Cluster, Distant, SECOND};
 use crate::simulated_time::EPOCH;

@@ -6,7 +6,7 @@ use backup::retention::thin_group;
 use cold::kinds::{Kind, Lock};
 use cold::offload::Policy;
 use cold::store::{Outcome, Task};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 
 use super::DAY;
 use super::cluster::{Cluster, SECOND};

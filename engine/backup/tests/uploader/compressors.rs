@@ -6,8 +6,8 @@ use cold::offload::Policy;
 use cold::store::memory::Memory;
 use cold::store::{ObjectStore, Task};
 use sealed::{Codec, OwnedEntry, SegmentReader};
-use shard::history::offload::Upload;
-use shard::history::orders::Order;
+use shard::log_archive::offload::Upload;
+use shard::log_archive::orders::Order;
 
 use super::{CLUSTER, DAY, Leader, SECOND, sealed_with};
 

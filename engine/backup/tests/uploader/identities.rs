@@ -5,8 +5,8 @@ use backup::ownership::OWNER;
 use backup::uploader::{Answer, Settings, Uploader};
 use cold::chores::Plan;
 use cold::store::memory::Memory;
-use raft::old_history::FileError;
-use shard::history::orders::{Event, Order, Standing};
+use machine::old_history::FileError;
+use shard::log_archive::orders::{Event, Order, Standing};
 
 use super::{CLUSTER, Leader, SECOND, segment};
 

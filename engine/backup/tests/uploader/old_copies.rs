@@ -5,8 +5,8 @@ use backup::state::BLOCK_BYTES;
 use backup::uploader::Answer;
 use cold::offload::Policy;
 use cold::store::memory::Memory;
-use raft::old_history::{FileAnswer, FileError};
-use shard::history::orders::{Event, Order};
+use machine::old_history::{FileAnswer, FileError};
+use shard::log_archive::orders::{Event, Order};
 
 use super::Leader;
 

@@ -12,7 +12,7 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, PACKING_LEVEL};
 use ledger::transfer::Transfer;
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::map::Map;

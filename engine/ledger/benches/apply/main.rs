@@ -42,8 +42,8 @@ use std::time::Instant;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SPARSE_LEVEL};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use machine::ids::Index;
+use machine::state_machine::{Command, StateMachine};
 
 use crate::workload::{Accounts, Case, Generator, Ids, TransferMix};
 

@@ -15,8 +15,8 @@ use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transaction::{Context, Reserve, Resolve, number};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::levels::LEVEL_MAX;
-use raft::state_machine::StateMachine;
+use machine::levels::LEVEL_MAX;
+use machine::state_machine::StateMachine;
 use zerocopy::IntoBytes;
 
 use crate::{BATCH, Chapter, Hand, Seen, nanos_since, write_chapters};

@@ -7,7 +7,7 @@
 
 use core::ops::{ControlFlow, Range};
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 
 use crate::chapter::balances::Both;
 use crate::chapter::chapter_order::Shape;

@@ -8,7 +8,7 @@
 //!   overdrafts. From format level 6 on, the change waits for any intent (a prepared part of a
 //!   two-phase commit) that needs more credit than the new limit allows.
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use rules::rights::Right;
 use rules::trail::{Change, Event, Subject};
 

@@ -424,7 +424,7 @@ impl Books {
 
 #[test]
 fn a_split_is_not_repeated_by_a_group_that_has_lost_the_shared_history() {
-    use raft::state_machine::{Command, StateMachine};
+    use machine::state_machine::{Command, StateMachine};
 
     let mut ledger = crate::Ledger::new(crate::limits::Limits::default()).expect("valid limits");
     ledger.assign_group(0, 1);
@@ -439,7 +439,7 @@ fn a_split_is_not_repeated_by_a_group_that_has_lost_the_shared_history() {
     ] {
         let (payload, mut reply) = (next.encode(Step::Release as u8), Vec::new());
         let command = Command {
-            index: raft::ids::Index(1),
+            index: machine::ids::Index(1),
             time: 1_000,
             operation: crate::instruction::operation::REASSIGN,
             payload: &payload,
@@ -454,7 +454,7 @@ fn a_split_is_not_repeated_by_a_group_that_has_lost_the_shared_history() {
 
 #[test]
 fn a_group_stops_sharing_the_files_that_its_parent_has_lost() {
-    use raft::state_machine::{Command, StateMachine};
+    use machine::state_machine::{Command, StateMachine};
 
     let mut child = crate::Ledger::new(crate::limits::Limits::default()).expect("valid limits");
     child.assign_group(1, 1);
@@ -470,7 +470,7 @@ fn a_group_stops_sharing_the_files_that_its_parent_has_lost() {
         (Step::ShareLess, &original, 8),
     ] {
         let command = Command {
-            index: raft::ids::Index(1),
+            index: machine::ids::Index(1),
             time: 1_000,
             operation: crate::instruction::operation::REASSIGN,
             payload: &next.encode(step as u8),

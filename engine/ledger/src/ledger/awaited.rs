@@ -4,7 +4,7 @@
 //! passed the intent would then show half a chain. Payments between regions are left out, because their intents stay
 //! open for as long as a region is down.
 
-use raft::caller;
+use machine::caller;
 
 use crate::instruction::{Read, Request};
 use crate::ledger::Ledger;

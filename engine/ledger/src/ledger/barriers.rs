@@ -3,8 +3,8 @@
 //!
 //! The record of barriers is in no snapshot or digest, and no write's reply depends on it.
 
-use raft::ids::Index;
-use raft::state_machine::{BackupMark, Command, StateMachine};
+use machine::ids::Index;
+use machine::state_machine::{BackupMark, Command, StateMachine};
 use zerocopy::IntoBytes;
 
 use crate::instruction::{Request, Write};
@@ -21,7 +21,7 @@ impl Ledger {
     /// session.
     #[must_use]
     pub fn first_timestamp(&self, time: u64, operation: u8, payload: &[u8]) -> u64 {
-        let (caller, operation, payload) = raft::caller::split(operation, payload);
+        let (caller, operation, payload) = machine::caller::split(operation, payload);
         match Request::parse(operation, payload) {
             _ if caller.is_none() && self.must_name(operation) => 0,
             Ok(Request::Write(request)) if !self.has_moved(&request) => {

@@ -3,8 +3,8 @@
 //! Once a group has rules, a write that names no caller does nothing. Such a write was admitted before
 //! the leader knew of the rules, and the leader tells the client to send it again.
 
-use raft::caller::{Caller, NAMED};
-use raft::state_machine::Refusal;
+use machine::caller::{Caller, NAMED};
+use machine::state_machine::Refusal;
 use rules::version::Version;
 
 use crate::instruction::{Read, Request, Write, operation};

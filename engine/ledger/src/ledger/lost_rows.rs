@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use raft::ids::Index;
-use raft::state_machine::Refusal;
+use machine::ids::Index;
+use machine::state_machine::Refusal;
 use zerocopy::IntoBytes;
 
 use crate::ledger::Ledger;

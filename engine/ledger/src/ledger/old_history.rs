@@ -2,8 +2,8 @@
 //! horizon (the end of old history) or carry prefetched old rows. It also connects the shard to the
 //! upkeep and the readers of index volumes.
 
-use raft::old_history::{Conditions, FileAnswer, FileOrder, OldHistory, Recall, Report, Wait};
-use raft::state_machine::{Command, QueryProgress};
+use machine::old_history::{Conditions, FileAnswer, FileOrder, OldHistory, Recall, Report, Wait};
+use machine::state_machine::{Command, QueryProgress};
 use rules::trail::{Event, Restore};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};

@@ -1,9 +1,9 @@
 //! Applies the steps that reassign ledgers to other groups, and tells the shard and the sessions which
 //! writes concern ledgers that have moved away.
 
-use raft::caller;
-use raft::ids::Index;
-use raft::ownership::{Ownership, Split};
+use machine::caller;
+use machine::ids::Index;
+use machine::ownership::{Ownership, Split};
 use zerocopy::FromBytes;
 
 use crate::instruction::{Request, Write, operation};
@@ -16,7 +16,7 @@ use crate::records::transfer::Transfer;
 use crate::tables::ownership::OwnLedgers;
 
 const _: () = assert!(matches!(
-    raft::ownership::OPERATIONS_OF_SPLIT,
+    machine::ownership::OPERATIONS_OF_SPLIT,
     [
         operation::PROPOSE_REASSIGNMENT,
         operation::RESOLVE,

@@ -5,10 +5,10 @@
 
 use core::any::Any;
 
-use raft::caller::{self, Caller};
-use raft::ids::Index;
-use raft::old_history::Wait;
-use raft::state_machine::{QueryCost, QuerySlice, StateMachine};
+use machine::caller::{self, Caller};
+use machine::ids::Index;
+use machine::old_history::Wait;
+use machine::state_machine::{QueryCost, QuerySlice, StateMachine};
 use rules::limits::RULES_MAX;
 use rules::residency::CopyDemands;
 use zerocopy::IntoBytes;

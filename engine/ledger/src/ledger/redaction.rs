@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use raft::caller;
-use raft::levels::Features;
-use raft::redaction::{KeyPlace, Redactor, SnapshotRedaction};
-use raft::state_machine::RestoreError;
+use machine::caller;
+use machine::levels::Features;
+use machine::redaction::{KeyPlace, Redactor, SnapshotRedaction};
+use machine::state_machine::RestoreError;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::ledger::encryption::{Attachment, Part};

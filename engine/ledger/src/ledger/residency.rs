@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
-use raft::caller::{self, Caller};
-use raft::residency::Residency;
+use machine::caller::{self, Caller};
+use machine::residency::Residency;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 

@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::old_history::Recall;
+use machine::old_history::Recall;
 use rules::trail::Subject;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U128;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use raft::state_machine::TransferRows;
+use machine::state_machine::TransferRows;
 
 use crate::chapter::event_row::RowKind;
 use crate::ledger::Ledger;

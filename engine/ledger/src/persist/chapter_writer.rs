@@ -9,7 +9,7 @@ pub(crate) mod room;
 
 use std::sync::{Arc, OnceLock};
 
-use raft::state_machine::ChapterWork;
+use machine::state_machine::ChapterWork;
 use rows::{BLOCK_ROWS, widest};
 use xxhash_rust::xxh3::Xxh3;
 use zerocopy::{FromZeros, IntoBytes, little_endian::U128};

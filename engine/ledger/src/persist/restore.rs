@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::slice::ChunksExact;
 use std::sync::Arc;
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 

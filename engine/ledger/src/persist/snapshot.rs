@@ -42,7 +42,7 @@
 use std::sync::Arc;
 use std::vec::IntoIter;
 
-use raft::levels::{
+use machine::levels::{
     Features, LANES_LEVEL, LEVEL_MAX, LONG_BOOKS_LEVEL, ORIGINS_LEVEL, PACKING_LEVEL,
     SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
 };
@@ -92,7 +92,7 @@ pub(crate) const SPARSE_VERSION: u32 = 5;
 /// The format version from [`crate::limits::SAFE_RETRIES_LEVEL`] on.
 pub(crate) const SAFE_RETRIES_VERSION: u32 = 6;
 
-/// The format version from [`raft::levels::ORIGINS_LEVEL`] on.
+/// The format version from [`machine::levels::ORIGINS_LEVEL`] on.
 const ORIGINS_VERSION: u32 = 7;
 
 /// The format version at [`LEVEL_MAX`].

@@ -9,7 +9,7 @@ pub(crate) mod family;
 
 use std::collections::BTreeSet;
 
-use raft::ownership::Split;
+use machine::ownership::Split;
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
 use rules::numbers::Numbers;
@@ -17,7 +17,7 @@ use rules::numbers::Numbers;
 use crate::records::transaction::Framed;
 
 /// The most reassignments of a cluster.
-pub const REASSIGNMENTS_MAX: usize = raft::ownership::SPLITS_MAX as usize;
+pub const REASSIGNMENTS_MAX: usize = machine::ownership::SPLITS_MAX as usize;
 
 /// The most ledgers that all reassignments may name together. The directory must fit into one request.
 pub const LEDGERS_MAX: usize = 100_000;

@@ -5,7 +5,7 @@
 //!   they determine when an event is refused as "full".
 //! - Limits bound the use of memory, but no memory is allocated in advance.
 
-pub use raft::levels::{
+pub use machine::levels::{
     BACKUP_LEVEL, HORIZON_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, RULES_LEVEL,
     SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
 };

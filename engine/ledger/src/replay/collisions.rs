@@ -138,7 +138,7 @@ impl Collisions {
 mod tests {
     use std::collections::BTreeMap;
 
-    use raft::state_machine::StateMachine;
+    use machine::state_machine::StateMachine;
     use zerocopy::IntoBytes;
 
     use crate::chapter::find_blocks::{Field, Key};

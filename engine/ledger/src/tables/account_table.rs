@@ -14,7 +14,7 @@
 use core::ops::Range;
 use std::collections::BTreeSet;
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use zerocopy::little_endian::U128;
 
 use crate::memory::account_blocks::AccountBlocks;
@@ -427,7 +427,7 @@ impl AccountTable {
         rows + indexes + self.checksums.bytes()
     }
 
-    /// Implements [`raft::state_machine::StateMachine::scrub`] for the rows in memory and their index.
+    /// Implements [`machine::state_machine::StateMachine::scrub`] for the rows in memory and their index.
     pub(crate) fn scrub(&mut self, budget: &mut usize) -> bool {
         if self.is_elsewhere() {
             return true;

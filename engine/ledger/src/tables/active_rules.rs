@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use raft::caller::Caller;
+use machine::caller::Caller;
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
 use rules::facts::Facts;

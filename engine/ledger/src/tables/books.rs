@@ -7,8 +7,8 @@ use core::ops::{ControlFlow, Range};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use raft::levels::Features;
-use raft::state_machine::RestoreError;
+use machine::levels::Features;
+use machine::state_machine::RestoreError;
 
 use crate::chapter::Chapter;
 use crate::chapter::balances::Both;

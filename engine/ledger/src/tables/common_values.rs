@@ -187,7 +187,7 @@ impl ChapterSet {
 mod tests {
     use std::sync::Arc;
 
-    use raft::state_machine::StateMachine;
+    use machine::state_machine::StateMachine;
     use zerocopy::IntoBytes;
 
     use super::*;

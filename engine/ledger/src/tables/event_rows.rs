@@ -13,7 +13,7 @@
 use core::ops::Range;
 use std::sync::Arc;
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::chapter::Chapter;

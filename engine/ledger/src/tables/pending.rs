@@ -14,7 +14,7 @@
 //! - The index by account is built by searches, and costs a write one store.
 //! - The assignment of slots depends only on the log, like everything else that a snapshot stores.
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 

@@ -15,7 +15,7 @@
 
 use core::ops::Range;
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 
 use crate::chapter::Chapter;
 use crate::chapter::balances::Both;

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raft::old_history::{Conditions, FileAnswer, FileOrder, PEER_READ_BYTES, Source, Wait};
+use machine::old_history::{Conditions, FileAnswer, FileOrder, PEER_READ_BYTES, Source, Wait};
 
 use crate::volumes::cache::Cache;
 use crate::volumes::head::Head;

@@ -28,7 +28,7 @@ use core::convert::Infallible;
 use std::sync::Arc;
 
 use foundation::executor::{self, Answer, Port, Procedure, Shared, try_join_all};
-use raft::old_history::{Conditions, FileAnswer, FileOrder, INDEX_FILES, Report};
+use machine::old_history::{Conditions, FileAnswer, FileOrder, INDEX_FILES, Report};
 
 use self::progress::{Part, Progress};
 use self::repairing::Flaws;

@@ -2,7 +2,7 @@
 //!
 //! The same chapters always yield the same bytes.
 
-use raft::state_machine::ChapterWork;
+use machine::state_machine::ChapterWork;
 use rows::BLOCK_ROWS;
 use xxhash_rust::xxh3::Xxh3;
 use zerocopy::FromZeros;

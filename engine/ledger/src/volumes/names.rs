@@ -2,7 +2,7 @@
 
 use core::ops::Range;
 
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 
 /// The base-2 logarithm of [`CHILDREN`].
 pub(crate) const CHILD_BITS: u32 = 3;

@@ -12,7 +12,7 @@ use core::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use foundation::executor::Shared;
-use raft::old_history::Wait;
+use machine::old_history::Wait;
 
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{Field, Key, each};

@@ -9,8 +9,8 @@ use ledger::instruction::operation::AMEND_ACCOUNTS;
 use ledger::instruction::operation::LOOKUP_ACCOUNTS;
 use ledger::limits::EVENTS_MAX;
 use ledger::status::{AmendmentStatus, CreateResult};
+use machine::ids::GroupId;
 use net::request::Status;
-use raft::ids::GroupId;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::client::{Client, ClientError};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ledger::cut::GroupCut;
 use ledger::instruction::operation::GET_CUT;
+use machine::ids::GroupId;
 use net::request::Status;
-use raft::ids::GroupId;
 use transaction::cut::CutSearch;
 
 use crate::client::{Client, ClientError};

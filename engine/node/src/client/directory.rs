@@ -6,10 +6,10 @@ use std::time::Duration;
 use ledger::directory::{Directory, Listing};
 use ledger::instruction::operation::GET_DIRECTORY;
 use ledger::operations::Operation;
+use machine::ids::GroupId;
+use machine::ownership;
 use net::refusal::Refusal;
 use net::request::Status;
-use raft::ids::GroupId;
-use raft::ownership;
 
 use crate::client::{Client, ClientError, ConnectionError, SessionError};
 use crate::config::clock::SystemClock;

@@ -8,10 +8,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use machine::caller::Caller;
 use net::client::{ClientConnection, ClientError};
 use net::founding::ExpectedFounding;
 use net::inspect::{InspectHead, Topic};
-use raft::caller::Caller;
 use serde::Deserialize;
 
 use crate::client::nanos;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::ids::{GroupId, NodeId, Time};
+use machine::ids::{GroupId, NodeId, Time};
 
 use crate::config::Layout;
 

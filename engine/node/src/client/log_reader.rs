@@ -4,10 +4,10 @@
 //!   computed.
 //! - A gap is not an error: the reader reports which entries are gone and where the log continues.
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use shard::group::entry::EntryHead;
 pub use shard::group::entry::EntryKind;
-use shard::history::{AnswerHead, ENTRIES, PieceHead, parse};
+use shard::log_archive::{AnswerHead, ENTRIES, PieceHead, parse};
 
 use crate::client::{Client, ClientError};
 
@@ -159,7 +159,7 @@ fn whole(piece: &PieceHead, payload: Vec<u8>) -> Result<LogEntry, LogReadError> 
 
 #[cfg(test)]
 mod tests {
-    use shard::history::Cursor;
+    use shard::log_archive::Cursor;
     use zerocopy::{FromBytes, IntoBytes};
 
     use super::*;

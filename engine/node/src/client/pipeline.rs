@@ -6,11 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use machine::ids::{GroupId, NodeId};
 use net::checksum::crc;
 use net::client::ClientConnection;
 use net::inspect::{InspectHead, Topic};
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
-use raft::ids::{GroupId, NodeId};
 use serde_json::Value;
 use transaction::Ask;
 

@@ -15,9 +15,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use machine::ids::Time;
 use net::client::ClientError;
 use net::founding::ExpectedFounding;
-use raft::ids::Time;
 
 use crate::client::connect;
 use crate::client::discovery::ClusterAnswer;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use machine::ids::Time;
 use net::checksum::crc;
 use net::client::{ClientConnection, ClientError};
 use net::request::{ReplyHead, RequestHead};
-use raft::ids::Time;
 use shard::shard::reads::{self, IN_PROGRESS, PROBE};
 
 use super::left;

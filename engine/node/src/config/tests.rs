@@ -1,7 +1,7 @@
 //! Tests that valid layouts are accepted, and that invalid ones are refused with the position and
 //! the reason.
 
-use raft::ids::{GroupId, NodeId};
+use machine::ids::{GroupId, NodeId};
 
 use super::size::ByteSize;
 use super::{ConfigError, Layout, Options, RULES};

@@ -1,8 +1,8 @@
 //! Role-based access control: the operations that each role in a certificate's name may send.
 
 use ledger::operations::{OPERATIONS, Operation, Role};
+pub use machine::caller::NAMED;
 use net::tls::name::Holder;
-pub use raft::caller::NAMED;
 pub use shard::operations as core_operations;
 
 /// Returns true if a connection with this certificate may send this operation to a core.

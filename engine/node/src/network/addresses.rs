@@ -21,7 +21,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use serde::Deserialize;
 
 use crate::config::error::EngineError;

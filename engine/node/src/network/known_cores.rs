@@ -4,7 +4,7 @@
 //! its node may have restarted with fewer cores. The node then counts as having one core, until its
 //! core 0 reports the true number.
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::config::CORES_MAX;
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use cold::key::FileKeeper;
-use raft::ids::GroupId;
-use raft::state_machine::StateMachine;
+use machine::ids::GroupId;
+use machine::state_machine::StateMachine;
 use shard::shard::NodeSplits;
 use wal::archive::folder::ArchiveThread;
 

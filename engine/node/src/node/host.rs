@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ledger::instruction::operation::{CLOSE_TIME, MARK_MOMENT};
+use machine::ids::{GroupId, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::tls::stream::Reception;
 use net::transport::Transport;
-use raft::ids::{GroupId, NodeId, Time};
-use raft::state_machine::StateMachine;
 use shard::founding::NodeFounding;
 use shard::metrics::incident::Incident;
 use shard::recovery::open::{Meanwhile, OpenError};

@@ -11,10 +11,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
+pub use machine::state_machine::TableFill;
 use net::transport::Transport;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
-pub use raft::state_machine::TableFill;
 use serde_json::Value;
 use shard::Shard;
 pub use shard::metrics::busiest::BusiestReport;

@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use rustix::fs::Access;
 
 use crate::config::error::EngineError;

@@ -13,10 +13,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use machine::ids::NodeId;
 use net::tls::fault::Date;
 use net::tls::name::Holder;
 use net::tls::stream::Reception;
-use raft::ids::NodeId;
 use serde_json::{Value, json};
 use shard::metrics::kinds;
 use shard::metrics::trouble::Trouble;

@@ -19,7 +19,7 @@ use std::thread;
 use crate::config::error::EngineError;
 use crate::config::{Layout, Options};
 use crate::runtime::cpus::reservations::CpuReservations;
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 /// Returns the CPU for each core of a node whose log is in `folder`, and the reservations of these
 /// CPUs.
@@ -155,7 +155,7 @@ fn choose_from(
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::NodeId;
+    use machine::ids::NodeId;
 
     use super::{checked, choose_from};
     use crate::config::{Layout, NodeAddress};

@@ -24,10 +24,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use machine::ids::{GroupId, Time};
 use net::config::TransportConfig;
 use net::tls::stream::Reception;
 use net::transport::Transport;
-use raft::ids::{GroupId, Time};
 pub use shard::shard::{LostState, NextTurn};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 

@@ -27,8 +27,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use raft::ids::NodeId;
-use raft::levels::LEVEL_MIN;
+use machine::ids::NodeId;
+use machine::levels::LEVEL_MIN;
 use rustix::fs::{FlockOperation, flock};
 use wal::archive::{FileKind, Name};
 
@@ -690,7 +690,7 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use raft::ids::NodeId;
+    use machine::ids::NodeId;
 
     use super::{FORMAT_MAX, Folder, FormatOptions, format_with};
     use crate::config::error::EngineError;
@@ -753,7 +753,7 @@ mod tests {
             assert!(super::is_marked_encrypted(dir.path()));
             assert_eq!(super::origin_of(dir.path()), origin);
             fs::create_dir(folder.archive_dir(1)).expect("room for a folder");
-            let manifest = shard::group::manifest::manifest_name(1, raft::ids::Index(1));
+            let manifest = shard::group::manifest::manifest_name(1, machine::ids::Index(1));
             fs::write(folder.archive_dir(1).join(manifest.to_string()), "").expect("room");
             let found = [0, 1].map(|core| folder.lacks_restored_state(core));
             assert_eq!(found, [lacks, false]);

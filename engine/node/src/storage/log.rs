@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use shard::group::manifest::Manifest;
 use wal::cipher::log::LogKeys;
 use wal::device::Action;

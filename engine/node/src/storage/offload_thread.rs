@@ -23,9 +23,9 @@ use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::{Location, LocationError};
 use cold::store::remote::{OpenError, Remote};
 use shard::founding::NodeFounding;
-use shard::history::merge::merge_segments;
-use shard::history::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
-use shard::history::orders::{self, Event};
+use shard::log_archive::merge::merge_segments;
+use shard::log_archive::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
+use shard::log_archive::orders::{self, Event};
 
 use self::statistics::Statistics;
 use crate::config::Layout;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use cold::jobs::upload::Resume;
 use cold::key::WrappedKey;
 use cold::name::Segment;
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{CORES_MAX, Layout};

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use backup::maker::{Obstacle, Report};
 use backup::redaction::is_refusal;
-use raft::ids::{NodeId, Time};
+use machine::ids::{NodeId, Time};
 use serde_json::{Value, json};
 use shard::metrics::kinds;
 use shard::metrics::trouble::Trouble;

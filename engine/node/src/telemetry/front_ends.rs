@@ -8,8 +8,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use machine::ids::Time;
 use net::demand::Durability;
-use raft::ids::Time;
 use shard::metrics::slow::{KEPT_NS, Span};
 use shard::metrics::stopwatch::{Buckets, Durations};
 

@@ -23,7 +23,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use raft::ids::{NodeId, Time};
+use machine::ids::{NodeId, Time};
 pub use shard::metrics::notice::{Notice, Severity};
 
 use crate::config::clock::SystemClock;
@@ -266,7 +266,7 @@ impl<W: FnMut(&Event)> EventWriter<W> {
 mod tests {
     use std::sync::mpsc::channel;
 
-    use raft::ids::{GroupId, Term};
+    use machine::ids::{GroupId, Term};
 
     use super::*;
 

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::NodeId;
+use machine::ids::NodeId;
 
 /// A node of the pool.
 #[derive(Clone, Copy, Debug)]

@@ -16,7 +16,7 @@
 //! - A vacant replica counts as having lost its votes. It thus rejoins its group like a replica on a
 //!   new disk, and what it has forgotten cannot decide an election or a commit.
 
-use raft::ids::{Index, NodeId, Term, Time};
+use machine::ids::{Index, NodeId, Term, Time};
 use raft::membership::Membership;
 use raft::target::Target;
 

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use raft::ids::{EntryId, Index, NodeId, Time};
+use machine::ids::{EntryId, Index, NodeId, Time};
 use raft::membership::Membership;
 
 /// The length of a period, as a power of two of nanoseconds. That is about two seconds.

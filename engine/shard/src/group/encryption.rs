@@ -6,9 +6,9 @@
 //! - A repetition of a request may follow the erasure of its data. It enters the log only once the state machine can
 //!   tell that it is one, and then without keys.
 
+use machine::ids::{Index, Term, Time};
+use machine::state_machine::{Asker, StateMachine};
 use net::request::RequestHead;
-use raft::ids::{Index, Term, Time};
-use raft::state_machine::{Asker, StateMachine};
 
 use crate::group::replica::Replica;
 

@@ -20,8 +20,8 @@
 //!   the leader packed the payload.
 
 use bytes::Bytes;
-use raft::ids::{Index, Term};
-use raft::state_machine::Asker;
+use machine::ids::{Index, Term};
+use machine::state_machine::Asker;
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -31,13 +31,13 @@ use crate::limits;
 /// The highest format level that this version can write. Level 0 is the first format version.
 ///
 /// A state machine learns of a higher level from the first entry that carries it
-/// ([`raft::state_machine::StateMachine::raise`]), so all replicas change their formats at the same
+/// ([`machine::state_machine::StateMachine::raise`]), so all replicas change their formats at the same
 /// entry.
-pub const LEVEL: u8 = raft::levels::LEVEL_MAX;
+pub const LEVEL: u8 = machine::levels::LEVEL_MAX;
 
 // `net` does not depend on `raft`, so its handshake has its own copies of two format levels.
 const _: () = assert!(net::handshake::LEVEL_MAX == LEVEL);
-const _: () = assert!(net::handshake::LEVEL_MIN == raft::levels::LEVEL_MIN);
+const _: () = assert!(net::handshake::LEVEL_MIN == machine::levels::LEVEL_MIN);
 
 /// The size of an entry's head in bytes.
 pub const HEAD_BYTES: usize = size_of::<EntryHead>();
@@ -79,7 +79,7 @@ pub enum EntryKind {
     /// A change of the group's membership.
     Configuration,
     /// A confirmation that a range of entries is in the object store. See
-    /// [`crate::history::offload`].
+    /// [`crate::log_archive::offload`].
     Receipt,
 }
 

@@ -7,7 +7,7 @@
 //! new era is derived from the wall clock, because replicas with new disks do not remember the
 //! earlier eras.
 
-use raft::ids::Term;
+use machine::ids::Term;
 
 /// The number of terms in a group's first era, which lasts until a loss of data is first accepted.
 const FIRST_ERA_TERMS: u64 = 1_000_000_000_000;

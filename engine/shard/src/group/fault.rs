@@ -1,6 +1,6 @@
 //! The errors of a group's snapshots, chapters, manifests and sealed segments.
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use wal::Shortage;
 use wal::archive::{ArchiveError, Name};
 

@@ -1,8 +1,8 @@
 //! Detects that a table of the state machine is nearly full, or will soon be full at its present
 //! growth rate.
 
-use raft::ids::Time;
-use raft::state_machine::TableFill;
+use machine::ids::Time;
+use machine::state_machine::TableFill;
 
 use crate::limits::{self, TABLES_MAX};
 

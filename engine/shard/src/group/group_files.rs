@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::ids::Index;
+use machine::ids::Index;
 use wal::archive::{Contents, FileKind, Name};
 
 use crate::group::chapter_list::ChapterList;

@@ -14,7 +14,7 @@
 //! - Like the wall clock, it is only a hint to the state machine, which decides by the times in the
 //!   log.
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 /// The speed of a group's time while it is ahead of the wall clock, in tenths of real speed.
 const TENTHS: u64 = 9;

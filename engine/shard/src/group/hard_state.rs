@@ -21,9 +21,9 @@
 //! - With flag 8 (votes lost), an index of 1 in the record header says that the replica is vacant: its
 //!   group lives on other nodes, and its earlier entries and its files are obsolete.
 
+use machine::ids::{EntryId, Index, NodeId, Term};
 use raft::config::Damage;
 use raft::effects::HardState;
-use raft::ids::{EntryId, Index, NodeId, Term};
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 

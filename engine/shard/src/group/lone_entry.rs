@@ -2,7 +2,7 @@
 //! replication.
 
 use bytes::Bytes;
-use raft::ids::{Index, Term};
+use machine::ids::{Index, Term};
 use wal::{Kind, OwnedRecord};
 use zerocopy::{FromBytes, IntoBytes};
 

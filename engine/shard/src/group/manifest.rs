@@ -16,7 +16,7 @@
 //! - Two replicas that take a snapshot at the same index write the same manifest, except for the
 //!   list of sealed segments.
 
-use raft::ids::{EntryId, Index, Term};
+use machine::ids::{EntryId, Index, Term};
 use raft::membership::Membership;
 use wal::archive::{FileKind, Name};
 use xxhash_rust::xxh3::xxh3_128;
@@ -312,7 +312,7 @@ pub fn chapter_name(group: u64, number: u64) -> Name {
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::NodeId;
+    use machine::ids::NodeId;
 
     use super::*;
 

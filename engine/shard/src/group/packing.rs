@@ -18,7 +18,7 @@
 //! - A payload is packed only if that makes it at least a quarter smaller.
 
 use bytes::Bytes;
-use raft::state_machine::Command;
+use machine::state_machine::Command;
 use rows::{BLOCK_ROWS, Block, ROW_BYTES};
 
 use crate::group::entry::{Entry, EntryHead, EntryHeadError};

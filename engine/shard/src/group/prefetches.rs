@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use raft::ids::{Index, Term};
-use raft::state_machine::QueryProgress;
+use machine::ids::{Index, Term};
+use machine::state_machine::QueryProgress;
 
 use crate::group::replica::Request;
 use crate::limits;

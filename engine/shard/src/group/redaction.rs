@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use raft::ids::Index;
-use raft::redaction::Redactor;
-use raft::state_machine::Command;
+use machine::ids::Index;
+use machine::redaction::Redactor;
+use machine::state_machine::Command;
 use sealed::OwnedEntry;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -140,7 +140,7 @@ fn command_of<'a>(
 
 #[cfg(test)]
 mod tests {
-    use raft::redaction::{KeyPlace, SnapshotRedaction};
+    use machine::redaction::{KeyPlace, SnapshotRedaction};
     use zerocopy::IntoBytes;
 
     use super::*;

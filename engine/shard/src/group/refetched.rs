@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft::ids::{Index, Term};
+use machine::ids::{Index, Term};
 use wal::OwnedRecord;
 
 /// The maximum bytes of fetched entries that one group keeps. Further entries are fetched again

@@ -10,15 +10,15 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use machine::ids::{EntryId, GroupId, Index, NodeId, ReadId, Term, Time};
+use machine::levels::LEVEL_MIN;
+use machine::state_machine::{StateMachine, TableFill};
 use net::request::RequestHead;
 use net::transport::ConnectionId;
 use raft::config::Damage;
 use raft::effects::HardState;
-use raft::ids::{EntryId, GroupId, Index, NodeId, ReadId, Term, Time};
-use raft::levels::LEVEL_MIN;
 use raft::membership::Membership;
 use raft::raft::Raft;
-use raft::state_machine::{StateMachine, TableFill};
 use wal::marks::{GroupLoss, GroupMark};
 use wal::{Device, Wal};
 

@@ -4,7 +4,7 @@
 //! that contains one of them also contains the earlier ones. That stays true whatever this node
 //! writes afterwards, so it can use them to repair the log of a peer.
 
-use raft::ids::{EntryId, Index, Term};
+use machine::ids::{EntryId, Index, Term};
 
 /// A run of consecutive entries with the same term.
 #[derive(Clone, Copy, Debug)]

@@ -8,12 +8,12 @@
 //! new group. It therefore hands down nothing, and the new group's replica on that node starts as if
 //! its disk had been replaced.
 
-use raft::caller;
+use machine::caller;
+use machine::ids::{EntryId, Index, Term};
+use machine::ownership::{OPERATIONS_OF_SPLIT, SPLITTING_OPERATION};
+use machine::state_machine::StateMachine;
 use raft::config::Damage;
-use raft::ids::{EntryId, Index, Term};
-use raft::ownership::{OPERATIONS_OF_SPLIT, SPLITTING_OPERATION};
 use raft::raft::Raft;
-use raft::state_machine::StateMachine;
 
 use crate::group::entry::Entry;
 use crate::group::replica::Replica;

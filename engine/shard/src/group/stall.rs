@@ -1,6 +1,6 @@
 //! Detects that a replica makes no progress although writes are waiting or cannot be accepted.
 
-use raft::ids::{Index, Time};
+use machine::ids::{Index, Time};
 
 /// The applied index at the last check, and the time since which work has been waiting at that
 /// index.

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use raft::ids::Index;
+use machine::ids::Index;
 
 use crate::group::entry::Entry;
 
@@ -110,7 +110,7 @@ fn cost(entry: &Entry) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raft::ids::Term;
+    use machine::ids::Term;
 
     use super::*;
     use crate::group::entry::EntryHead;

@@ -16,12 +16,12 @@
 //! - If a state machine does not support snapshots, its replica gets the entries from its peers at the
 //!   next start. That does not concern the ledger, which supports them.
 
-use raft::ids::{EntryId, Index, Time};
+use machine::ids::{EntryId, Index, Time};
 use wal::Damage;
 
 use crate::context::{Context, Interfaces};
 use crate::group::refetched::Refetched;
-use crate::history::ArchivedLogs;
+use crate::log_archive::ArchivedLogs;
 use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
 

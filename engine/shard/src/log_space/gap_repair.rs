@@ -22,9 +22,9 @@
 //!   the leader lacks on its own disk are still requested from the others.
 
 use bytes::Bytes;
+use machine::ids::{EntryId, Index, NodeId, Term, Time};
 use net::fetch::{PartHead, PartStatus};
 use raft::config::Damage;
-use raft::ids::{EntryId, Index, NodeId, Term, Time};
 use raft::membership::Membership;
 use wal::Lsn;
 

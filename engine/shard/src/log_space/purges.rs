@@ -3,11 +3,11 @@
 //! The log overwrites its files by itself. Truncation releases their entries for it, and so replaces every snapshot
 //! that is older than the purge.
 
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 
 use crate::context::{Context, Interfaces};
-use crate::history::ArchivedLogs;
+use crate::log_archive::ArchivedLogs;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 

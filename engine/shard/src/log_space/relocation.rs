@@ -10,7 +10,7 @@
 //! - Entries are relocated only if they are durable, are not known to be committed, and no pending
 //!   write changes them.
 
-use raft::ids::{GroupId, Index};
+use machine::ids::{GroupId, Index};
 use wal::Record;
 
 use crate::context::{Context, Interfaces};

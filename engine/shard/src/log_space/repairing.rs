@@ -13,8 +13,8 @@
 //! - Only a few blocks are repaired at a time. The next pass of the scrub finds the others again.
 
 use bytes::Bytes;
+use machine::ids::{GroupId, Index, NodeId, Time};
 use net::fetch::{PartHead, PartStatus};
-use raft::ids::{GroupId, Index, NodeId, Time};
 use wal::{CorruptBlock, Damage, Kind, OwnedRecord};
 
 use crate::context::{Context, Interfaces};

@@ -9,13 +9,13 @@
 
 use std::ops::RangeInclusive;
 
+use machine::ids::{EntryId, GroupId, Index};
 use raft::effects::Role;
-use raft::ids::{EntryId, GroupId, Index};
 use raft::progress::Flow;
 
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Replica;
-use crate::history::ArchivedLogs;
+use crate::log_archive::ArchivedLogs;
 use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
 

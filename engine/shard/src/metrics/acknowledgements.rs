@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use raft::ids::{Index, NodeId, Term, Time};
+use machine::ids::{Index, NodeId, Term, Time};
 use raft::raft::Raft;
 
 /// The most proposals that a group remembers. The newest quarter is never thinned out.

@@ -15,7 +15,7 @@ mod sketch;
 use std::collections::BTreeMap;
 
 use foundation::split_mix::SplitMix64;
-use raft::ids::Time;
+use machine::ids::Time;
 use serde::{Deserialize, Serialize};
 
 use self::sketch::Sketch;

@@ -3,8 +3,8 @@
 //! The beginning and the end of a problem are each reported once, as a notice. While it lasts, the
 //! problem appears in the status.
 
-use raft::ids::Time;
-use raft::state_machine::{StateMachine, TableFill};
+use machine::ids::Time;
+use machine::state_machine::{StateMachine, TableFill};
 use wal::{Damage, Lsn};
 
 use crate::group::replica::Replica;

@@ -10,8 +10,8 @@
 //!   for twice as long each time (exponential backoff). Without a leader's load it would otherwise
 //!   seem to recover at once, and get the leaderships back.
 
+use machine::ids::Time;
 use net::envelope::Fitness;
-use raft::ids::Time;
 
 use crate::metrics::outages::{Links, Outages};
 

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use raft::ids::{GroupId, Index, NodeId};
+use machine::ids::{GroupId, Index, NodeId};
 
 /// An event that the driver takes with [`crate::Shard::take_incidents`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use foundation::split_mix::mix;
-use raft::ids::Time;
-use raft::state_machine::TransferRows;
+use machine::ids::Time;
+use machine::state_machine::TransferRows;
 use serde::{Deserialize, Serialize};
 
 /// The shortest interval of a measurement. It is longer if the report takes longer to cover all groups.

@@ -11,10 +11,10 @@ mod text;
 
 use std::net::IpAddr;
 
+use machine::ids::{GroupId, Index, NodeId, Term};
+use machine::state_machine::TableFill;
 use net::ended::Ended;
 use raft::config::Damage as Lost;
-use raft::ids::{GroupId, Index, NodeId, Term};
-use raft::state_machine::TableFill;
 use wal::Damage;
 
 use crate::group::fault::Fault;

@@ -3,12 +3,12 @@
 //! - An origin is kept only if it says more than the request's head, and only until the request's reply has
 //!   left, the request is refused, or its connection closes.
 
+use machine::caller::Caller;
+use machine::ids::Time;
 use net::request::RequestHead;
 use net::tls::name::Holder;
 use net::transport::{ConnectionId, Event, Frame, Transport};
 use net::waits::Waits;
-use raft::caller::Caller;
-use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
 /// Requests that were read together are dated apart only if the core has not polled for this many nanoseconds.

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 /// The time for which silences and outages are counted.
 const WINDOW_NS: u64 = 120_000_000_000;

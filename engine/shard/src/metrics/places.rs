@@ -1,8 +1,8 @@
 //! Statistics on where the past transfers of a core's or a node's groups are stored, and on the cost of
 //! reading them.
 
-use raft::old_history::Report;
-use raft::state_machine::StateMachine;
+use machine::old_history::Report;
+use machine::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
 use crate::group::replica::Replica;

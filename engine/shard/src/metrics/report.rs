@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use raft::state_machine::TableFill;
+use machine::state_machine::TableFill;
 
 pub(crate) use crate::limits::TABLES_MAX;
 use crate::metrics::counts::{Counts, MaintenanceCounts};

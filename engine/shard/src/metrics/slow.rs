@@ -9,10 +9,10 @@
 mod cause;
 mod timeline;
 
+use machine::ids::{Index, Time};
 use net::request::RequestHead;
 use net::transport::ConnectionId;
 use net::waits::Waits;
-use raft::ids::{Index, Time};
 
 pub use self::cause::Cause;
 use self::timeline::Timeline;

@@ -5,7 +5,7 @@
 //! makes progress, requests wait, and are answered with "busy" once the queue is full. The storage
 //! counts as full only when that work fails or has made no progress for a while.
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::limits;
 

@@ -8,7 +8,7 @@
 //! They are less precise, grow with their values, and are limited in number.
 
 use hdrhistogram::Histogram;
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use rustc_hash::FxHashMap;
 
 use crate::metrics::histograms::encode;

@@ -12,9 +12,9 @@
 //!   back soon but not all together. After an attempt a group is left alone for a while, and for a
 //!   shorter time if the transfer failed.
 
+use machine::ids::{GroupId, NodeId, Time};
 use net::envelope::Fitness;
 use raft::effects::Role;
-use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::Member;
 use raft::progress::{Flow, PeerStatus};
 

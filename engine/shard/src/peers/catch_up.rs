@@ -9,7 +9,7 @@
 //! - The appends that wait are joined. Their entries may leave the memory meanwhile, and a read for each
 //!   small append would keep the follower behind for as long as the load lasts.
 
-use raft::ids::{Index, NodeId};
+use machine::ids::{Index, NodeId};
 use raft::message::{Append, Body, Message};
 use rustc_hash::FxHashMap;
 
@@ -150,7 +150,7 @@ fn join(front: &mut Message, next: &Message) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::{EntryId, Term};
+    use machine::ids::{EntryId, Term};
     use raft::message::Runs;
 
     use super::*;

@@ -6,11 +6,11 @@
 //!   timestamps. The other groups adopt that time, so that the cluster has one time. The difference is
 //!   reported as a problem until the clocks have caught up.
 
+use machine::ids::{NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, Transport};
-use raft::ids::{NodeId, Time};
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::group::replica::Replica;

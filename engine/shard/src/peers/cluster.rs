@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use raft::ids::{GroupId, NodeId};
+use machine::ids::{GroupId, NodeId};
 use raft::liveness::Liveness;
 use raft::membership::Membership;
 

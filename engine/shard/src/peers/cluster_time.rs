@@ -22,7 +22,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use raft::ids::{NodeId, Time};
+use machine::ids::{NodeId, Time};
 
 use crate::clock::Clock;
 use crate::group::replica::Replica;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::ids::{GroupId, Index, Time};
+use machine::ids::{GroupId, Index, Time};
 use raft::message::{Append, Body, Message};
 
 /// The time for which a commit update waits for an envelope, in nanoseconds.
@@ -95,7 +95,7 @@ fn commit_of(message: &Message) -> Option<Index> {
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::{EntryId, GroupId, Index, Term, Time};
+    use machine::ids::{EntryId, GroupId, Index, Term, Time};
     use raft::message::{Append, Body, Message};
 
     use super::{CommitUpdates, DELAY_NS};

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 /// The node addresses that one shard knows.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::ids::{NodeId, Term, Time};
+use machine::ids::{NodeId, Term, Time};
 use raft::membership::Membership;
 
 const SECOND: u64 = 1_000_000_000;

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::ids::{NodeId, Time};
+use machine::ids::{NodeId, Time};
 
 /// The flag of an announcement that says that the sender encrypts its disk.
 pub(crate) const DISK: u64 = 1;

@@ -7,10 +7,10 @@
 //! - Different keys are only reported, because they also occur while a new key is handed out.
 
 use bytes::Bytes;
+use machine::ids::{Index, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Outgoing, Transport};
-use raft::ids::{Index, NodeId, Time};
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::metrics::Metrics;

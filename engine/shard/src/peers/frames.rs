@@ -1,10 +1,10 @@
 //! Builds the frames of requests that a peer answers immediately from memory, and of their replies.
 
 use bytes::Bytes;
+use machine::ids::NodeId;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::Outgoing;
-use raft::ids::NodeId;
 
 /// Builds a request of the given kind, which concerns no group.
 pub(crate) fn request(kind: u8, id: u64, number: u64) -> Outgoing {

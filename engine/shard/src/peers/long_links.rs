@@ -1,9 +1,9 @@
 //! Detects high-latency links to peers, compresses their traffic, and exchanges round-trip times
 //! for choosing leaders and relays.
 
+use machine::ids::{NodeId, Time};
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
-use raft::ids::{NodeId, Time};
 
 use crate::peers::cluster::Cluster;
 use crate::peers::distances::{self, Trips};

@@ -20,7 +20,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raft::ids::{EntryId, Index};
+use machine::ids::{EntryId, Index};
 use raft::message::{Append, Body, Message, Runs};
 use raft::wire::{self, WireError};
 use thiserror::Error;
@@ -175,7 +175,7 @@ fn runs_within(append: &Append, first: Index, last: Index) -> Runs {
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::Term;
+    use machine::ids::Term;
     use raft::rare::Rare;
 
     use super::*;

@@ -2,7 +2,7 @@
 //! fetches data.
 
 use foundation::token_bucket::TokenBucket;
-use raft::ids::Time;
+use machine::ids::Time;
 
 /// The request counter and the rate limiter of one shard.
 pub(crate) struct PeerFetch {

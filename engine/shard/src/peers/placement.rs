@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use raft::ids::NodeId;
-use raft::state_machine::StateMachine;
+use machine::ids::NodeId;
+use machine::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
 use crate::mutants::{Mutant, is_planted};

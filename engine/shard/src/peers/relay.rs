@@ -4,7 +4,7 @@
 //! u32 2^32 - 1 | u32 leader | u32 count | count times u32 receiver | packet
 //! ```
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use raft::membership::MEMBERS_MAX;
 
 /// The marker that begins a label, in the position where an ordinary packet has the length of its

@@ -5,8 +5,8 @@
 //!   link does not delay the next election.
 //! - The election timeout is never below the configured one.
 
+use machine::ids::Time;
 use net::envelope::Heartbeat;
-use raft::ids::Time;
 
 const WINDOW_NS: u64 = 2_000_000_000;
 /// The length of the election timeout, measured in round trips.

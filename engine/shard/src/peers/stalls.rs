@@ -6,7 +6,7 @@
 //!   counts as the usual stall. One or two outages therefore delay no later failover.
 //! - A peer may stay silent for several times that long, because delays have heavy tails.
 
-use raft::ids::Time;
+use machine::ids::Time;
 use raft::liveness::Grace;
 
 /// The number of windows that are kept, and the length of each in election timeouts.

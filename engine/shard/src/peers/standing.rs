@@ -9,7 +9,7 @@
 //! 64  u64  flags
 //! ```
 
-use raft::ids::{EntryId, GroupId, Index, Term};
+use machine::ids::{EntryId, GroupId, Index, Term};
 use raft::message::NUMBER_MAX;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};

@@ -14,8 +14,8 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::NodeId;
 use net::placement::{self, NodeCore};
-use raft::ids::NodeId;
 use thiserror::Error;
 use wal::marks::{PeerMark, Trust};
 use wal::offline::{NewLog, StoppedLog};

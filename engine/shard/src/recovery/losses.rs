@@ -9,8 +9,8 @@
 //!   some groups account for all unnamed records, the other groups are complete.
 //! - A hard state that may have been lost counts as lost until a later one is read.
 
+use machine::ids::Index;
 use raft::config::Damage;
-use raft::ids::Index;
 use wal::Lost;
 
 /// The lost records of one core's log that cannot be attributed to a group.

@@ -19,10 +19,10 @@ mod reading;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use machine::ids::{EntryId, GroupId, Index};
+use machine::state_machine::StateMachine;
 use raft::config::Damage;
-use raft::ids::{EntryId, GroupId, Index};
 use raft::membership::Membership;
-use raft::state_machine::StateMachine;
 use raft::term_log::TermLog;
 use wal::{Lost, Record, Recovered, Visit};
 
@@ -231,8 +231,8 @@ pub(crate) fn worse(one: Damage, other: Damage) -> Damage {
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::{NodeId, Term};
-    use raft::state_machine::{Admission, Command, Refusal};
+    use machine::ids::{NodeId, Term};
+    use machine::state_machine::{Admission, Command, Refusal};
     use wal::Kind;
     use wal::marks::GroupMark;
     use zerocopy::IntoBytes;

@@ -9,9 +9,9 @@
 //! - A claim needs no timeout, because nobody waits for it: a competitor revokes it.
 //! - The ids of a claim and of a check ascend. A sender that breaks this rule only loses its own protection.
 
+use machine::levels::Features;
+use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::batches::Batches;
-use raft::levels::Features;
-use raft::state_machine::{Asker, Command, StateMachine};
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 

@@ -14,7 +14,7 @@
 use std::fmt::Display;
 use std::io::{Cursor, Write};
 
-use raft::caller::Caller;
+use machine::caller::Caller;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum bytes of a name that are hashed. No certificate's holder has a name this long.

@@ -1,8 +1,8 @@
 //! Says which commands an entry would pass to the inner state machine, without applying it.
 
+use machine::caller::NAMED;
+use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::batches::Batches;
-use raft::caller::NAMED;
-use raft::state_machine::{Asker, Command, StateMachine};
 
 use crate::sessions::table::Asked;
 use crate::sessions::{REGISTER, Sessions};

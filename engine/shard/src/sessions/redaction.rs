@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use machine::caller;
+use machine::redaction::{KeyPlace, Redactor, SnapshotRedaction};
+use machine::state_machine::RestoreError;
 use net::tigerbeetle::batches::Batches;
-use raft::caller;
-use raft::redaction::{KeyPlace, Redactor, SnapshotRedaction};
-use raft::state_machine::RestoreError;
 
 use crate::limits::SESSIONS_MAX;
 use crate::sessions::snapshot::Restoring;

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 

@@ -4,10 +4,10 @@ mod allowances;
 pub(super) mod callers;
 mod confinement;
 
+use machine::ids::GroupId;
+use machine::state_machine::StateMachine;
 use net::demand::Demand;
 use net::request::RequestHead;
-use raft::ids::GroupId;
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::shard::access::allowances::Allowances;

@@ -5,13 +5,13 @@
 //!   next turn.
 //! - Raft validates every request. An unsafe request is refused and changes nothing.
 
+use machine::ids::{GroupId, Index, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
-use raft::ids::{GroupId, Index, NodeId, Time};
 use raft::pool::Assignment;
 use raft::quorum::Quorum;
 use raft::raft::{ProposeError, Raft};
 use raft::requests::{MembershipChange, ReconfigureError, TransferError};
-use raft::state_machine::StateMachine;
 use raft::target::Target;
 use wal::Device;
 

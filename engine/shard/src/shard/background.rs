@@ -3,15 +3,15 @@
 
 mod prefetches;
 
+use machine::ids::Time;
 use net::transport::Transport;
-use raft::ids::Time;
 use wal::Device;
 use wal::archive::Completion;
 
 use crate::context::{Context, Interfaces, NextRun, Slice};
-use crate::history::ArchivedLogs;
 use crate::io::Io;
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
 use crate::log_space::LogSpace;
 use crate::shard::reads::queues::Reads;
 use crate::snapshot::{Snapshots, chapter_scrub, old_history, state_upload};

@@ -1,8 +1,8 @@
 //! The methods with which the driver inspects a shard between two turns of its event loop.
 
+use machine::ids::{GroupId, Index, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
-use raft::ids::{GroupId, Index, NodeId, Time};
-use raft::state_machine::StateMachine;
 use wal::record::RECORD_HEADER_BYTES;
 use wal::{Device, Stats};
 
@@ -10,7 +10,7 @@ use crate::group::entry::HEAD_BYTES;
 use crate::group::fault::Fault;
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::{SealCounts, SealedSegments};
-use crate::history::HistoryCounts;
+use crate::log_archive::HistoryCounts;
 use crate::metrics::counts::MaintenanceCounts;
 use crate::metrics::incident::Incident;
 use crate::metrics::notice::Notice;

@@ -1,17 +1,17 @@
 //! Admits the requests of clients, passes each to the component that serves it, and disconnects
 //! the clients that do not read their replies.
 
+use machine::ids::{GroupId, Time};
+use machine::state_machine::StateMachine;
 use net::request::RequestHead;
 use net::transport::{ConnectionId, Frame, Transport};
-use raft::ids::{GroupId, Time};
-use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::clock::Clock;
 use crate::context::NextRun;
-use crate::history::{self, ArchivedLogs};
 use crate::io::Io;
 use crate::limits;
+use crate::log_archive::{self, ArchivedLogs};
 use crate::mutants::{Mutant, is_planted};
 use crate::operations::UNFINISHED;
 use crate::shard::access::{Access, callers};
@@ -77,14 +77,14 @@ impl Clients {
             return true;
         };
         let placements = &shared.cluster.placements;
-        if head.operation == history::ENTRIES && shared.groups[slot].is_outside() {
+        if head.operation == log_archive::ENTRIES && shared.groups[slot].is_outside() {
             receive::redirect(
                 &shared.groups[slot],
                 &mut shared.turn.replies,
                 connection,
                 &head,
             );
-        } else if head.operation == history::ENTRIES {
+        } else if head.operation == log_archive::ENTRIES {
             self.limit_unsent(&mut shared.turn, &mut io.transport, archived_log);
             let context = &mut shared.context(io);
             archived_log.queue_read(context, connection, &head, &frame, slot, now);

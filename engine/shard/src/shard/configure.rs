@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use foundation::token_bucket::TokenBucket;
+use machine::ids::{GroupId, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
-use raft::ids::{GroupId, NodeId, Time};
-use raft::state_machine::StateMachine;
 use wal::Device;
 use wal::archive::ArchiveError;
 
 use crate::group::sealed_segments::History;
-use crate::history::offload::StoreClient;
+use crate::log_archive::offload::StoreClient;
 use crate::metrics::Metrics;
 use crate::peers::encryption::Encryption;
 use crate::peers::placement::SITE_BYTES_MAX;

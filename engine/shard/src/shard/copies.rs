@@ -4,7 +4,7 @@
 pub(crate) mod announcements;
 pub(crate) mod vacating;
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 
 use self::announcements::Announcer;
 use self::vacating::Vacating;

@@ -7,11 +7,11 @@
 //!   like one on a new disk.
 
 use bytes::Bytes;
+use machine::ids::{EntryId, GroupId, Index, NodeId, Term, Time};
+use machine::levels::DIGESTS_LEVEL;
+use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Outgoing, Transport};
-use raft::ids::{EntryId, GroupId, Index, NodeId, Term, Time};
-use raft::levels::DIGESTS_LEVEL;
-use raft::state_machine::StateMachine;
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 

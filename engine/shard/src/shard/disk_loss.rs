@@ -5,11 +5,11 @@ pub(super) mod comparison;
 pub(crate) mod founders;
 pub(crate) mod peer_positions;
 
+use machine::ids::Time;
+use machine::levels::DIGESTS_LEVEL;
+use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Transport};
-use raft::ids::Time;
-use raft::levels::DIGESTS_LEVEL;
-use raft::state_machine::StateMachine;
 use wal::marks::Trust;
 
 use crate::group::Groups;

@@ -1,10 +1,10 @@
 //! Passes the messages in a peer's envelope (a batch of messages) to the groups' Raft instances.
 
+use machine::ids::{GroupId, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::envelope::{Envelope, GroupMessage};
 use net::transport::{ConnectionId, Frame};
-use raft::ids::{GroupId, NodeId, Time};
 use raft::message::{Body, Message};
-use raft::state_machine::StateMachine;
 
 use crate::group::era;
 use crate::group::splitting;

@@ -1,8 +1,8 @@
 //! The timed work of a shard: the groups' Raft timers, and the tasks that run at every heartbeat.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::clock::Clock;

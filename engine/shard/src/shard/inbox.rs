@@ -1,11 +1,11 @@
 //! Dispatches the network events of a shard: frames from clients and peers, and connections that
 //! open or close.
 
+use machine::ids::{GroupId, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Event, Frame, Remote, Transport};
-use raft::ids::{GroupId, NodeId, Time};
-use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::clock::Clock;

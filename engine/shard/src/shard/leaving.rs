@@ -11,9 +11,9 @@
 //! - The snapshots only save time, because the log has every entry. The core gives them up if they take
 //!   long, or at the first failure.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::peers::balance::successor;

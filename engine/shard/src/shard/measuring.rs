@@ -1,15 +1,15 @@
 //! Passes the requests of clients to the core's measurements: when they arrive, while they are read, and
 //! when their replies have left.
 
+use machine::caller::Caller;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::demand::Demand;
 use net::frame::Kind;
 use net::request::{Consistency, RequestHead};
 use net::transport::{ConnectionId, Event, Transport};
 use net::waits::Waits;
-use raft::caller::Caller;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 
 use crate::metrics::origins::{Origin, caller_name};
 use crate::metrics::slow::Slice;

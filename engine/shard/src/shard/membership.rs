@@ -19,18 +19,18 @@ mod steering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use machine::ids::{NodeId, Time};
+use machine::levels::LEVEL_MIN;
+use machine::state_machine::StateMachine;
 use net::transport::{PeerChange, Transport};
-use raft::ids::{NodeId, Time};
-use raft::levels::LEVEL_MIN;
 use raft::membership::Membership;
 use raft::pool::Pool;
-use raft::state_machine::StateMachine;
 use raft::target::Target;
 
 use crate::group::Groups;
 use crate::group::replica::Replica;
-use crate::history::ArchivedLogs;
 use crate::io::DynIo;
+use crate::log_archive::ArchivedLogs;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::peers::cluster::Cluster;

@@ -4,8 +4,8 @@
 //!   state machines, which account for themselves, or the buffers of the network and the log.
 //! - Each category has a bound in `limits`.
 
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
-use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::shard::Shard;

@@ -11,10 +11,10 @@ mod meter;
 pub(crate) mod queues;
 mod senders;
 
+use machine::ids::{GroupId, Time};
+use machine::state_machine::StateMachine;
 use net::request::{RequestHead, Status};
 use net::transport::{ConnectionId, Transport};
-use raft::ids::{GroupId, Time};
-use raft::state_machine::StateMachine;
 
 use crate::group::replica::Request;
 use crate::shard::membership::orders::CORE;

@@ -1,11 +1,11 @@
 //! Sends the groups' Raft messages, and reads entries from the log for followers that need ones
 //! which are no longer in memory.
 
+use machine::ids::{EntryId, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use raft::effects::Role;
-use raft::ids::{EntryId, NodeId, Time};
 use raft::message::{Body, Message};
-use raft::state_machine::StateMachine;
 use wal::{Device, OwnedRecord, Wal};
 
 use crate::clock::Clock;

@@ -1,9 +1,9 @@
 //! The state that the components of a shard share, which does no I/O.
 
+use machine::ids::{GroupId, Time};
+use machine::state_machine::StateMachine;
 use net::transport::{ConnectionId, Transport};
-use raft::ids::{GroupId, Time};
 use raft::raft::Raft;
-use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::context::Context;

@@ -6,8 +6,8 @@ pub(super) mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use machine::ids::{NodeId, Time};
 use net::placement::NodeCore;
-use raft::ids::{NodeId, Time};
 
 /// One shard's state for enforcing the data residency rules of its groups.
 #[derive(Default)]

@@ -20,14 +20,14 @@ use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use machine::ids::{GroupId, NodeId, Time};
+use machine::ownership::SPLITS_MAX;
+use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
-use raft::ids::{GroupId, NodeId, Time};
 use raft::membership::Membership;
-use raft::ownership::SPLITS_MAX;
-use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

@@ -13,13 +13,13 @@ mod stored;
 mod troubles;
 pub mod unfinished;
 
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
-use raft::state_machine::StateMachine;
 use wal::{Device, Shortage, Stats};
 
 use crate::group::Groups;
-use crate::history::ArchivedLogs;
 use crate::io::DynWal;
+use crate::log_archive::ArchivedLogs;
 use crate::metrics::Metrics;
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;

@@ -11,15 +11,15 @@
 //! - A repair that no source can serve is given up, and the scrub begins another in its next pass.
 
 use bytes::Bytes;
-use raft::ids::{NodeId, Time};
-use raft::old_history::Source;
+use machine::ids::{NodeId, Time};
+use machine::old_history::Source;
 use wal::archive::{Contents, Name};
 
 use crate::context::{Context, Interfaces};
 use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::FileId;
-use crate::history::offload::Offloading;
 use crate::limits;
+use crate::log_archive::offload::Offloading;
 use crate::peers::request_kinds::kind_number;
 use crate::snapshot::fetch::inward::{IncomingFile, Piece};
 use crate::snapshot::fetch::stores::store_for_attempt;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foundation::token_bucket::TokenBucket;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::fetch::{PartHead, PartStatus};
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, Contents, Name};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -24,8 +24,8 @@ use crate::group::chapter_list::ChapterList;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::Lent;
 use crate::group::manifest::{FileId, chapter_name};
-use crate::history::offload::Offloading;
 use crate::limits;
+use crate::log_archive::offload::Offloading;
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, is_planted};
 use crate::snapshot::Snapshots;

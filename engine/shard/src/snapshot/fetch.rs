@@ -28,9 +28,9 @@ pub(super) mod stores;
 
 use std::collections::VecDeque;
 
+use machine::ids::{EntryId, Index, NodeId, Time};
+use machine::old_history::Source;
 use raft::effects::Install;
-use raft::ids::{EntryId, Index, NodeId, Time};
-use raft::old_history::Source;
 use wal::archive::{Contents, Name};
 
 use self::inward::IncomingFile;
@@ -38,8 +38,8 @@ use crate::context::{Context, Interfaces, NextRun, Slice};
 use crate::group::group_files::GroupFiles;
 use crate::group::manifest::{FileId, Manifest};
 use crate::group::replica::Replica;
-use crate::history::ArchivedLogs;
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
 use crate::peers::request_kinds::NEWEST;
 use crate::setup::Setup;
 use crate::snapshot::Snapshots;

@@ -25,9 +25,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-use raft::ids::{EntryId, Index, Time};
+use machine::ids::{EntryId, Index, Time};
+use machine::state_machine::{ChapterWork, Handover, StateMachine};
 use raft::membership::Membership;
-use raft::state_machine::{ChapterWork, Handover, StateMachine};
 use wal::archive::{Archive, Name, Place};
 use xxhash_rust::xxh3::Xxh3;
 

@@ -1,4 +1,4 @@
-//! Carries out the commands with which state machines manage their old history ([`raft::old_history`]),
+//! Carries out the commands with which state machines manage their old history ([`machine::old_history`]),
 //! which is the past rows that are not kept in memory. The commands go to the local file archive, the
 //! object store client and the peers.
 //!
@@ -11,22 +11,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use machine::ids::GroupId;
+use machine::ids::Time;
+use machine::levels::LEVEL_MIN;
+use machine::old_history::{Conditions, FileAnswer, FileError, FileOrder, PEER_READ_BYTES, Source};
+use machine::state_machine::StateMachine;
 use net::fetch::{PartHead, PartStatus};
 use raft::effects::Role;
-use raft::ids::GroupId;
-use raft::ids::Time;
-use raft::levels::LEVEL_MIN;
-use raft::old_history::{Conditions, FileAnswer, FileError, FileOrder, PEER_READ_BYTES, Source};
-use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, FileKind, Name};
 
 use crate::context::{Context, Interfaces};
 use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::chapter_name;
 use crate::group::replica::Replica;
-use crate::history::offload::Offloading;
-use crate::history::orders::Order;
 use crate::limits;
+use crate::log_archive::offload::Offloading;
+use crate::log_archive::orders::Order;
 use crate::peers::request_kinds::kind_number;
 use crate::turn::prefetch;
 

@@ -16,8 +16,8 @@
 
 use std::sync::Arc;
 
-use raft::old_history::INDEX_FILES;
-use raft::state_machine::StateMachine;
+use machine::old_history::INDEX_FILES;
+use machine::state_machine::StateMachine;
 use wal::archive::{Archive, Contents, FileKind, Name};
 use xxhash_rust::xxh3::Xxh3;
 

@@ -11,11 +11,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use foundation::token_bucket::TokenBucket;
+use machine::ids::{GroupId, Index, NodeId, Time};
+use machine::old_history::INDEX_FILES;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
-use raft::ids::{GroupId, Index, NodeId, Time};
-use raft::old_history::INDEX_FILES;
 use rustc_hash::FxHashMap;
 use wal::archive::{ArchiveError, FileKind, Name};
 

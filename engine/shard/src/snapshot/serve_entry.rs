@@ -1,8 +1,8 @@
 //! Serves single log entries to peers that lost them or never had them.
 
 use bytes::Bytes;
+use machine::ids::{EntryId, Index, Term, Time};
 use net::fetch::{FetchHead, PartStatus};
-use raft::ids::{EntryId, Index, Term, Time};
 use wal::ReadError;
 use zerocopy::IntoBytes;
 

@@ -4,7 +4,7 @@
 //! Such a lack is called a *shortage*. The core keeps running and retries the file, and the status
 //! names the cause meanwhile.
 
-use raft::ids::Time;
+use machine::ids::Time;
 use wal::Shortage;
 use wal::archive::{ArchiveError, Name};
 

@@ -1,7 +1,7 @@
 //! The scrub of the states in memory, which finds damage in rows that no entry touches.
 
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 
 use crate::group::replica::Replica;
 use crate::turn::reply::Replies;

@@ -19,10 +19,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use machine::ids::{Index, Term, Time};
+use machine::levels::DIGESTS_LEVEL;
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::{Index, Term, Time};
-use raft::levels::DIGESTS_LEVEL;
-use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, Name};
 
 use crate::context::{Context, Interfaces};
@@ -30,9 +30,9 @@ use crate::group::chapter_list::ChapterList;
 use crate::group::digests::Compared;
 use crate::group::manifest::Manifest;
 use crate::group::replica::Replica;
-use crate::history::offload::Offloading;
-use crate::history::orders::{Event, Order};
 use crate::limits;
+use crate::log_archive::offload::Offloading;
+use crate::log_archive::orders::{Event, Order};
 use crate::peers::{Peer, Peers};
 use crate::snapshot::Snapshots;
 

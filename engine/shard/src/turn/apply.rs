@@ -7,11 +7,11 @@
 //! - The result of an entry is sent to its client if the request was proposed on this node and
 //!   still waits.
 
+use machine::caller;
+use machine::ids::Index;
+use machine::ownership::Ownership;
+use machine::state_machine::StateMachine;
 use net::demand::Demand;
-use raft::caller;
-use raft::ids::Index;
-use raft::ownership::Ownership;
-use raft::state_machine::StateMachine;
 
 use crate::clock::Clock;
 use crate::group::entry::{Entry, EntryKind};

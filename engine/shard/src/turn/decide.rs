@@ -9,11 +9,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use machine::ids::{Index, Time};
+use machine::state_machine::StateMachine;
 use raft::config::Damage;
 use raft::effects::{Append, HardState, Made, Role, RoleChange};
-use raft::ids::{Index, Time};
 use raft::raft::ProposeError;
-use raft::state_machine::StateMachine;
 
 use crate::group::entry::{Entry, EntryHead, EntryKind};
 use crate::group::replica::{Asked, Replica, Request};

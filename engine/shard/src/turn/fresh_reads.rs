@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use raft::ids::{Index, NodeId, Time};
+use machine::ids::{Index, NodeId, Time};
 use raft::quorum_read::{QuorumRead, ReadAnswer};
 
 use crate::group::replica::{Replica, Request};

@@ -5,11 +5,11 @@
 //! - If the copies are not made in time, the client learns that the outcome is unknown, and repeats
 //!   its request.
 
+use machine::ids::Time;
+use machine::residency::Residency;
+use machine::state_machine::StateMachine;
 use net::request::RequestHead;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::residency::Residency;
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::group::replica::{Asked, Replica, Stamps};

@@ -12,8 +12,8 @@
 
 use std::collections::VecDeque;
 
+use machine::ids::{GroupId, Index, PersistSeq, Time};
 use raft::effects::{HardState, Persist};
-use raft::ids::{GroupId, Index, PersistSeq, Time};
 use wal::{AppendError, Device, Kind, Lsn, Record, Wal};
 use zerocopy::IntoBytes;
 
@@ -368,9 +368,9 @@ fn record<'a>(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use machine::ids::{NodeId, Term};
     use raft::config::{Config, Restored};
     use raft::effects::Append;
-    use raft::ids::{NodeId, Term};
     use raft::membership::Membership;
     use raft::raft::Raft;
     use raft::rare::Rare;

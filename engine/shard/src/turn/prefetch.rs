@@ -10,10 +10,10 @@
 //!   so no other entry comes between them.
 
 use bytes::Bytes;
+use machine::ids::{Index, Time};
+use machine::old_history::{Recall, Wait};
+use machine::state_machine::{Asker, QueryProgress, Refusal, StateMachine};
 use raft::effects::Role;
-use raft::ids::{Index, Time};
-use raft::old_history::{Recall, Wait};
-use raft::state_machine::{Asker, QueryProgress, Refusal, StateMachine};
 
 use crate::group::entry::{Entry, EntryHead, EntryKind};
 use crate::group::prefetches::ParkedWrite;

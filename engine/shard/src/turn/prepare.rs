@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use raft::ids::Time;
+use machine::ids::Time;
 use wal::archive::Work;
 
 use crate::group::entry::Entry;
@@ -151,7 +151,7 @@ impl Preparation {
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::{Index, Term};
+    use machine::ids::{Index, Term};
 
     use super::*;
     use crate::group::entry::EntryHead;

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeSet;
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 
 use crate::clock::Clock;
 use crate::group::Groups;

@@ -9,12 +9,12 @@
 
 use std::collections::VecDeque;
 
+use machine::ids::Time;
+use machine::levels::Features;
+use machine::state_machine::{Admission, Asker, Refusal, StateMachine};
 use net::request::{Consistency, RequestHead};
 use net::transport::{ConnectionId, Frame};
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::levels::Features;
-use raft::state_machine::{Admission, Asker, Refusal, StateMachine};
 
 use crate::group::entry::keep;
 use crate::group::packing;

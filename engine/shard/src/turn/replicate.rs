@@ -8,7 +8,7 @@
 //!   group.
 
 use bytes::Bytes;
-use raft::ids::{EntryId, GroupId, Time};
+use machine::ids::{EntryId, GroupId, Time};
 use raft::message::{Append, Body, Message};
 use wal::OwnedRecord;
 
@@ -43,8 +43,8 @@ pub(crate) fn fits(append: &Append, entries: &[Entry]) -> bool {
 
 pub(crate) fn entry_of(record: &OwnedRecord) -> Option<Entry> {
     Some(Entry {
-        index: raft::ids::Index(record.index),
-        term: raft::ids::Term(record.term),
+        index: machine::ids::Index(record.index),
+        term: machine::ids::Term(record.term),
         head: EntryHead::parse(&record.head).ok()?,
         payload: record.payload.clone(),
         payload_crc: record.payload_crc,
@@ -71,7 +71,7 @@ pub(crate) fn pack_message<M>(
     let mut entries = Vec::with_capacity(usize::try_from(append.count()).unwrap_or(0));
     let (mut bytes, mut rest) = (0, append.clone());
     for index in range.start().0..=range.end().0 {
-        let Some(entry) = replica.window.get(raft::ids::Index(index)) else {
+        let Some(entry) = replica.window.get(machine::ids::Index(index)) else {
             return if entries.is_empty() && rest == *append {
                 Packed::NotInMemory
             } else {

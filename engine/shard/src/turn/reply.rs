@@ -4,13 +4,13 @@
 //! - A request counts against its connection's limit until its reply is handed to the transport.
 
 use bytes::Bytes;
+use machine::ids::{GroupId, Index, NodeId, Term, Time};
+use machine::state_machine::StateMachine;
 use net::demand::Durability;
 use net::frame::Kind;
 pub use net::request::Status;
 use net::request::{ReplyHead, RequestHead};
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
-use raft::ids::{GroupId, Index, NodeId, Term, Time};
-use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 
 use crate::group::replica::{Asked, Replica, Stamps};

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 /// The Raft timers of one shard, by slot.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use raft::ids::{NodeId, Time};
+use machine::ids::{NodeId, Time};
 use raft::target::{Sizes, Target};
 use shard::metrics::report::CoreReport;
 use shard::setup::Accepted;
@@ -118,7 +118,7 @@ fn a_late_replica_joins_the_acceptance_although_every_commit_needs_it() {
     let mut world = filled(3, 6);
     let target = Target {
         number: 1,
-        level: raft::levels::LEVEL_MIN,
+        level: machine::levels::LEVEL_MIN,
         voters: (1..=3).map(NodeId).collect(),
         sizes: Sizes::Fixed {
             election: 2,

@@ -1,7 +1,7 @@
 //! Tests that a node which returns with an empty disk rebuilds its copy of the archived log from
 //! its peers.
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use shard::group::sealed_segments::History;
 use wal::device::memory::Crash;
 

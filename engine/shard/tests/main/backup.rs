@@ -1,10 +1,10 @@
 //! Tests that leaders upload their log and their snapshots when backup barriers request it, but never
 //! to a store that holds another timeline (a diverged history of the cluster).
 
+use machine::ids::{GroupId, Index};
 use net::request::Status;
-use raft::ids::{GroupId, Index};
 use shard::group::manifest::snapshot_name;
-use shard::history::orders::Mismatch;
+use shard::log_archive::orders::Mismatch;
 use shard::setup::RetentionOptions;
 use wal::device::memory::Crash;
 

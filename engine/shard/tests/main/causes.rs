@@ -1,9 +1,9 @@
 //! Injects a slow follower, a slow disk, a paused core and a long query, each of which the slowest requests must name.
 
+use machine::ids::Time;
 use net::request::Status;
 use net::tls::name::{Holder, Label};
 use net::transport::ConnectionId;
-use raft::ids::Time;
 use shard::metrics::histograms::Histograms;
 use shard::metrics::slow::{Cause, SlowRequest};
 

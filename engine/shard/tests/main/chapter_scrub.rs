@@ -2,8 +2,8 @@
 //! in memory or by one from a peer or the object store.
 
 use shard::group::manifest::chapter_name;
-use shard::history::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
-use shard::history::orders::{Event, Order};
+use shard::log_archive::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
+use shard::log_archive::orders::{Event, Order};
 use shard::snapshot::restoring::FaultKind;
 use wal::device::memory::Crash;
 

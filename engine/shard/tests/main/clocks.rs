@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use raft::ids::GroupId;
-use raft::state_machine::StateMachine;
+use machine::ids::GroupId;
+use machine::state_machine::StateMachine;
 use shard::shard::unfinished::UNFINISHED;
 
 use crate::accepted_loss::troubles;
@@ -190,7 +190,7 @@ fn a_time_that_is_ahead_of_the_clocks_is_a_trouble_until_they_catch_up() {
     let follower = 1 + world.elect() % 3;
     let reported = |world: &World| {
         let mut report = shard::metrics::report::CoreReport::default();
-        let now = raft::ids::Time(world.now());
+        let now = machine::ids::Time(world.now());
         world.shard(follower).report(&mut report, now, 1);
         let is_reported = report.troubles.iter().any(|it| it.what == "ledger_ahead");
         (is_reported, report.ahead_ns / SECOND)

@@ -3,8 +3,8 @@
 //! Clients must get "storage full", and writes must resume once uploads succeed, despite restarts
 //! and leader changes in between.
 
+use machine::ids::Time;
 use net::request::Status;
-use raft::ids::Time;
 use sealed::Codec;
 use shard::group::sealed_segments::History;
 use shard::metrics::report::CoreReport;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use machine::ids::GroupId;
+use machine::state_machine::StateMachine;
 use net::request::Status;
-use raft::ids::GroupId;
-use raft::state_machine::StateMachine;
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 

@@ -4,8 +4,8 @@
 //! No order of starts may form a quorum that lacks an acknowledged write, and the nodes must
 //! recover without an operator whenever an intact copy is left.
 
+use machine::ids::GroupId;
 use raft::config::Damage;
-use raft::ids::GroupId;
 use shard::setup::Accepted;
 use wal::Device;
 use wal::archive::memory::MemoryStore;
@@ -337,7 +337,9 @@ fn an_entry_without_a_good_copy_halts_its_group() {
         let lacks = world.shard(node).replicas()[0].missing_entries();
         assert_eq!(lacks.map(|(first, _)| first.0), Some(5), "node {node}");
         let mut report = shard::metrics::report::CoreReport::default();
-        world.shard(node).report(&mut report, raft::ids::Time(0), 1);
+        world
+            .shard(node)
+            .report(&mut report, machine::ids::Time(0), 1);
         let reported = &report.troubles[0];
         assert!(
             reported

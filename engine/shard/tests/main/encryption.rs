@@ -1,6 +1,6 @@
 //! Tests what a node without keys does when its peers encrypt.
 
-use raft::ids::{Index, NodeId};
+use machine::ids::{Index, NodeId};
 use shard::metrics::kinds::KEYS_MISSING;
 use shard::peers::encryption::Encryption;
 use wal::device::memory::Crash;

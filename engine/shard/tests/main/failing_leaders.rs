@@ -1,8 +1,8 @@
 //! Tests that a leader which cannot do a part of its work leaves its groups to the other nodes.
 
+use machine::ids::{NodeId, Time};
 use net::request::Status;
 use raft::change::Change;
-use raft::ids::{NodeId, Time};
 use shard::metrics::report::CoreReport;
 
 use crate::tally::{ADD, WAITING_MAX};

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use machine::ids::{EntryId, Index, NodeId, Term};
 use raft::effects::HardState;
-use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::Membership;
 use raft::message::{Append, Body, Message, Runs};
 use shard::group::entry::{Entry, EntryHead};

@@ -1,7 +1,7 @@
 //! Tests that a cluster is founded only by all its founders, and that two foundings never mix.
 
-use raft::ids::GroupId;
-use raft::levels::{LEVEL_MAX, LEVEL_MIN};
+use machine::ids::GroupId;
+use machine::levels::{LEVEL_MAX, LEVEL_MIN};
 use shard::founding::{FoundingRecord, NodeFounding, StoredHistory};
 use wal::device::memory::Crash;
 

@@ -1,8 +1,8 @@
 //! Tests that replicas fill each other's gaps, and that a crash during such a repair neither loses
 //! entries nor halts the group.
 
+use machine::ids::Index;
 use raft::config::Damage;
-use raft::ids::Index;
 use shard::mutants::{Mutant, plant};
 use wal::device::memory::Crash;
 

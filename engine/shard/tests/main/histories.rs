@@ -1,11 +1,11 @@
 //! Tests that a group's archived log can be read from any index wherever its entries are, and that
 //! gaps and unavailable entries are reported.
 
+use machine::ids::GroupId;
 use net::request::Status;
-use raft::ids::GroupId;
 use shard::group::sealed_segments::History;
-use shard::history::{ENTRIES, PieceHead, parse};
 use shard::limits;
+use shard::log_archive::{ENTRIES, PieceHead, parse};
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 

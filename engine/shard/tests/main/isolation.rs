@@ -5,11 +5,11 @@ use net::inspect::{InspectHead, Topic};
 use net::request::{CORE, RequestHead, Status};
 use net::tls::name::{Holder, Label};
 use net::transport::{ConnectionId, Outgoing, Remote, Transport};
-use shard::history::ENTRIES;
 use shard::limits::{
     HISTORY_REPLY_BYTES, PAYLOAD_COPY_MAX, READ_DEAF_NS, READ_REPLY_BYTES_MAX,
     UNSENT_REPORT_BYTES_MAX,
 };
+use shard::log_archive::ENTRIES;
 use shard::operations::{NODES, ORDER, SESSION_OF};
 use shard::shard::reads::claims::Action;
 

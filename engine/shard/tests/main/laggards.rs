@@ -1,7 +1,7 @@
 //! Tests that a replica which needs truncated entries catches up from a snapshot, despite crashes,
 //! leader changes and damage.
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use shard::group::manifest::chapter_name;
 use shard::setup::RetentionOptions;
 use shard::snapshot::restoring::FaultKind;

@@ -1,8 +1,8 @@
 //! Tests that a node hands over its leaderships when it is unhealthy or stopping.
 
+use machine::ids::{GroupId, NodeId};
 use net::request::Status;
 use raft::effects::Role;
-use raft::ids::{GroupId, NodeId};
 use wal::device::memory::Crash;
 
 use shard::metrics::notice::Notice;
@@ -78,7 +78,7 @@ fn a_disk_that_stalls_is_in_the_log_and_in_the_status() {
     world.request(1, 0, crate::tally::ADD, b"slow", false);
     world.run_for(SECOND);
     let mut report = shard::metrics::report::CoreReport::default();
-    let now = raft::ids::Time(world.now());
+    let now = machine::ids::Time(world.now());
     world.shard(1).report(&mut report, now, 100 * SECOND);
     let slow = report.troubles.iter().find(|it| it.what == "disk_slow");
     assert!(slow.expect("it says so").since_ns.is_some());

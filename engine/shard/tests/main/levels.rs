@@ -1,8 +1,8 @@
 //! Tests that every group runs at least at the lowest supported format level, whatever level its log has.
 
+use machine::ids::{GroupId, NodeId, Time};
+use machine::levels::{LEVEL_MAX, LEVEL_MIN};
 use net::request::Status;
-use raft::ids::{GroupId, NodeId, Time};
-use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::target::Target;
 use shard::shard::orders::OrderError;
 use wal::device::memory::Crash;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use sealed::SegmentReader;
 use shard::group::manifest::{FileId, Manifest};
 use shard::group::receipt::Receipt;
-use shard::history::offload::{
+use shard::log_archive::offload::{
     LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult,
 };
-use shard::history::orders::{Event, Mismatch, Order, Standing, StoredLog};
+use shard::log_archive::orders::{Event, Mismatch, Order, Standing, StoredLog};
 
 #[derive(Default)]
 struct Inner {

@@ -1,7 +1,7 @@
 //! Tests that uncommitted entries which a fetched snapshot has superseded do not come back after a
 //! restart.
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use wal::device::memory::Crash;
 
 use crate::laggards::{BYTES, add_until_installed, settled};

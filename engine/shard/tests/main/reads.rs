@@ -1,10 +1,10 @@
 //! Tests that reads run in slices beside writes, within bounds of memory, and end with their client.
 
+use machine::ids::Time;
 use net::frame::Kind;
 use net::inspect::{InspectHead, Topic};
 use net::request::{Consistency, RequestHead, Status};
 use net::transport::{ConnectionId, Outgoing, Remote, Transport};
-use raft::ids::Time;
 use shard::limits::{
     CONNECTION_REPORTS_MAX, READ_DEAF_NS, READ_QUEUE_BYTES_MAX, READ_REPLY_BYTES_MAX,
 };

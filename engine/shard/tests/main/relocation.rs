@@ -1,7 +1,7 @@
 //! Tests that a group which commits nothing neither keeps its core's log from recycling segments
 //! nor loses entries.
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use wal::device::memory::Crash;
 
 use crate::snapshots::{SMALL, add_many, numbers, payload};

@@ -1,9 +1,9 @@
 //! Tests that a start keeps every file that may be a last copy, fetches damaged chapters, and fails
 //! if the process lacks a resource.
 
+use machine::ids::Time;
 use net::request::Status;
 use raft::config::Damage;
-use raft::ids::Time;
 use shard::group::manifest::chapter_name;
 use shard::group::sealed_segments::History;
 use shard::limits::STRAYS_NS;

@@ -1,7 +1,7 @@
 //! Tests that truncated entries are kept: they are sealed, uploaded and confirmed in the group's
 //! log before any copy is deleted.
 
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use sealed::Codec;
 use shard::group::sealed_segments::History;
 use wal::archive::FileKind;

@@ -1,9 +1,9 @@
 //! Tests that a request is executed at most once, even if it is repeated, arrives late, or belongs
 //! to an evicted session.
 
+use machine::ids::Index;
+use machine::state_machine::{Admission, Asker, Command, Refusal, RestoreError, StateMachine};
 use net::tigerbeetle::batches;
-use raft::ids::Index;
-use raft::state_machine::{Admission, Asker, Command, Refusal, RestoreError, StateMachine};
 use shard::limits::SESSIONS_MAX;
 use shard::sessions::{Once, Outcome, REGISTER, SESSION_OF, Sessions, number, verdict};
 

@@ -1,7 +1,7 @@
 //! Tests snapshots, chapters and truncation, and that a restart finds a complete state after a
 //! crash at any time.
 
-use raft::state_machine::RestoreError;
+use machine::state_machine::RestoreError;
 use shard::group::manifest::{FileId, chapter_name};
 use shard::limits::STRAYS_NS;
 use shard::recovery::open::OpenError;

@@ -1,10 +1,10 @@
 //! Tests that a spare node takes part only once a configuration contains it, and that removed nodes
 //! do no harm.
 
+use machine::ids::NodeId;
 use net::transport::{Event, Remote, Transport};
 use raft::change::Change;
 use raft::effects::Role;
-use raft::ids::NodeId;
 use raft::raft::Raft;
 use raft::target::{Sizes, Target};
 use shard::setup::RetentionOptions;
@@ -172,7 +172,7 @@ fn address(node: u32) -> (NodeId, String) {
 fn order_voters(world: &mut World, voters: &[u32]) {
     let target = Target {
         number: 1,
-        level: raft::levels::LEVEL_MIN,
+        level: machine::levels::LEVEL_MIN,
         voters: voters.iter().copied().map(NodeId).collect(),
         addresses: voters.iter().copied().map(address).collect(),
         ..Target::default()
@@ -287,7 +287,7 @@ fn automatic(sites: [&str; 5], remoteness_ns: u64) -> World {
     world.run_for(3 * SECOND);
     let target = Target {
         number: 1,
-        level: raft::levels::LEVEL_MIN,
+        level: machine::levels::LEVEL_MIN,
         voters: (1..=5).map(NodeId).collect(),
         sizes: Sizes::Auto,
         ..Target::default()

@@ -1,7 +1,7 @@
 //! Tests that a superseded entry does not come back when the record that superseded it is lost.
 
+use machine::ids::{GroupId, Index};
 use raft::config::Damage;
-use raft::ids::{GroupId, Index};
 use shard::group::entry::EntryHead;
 use wal::device::memory::Crash;
 use wal::{Kind, Record, Wal};

@@ -9,10 +9,10 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use raft::ids::Index;
-use raft::residency::Residency;
-use raft::sender::Sender;
-use raft::state_machine::{
+use machine::ids::Index;
+use machine::residency::Residency;
+use machine::sender::Sender;
+use machine::state_machine::{
     Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice,
     Refusal, RestoreError, StateMachine,
 };

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use machine::ids::{GroupId, NodeId, Time};
 use net::frame::Kind;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::transport::{ConnectionId, Event, Outgoing, Remote, Transport};
 use raft::change::Change;
-use raft::ids::{GroupId, NodeId, Time};
 use raft::requests::MembershipChange;
 use shard::clock::Clock;
 use shard::founding::NodeFounding;

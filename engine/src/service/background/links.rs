@@ -4,9 +4,9 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use machine::ids::Time;
 use mio::{Events, Poll, Registry, Token};
 use net::founding::ExpectedFounding;
-use raft::ids::Time;
 
 use super::Runner;
 use crate::service::coordinator::Effect;

@@ -7,7 +7,7 @@ use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{GET_CHANGES, QUERY_ACCOUNTS, QUERY_TRANSFERS};
 use ledger::limits::CHANGES_MAX;
 use ledger::transfer::Transfer;
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::position::{AccountCursor, InGroup};

@@ -21,8 +21,8 @@ use ledger::instruction::operation::{LOOKUP_ACCOUNTS, QUERY_ACCOUNTS};
 use ledger::limits::CHANGES_MAX;
 use ledger::pieces::Subject;
 use ledger::transfer::TransferFlags;
+use machine::ids::GroupId;
 use net::request::Status;
-use raft::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::service::changes::cursor::Cursor;

@@ -13,7 +13,7 @@
 //!   here.
 //! - Serving a request at both gateways is harmless, because it is executed only once.
 
-use raft::ids::Time;
+use machine::ids::Time;
 use rustc_hash::FxHashMap;
 
 use crate::service::gateway::limits;

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use ledger::id_check;
+use machine::ids::Time;
 use net::demand::Demand;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
-use raft::ids::Time;
 use shard::sessions::{self, Once};
 use shard::shard::orders::CORE;
 use shard::shard::reads::CLAIM;

@@ -2,8 +2,8 @@
 //! coordinator's knowledge of leaders and peering ports, and its retries.
 
 use bytes::Bytes;
+use machine::ids::Time;
 use net::request::{Consistency, ReplyHead, Status};
-use raft::ids::Time;
 use transaction::Ask;
 
 use crate::service::coordinator::sub_requests::{CALL, SubRequest, SubRequests};

@@ -12,14 +12,14 @@ use ledger::directory::Directory;
 use ledger::instruction::operation::SET_CREDIT_LIMITS;
 use ledger::operations::Operation;
 use ledger::status::CreateResult;
+use machine::caller::Caller;
+use machine::ids::Time;
 use net::request::{ReplyHead, Status};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::message::{Reason, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
-use raft::caller::Caller;
-use raft::ids::Time;
 use shard::sessions::{self, Outcome};
 
 use crate::service::coordinator::ClientConnectionId;

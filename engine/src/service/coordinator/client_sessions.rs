@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use machine::ids::Time;
+use machine::levels::LEVEL_MIN;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Reason, Request};
 use net::tigerbeetle::operation::REGISTER;
-use raft::ids::Time;
-use raft::levels::LEVEL_MIN;
 use rustc_hash::FxHashMap;
 use shard::sessions;
 

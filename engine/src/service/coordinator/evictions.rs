@@ -7,12 +7,12 @@ use ledger::Ledger;
 use ledger::id_check::UniqueIds;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
+use machine::ids::{GroupId, Index, Time};
+use machine::state_machine::{Asker, Command, StateMachine};
 use net::request::{RequestHead, Status};
 use net::tigerbeetle::message::{Envelope, Request};
 use net::tigerbeetle::operation::CREATE_TRANSFERS;
 use net::tigerbeetle::{Release, batches};
-use raft::ids::{GroupId, Index, Time};
-use raft::state_machine::{Asker, Command, StateMachine};
 use zerocopy::IntoBytes;
 
 use super::withdrawal::OF_LEDGER_CLIENT;
@@ -80,7 +80,7 @@ fn refusal(head: &RequestHead, body: &[u8]) -> Vec<u8> {
         ..Limits::default()
     };
     let mut group = with_sessions(GroupId(0), Ledger::new(limits).expect("small limits"));
-    group.raise(raft::levels::LEVEL_MAX);
+    group.raise(machine::levels::LEVEL_MAX);
     let sender = Asker {
         client: head.client,
         number: head.number,

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ledger::instruction::operation::RESERVE;
 use ledger::transaction::{Answer, Resolve, reserves};
+use machine::caller::Caller;
+use machine::ids::Time;
 use net::request::ReplyHead;
-use raft::caller::Caller;
-use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use transaction::address;
 

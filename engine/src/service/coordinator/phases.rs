@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ledger::id_check;
 use ledger::instruction::operation::{CHECK_ACCOUNT_IDS, RESERVE, RESOLVE};
+use machine::ids::Time;
+use machine::ownership;
 use net::request::ReplyHead;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::REGISTER;
-use raft::ids::Time;
-use raft::ownership;
 use shard::sessions;
 use transaction::votes;
 

@@ -14,9 +14,9 @@
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
+use machine::ids::Time;
 use net::checksum::crc;
 use net::request::RequestHead;
-use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use shard::sessions;
 use shard::shard::reads::CLAIM;

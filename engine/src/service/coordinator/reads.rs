@@ -12,9 +12,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use machine::ids::Time;
 use net::checksum::crc;
 use net::request::{ReplyHead, Status};
-use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use shard::shard::reads::{self, CANCEL, IN_PROGRESS, PROBE};
 

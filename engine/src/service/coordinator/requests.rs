@@ -1,12 +1,12 @@
 //! The table of the client requests in flight, with the amounts that count against their limits.
 
+use machine::caller::Caller;
+use machine::ids::Time;
 use net::request::RequestHead;
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::message::Request;
 use net::tigerbeetle::operation::REGISTER;
 use net::waits::Waits;
-use raft::caller::Caller;
-use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
 use crate::service::coordinator::ClientConnectionId;

@@ -10,9 +10,9 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use machine::ids::{NodeId, Time};
 use net::checksum::crc;
 use net::placement;
-use raft::ids::{NodeId, Time};
 use shard::shard::orders::{Listing, NODES};
 
 use crate::service::coordinator::Effect;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use ledger::directory::Directory;
 use ledger::id_check::UniqueIds;
+use machine::ids::Time;
 use net::demand::{Demand, Freshness};
 use net::request::{Consistency, ReplyHead, Status};
-use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use shard::shard::reads::CLAIM;
 use transaction::address;

@@ -8,7 +8,7 @@
 //!   no message to another site, unless it is a query for which every group must first close a
 //!   timestamp (promise to assign only later ones).
 
-use raft::ids::Time;
+use machine::ids::Time;
 use rustc_hash::FxHashMap;
 
 use crate::service::coordinator::requests::Requests;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use machine::ids::Time;
 use net::request::{Consistency, RequestHead, Status};
-use raft::ids::Time;
 use transaction::address;
 
 use super::Coordinator;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::service::coordinator::Coordinator;
 use crate::service::coordinator::plan::Phase;

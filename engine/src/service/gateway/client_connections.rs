@@ -16,6 +16,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use machine::caller::Caller;
+use machine::ids::Time;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use net::frame::{Kind, MAGIC};
@@ -26,8 +28,6 @@ use net::tls::credentials::Protocol;
 use net::tls::fault::Fault;
 use net::tls::stream::{Reception, Wire};
 use net::write_queue::{WriteQueue, write_some};
-use raft::caller::Caller;
-use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
 use crate::service::coordinator::ClientConnectionId;

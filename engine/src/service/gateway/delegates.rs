@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use raft::caller::Caller;
+use machine::caller::Caller;
 
 static CALLERS: Mutex<BTreeMap<u128, Caller>> = Mutex::new(BTreeMap::new());
 

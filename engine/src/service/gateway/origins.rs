@@ -11,7 +11,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use foundation::token_bucket::TokenBucket;
-use raft::ids::Time;
+use machine::ids::Time;
 use rustc_hash::FxHashMap;
 use shard::sessions::origins;
 
@@ -70,7 +70,7 @@ const _: () = assert!(
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::Time;
+    use machine::ids::Time;
 
     use super::{Allowances, origin_of};
     use crate::service::gateway::limits::{ORIGINS_MAX, REGISTER_EVERY_NS, REGISTERS_PER_ORIGIN};

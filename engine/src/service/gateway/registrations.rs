@@ -7,8 +7,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use machine::ids::Time;
 use mio::Waker;
-use raft::ids::Time;
 
 use crate::service::gateway::origins::{Allowances, Origin};
 

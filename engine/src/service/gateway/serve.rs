@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use machine::ids::Time;
 use mio::{Events, Poll, Token};
 use net::tigerbeetle::message::Message;
-use raft::ids::Time;
 
 use crate::service::coordinator::notes::Note;
 use crate::service::coordinator::{Coordinator, Effect};

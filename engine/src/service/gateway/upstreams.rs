@@ -14,6 +14,8 @@ use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use machine::caller::Caller;
+use machine::ids::{NodeId, Time};
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use net::founding::ExpectedFounding;
@@ -30,8 +32,6 @@ use net::tls::stream::{Reception, Wire};
 use net::transport::Frame;
 use net::waits::Waits;
 use net::write_queue::write_some;
-use raft::caller::Caller;
-use raft::ids::{NodeId, Time};
 use rustc_hash::FxHashMap;
 
 use crate::service::coordinator::roster::Found;

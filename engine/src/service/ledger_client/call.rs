@@ -7,8 +7,8 @@ use ledger::instruction::operation::CREATE_ACCOUNTS;
 use ledger::operations::Operation;
 use ledger::pieces;
 use ledger::status::CreateResult;
-use raft::caller::Caller;
-use raft::ids::Time;
+use machine::caller::Caller;
+use machine::ids::Time;
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::{FromBytes, IntoBytes};
 

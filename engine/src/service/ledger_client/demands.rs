@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::instruction::operation::CLOSE_TIME;
+use machine::ids::Time;
 use net::demand::Demand;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
-use raft::ids::Time;
 use shard::sessions::{REGISTER, SESSION_OF};
 use shard::shard::orders::CORE;
 use shard::shard::reads::{CANCEL, PROBE};
@@ -273,7 +273,7 @@ fn only_the_reads_of_the_request_that_has_closed_a_time_go_to_the_leader() {
         ..RequestHead::default()
     };
     let mut read = RequestHead {
-        number: raft::ownership::read_number(0),
+        number: machine::ownership::read_number(0),
         ..RequestHead::default()
     };
     assert_eq!(demands.route(&mut close, 2, Time(1)), 2);

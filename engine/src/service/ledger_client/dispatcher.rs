@@ -27,13 +27,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use ledger::operations::selection;
+use machine::caller::Caller;
+use machine::ids::Time;
 use net::request::RequestHead;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Message, Reason, Request};
 use net::tigerbeetle::operation::{BODY_BYTES_MAX, REGISTER, REGISTER_BYTES};
 use net::waits::Waits;
-use raft::caller::Caller;
-use raft::ids::Time;
 
 use crate::service::coordinator::rerouting::{naming, take_version};
 use crate::service::coordinator::withdrawal::OF_LEDGER_CLIENT;

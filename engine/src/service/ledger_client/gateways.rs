@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 
 use bytes::{Buf, Bytes, BytesMut};
+use machine::caller::Caller;
+use machine::ids::Time;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use net::tigerbeetle::Release;
@@ -18,8 +20,6 @@ use net::tigerbeetle::operation::REGISTER;
 use net::tigerbeetle::reader::Reader;
 use net::tls::credentials::Protocol;
 use net::tls::stream::Wire;
-use raft::caller::Caller;
-use raft::ids::Time;
 
 use crate::service::coordinator::rerouting::take_version;
 use crate::service::coordinator::withdrawal::WITHOUT_SESSION;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
+use machine::ids::Time;
 use net::client::ClientError;
 use net::session::SessionError;
-use raft::ids::Time;
 
 use node::client::search::{Reply, Search};
 use node::config::Layout;

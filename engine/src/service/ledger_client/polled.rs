@@ -8,8 +8,8 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 use std::{fmt, io};
 
+use machine::ids::Time;
 use mio::Events;
-use raft::ids::Time;
 
 use crate::service::ledger_client::worker::{EVENTS, Route, Work, Worker};
 use crate::service::ledger_client::{LedgerClient, LedgerClientError};

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use machine::ids::Time;
 use net::tigerbeetle::message::Request;
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
-use raft::ids::Time;
 
 use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};

@@ -12,13 +12,13 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ledger::directory::Directory;
+use machine::ids::Time;
 use mio::{Events, Poll, Token, Waker};
 use net::client::ClientError;
 use net::request::ReplyHead;
 use net::session::SessionError;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message};
-use raft::ids::Time;
 use shard::shard::reads::{CANCEL, PROBE};
 
 use crate::service::coordinator::{ClientConnectionId, Coordinator, Effect};

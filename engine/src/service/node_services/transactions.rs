@@ -15,7 +15,7 @@ use std::rc::Rc;
 use backup::runner::InOrder;
 use bytes::Bytes;
 use ledger::instruction::operation;
-use raft::ids::{GroupId, NodeId};
+use machine::ids::{GroupId, NodeId};
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
 use transaction::{Ask, address};
 

@@ -7,7 +7,7 @@
 use ledger::account::Account;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::QUERY_ACCOUNTS;
-use raft::ids::GroupId;
+use machine::ids::GroupId;
 use transaction::regions::Regions;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 

@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use shard::metrics::kinds;
 use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;

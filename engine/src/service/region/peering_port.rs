@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ledger::instruction::operation;
+use machine::ids::{NodeId, Time};
 use mio::Interest;
 use mio::unix::SourceFd;
 use net::checksum::crc;
@@ -40,7 +41,6 @@ use net::request::{ReplyHead, RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::tcp::TcpTransport;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Transport};
-use raft::ids::{NodeId, Time};
 
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};

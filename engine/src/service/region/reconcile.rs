@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
+use machine::ids::GroupId;
 use net::client::ClientError as ConnectionError;
 use net::inspect::{InspectHead, Topic};
-use raft::ids::GroupId;
 use serde_json::Value;
 pub use transaction::reconcile::{Case, Entry, Leg, Obstacle, Options, Outcome, Report};
 use transaction::reconcile::{Interrupted, Reconciler};

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use machine::ids::Time;
 use net::tls::name::Label;
 use net::tls::stream::Reception;
-use raft::ids::Time;
 use transaction::address;
 use transaction::mutants::{Mutant, is_planted};
 use transaction::regions::Regions;

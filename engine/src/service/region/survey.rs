@@ -13,7 +13,7 @@ mod routing;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raft::ids::{NodeId, Time};
+use machine::ids::{NodeId, Time};
 use shard::metrics::kinds;
 use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;

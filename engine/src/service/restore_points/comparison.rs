@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backup::name;
 use cold::store::{StoreError, Task};
-use raft::ids::Time;
+use machine::ids::Time;
 
 use super::{RestorePoints, block_on};
 use node::client::Client;

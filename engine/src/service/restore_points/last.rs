@@ -15,8 +15,8 @@ use backup::moment::StoredMoment;
 use backup::runner::Runner;
 use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
+use machine::levels::BACKUP_LEVEL;
 use net::tls::fault::Date;
-use raft::levels::BACKUP_LEVEL;
 use transaction::Ask;
 use zerocopy::FromBytes;
 

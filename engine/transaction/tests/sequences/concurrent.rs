@@ -2,7 +2,7 @@
 
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use transaction::sequence::split_small_requests;
 use zerocopy::IntoBytes;
 

@@ -1,7 +1,7 @@
 //! Tests that long requests on a few accounts near their limits do not slow each other down.
 
 use ledger::transfer::{Transfer, TransferFlags as F};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 
 use super::cluster::Cluster;
 use super::events::Events;

@@ -4,7 +4,7 @@
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use ledger::status::CreateTransferStatus as S;
 use ledger::transfer::{Transfer, TransferFlags as F};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use zerocopy::IntoBytes;
 
 use super::cluster::{Cluster, Coordinator};

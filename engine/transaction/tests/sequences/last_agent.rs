@@ -5,7 +5,7 @@ use ledger::instruction::operation::RESERVE;
 use ledger::status::CreateTransferStatus as S;
 use ledger::transaction::reserves;
 use ledger::transfer::{Transfer, TransferFlags as F};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 
 use super::cluster::Cluster;
 use super::{bank, pay, statuses};

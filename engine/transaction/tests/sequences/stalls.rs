@@ -3,7 +3,7 @@
 use ledger::account::Account;
 use ledger::status::CreateTransferStatus as S;
 use ledger::transfer::{Transfer, TransferFlags as F};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 
 use super::cluster::Cluster;
 use super::{bank, pay, statuses};

@@ -5,7 +5,7 @@ use ledger::credit_limit::CreditLimit;
 use ledger::instruction::operation::{CREATE_TRANSFERS, GET_CHANGES, SET_CREDIT_LIMITS};
 use ledger::status::CreateTransferStatus as S;
 use ledger::transfer::{Transfer, TransferFlags as F};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::cluster::{Cluster, Coordinator};

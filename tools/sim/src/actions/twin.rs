@@ -1,7 +1,7 @@
 //! A second process with a node's number, and the check that it never joins the cluster. It runs on a
 //! copy of the node's folder, or belongs to another founding.
 
-use raft::ids::Time;
+use machine::ids::Time;
 use shard::metrics::report::CoreReport;
 use wal::device::memory::{Crash, MemoryDisk};
 

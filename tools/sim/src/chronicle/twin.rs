@@ -12,9 +12,9 @@ use ledger::instruction::operation::{
 };
 use ledger::ledger::Ledger;
 use ledger::transfer::Transfer;
-use raft::ids::Index;
-use raft::levels::BACKUP_LEVEL;
-use raft::state_machine::{Asker, Command};
+use machine::ids::Index;
+use machine::levels::BACKUP_LEVEL;
+use machine::state_machine::{Asker, Command};
 use shard::sessions::Sessions;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -231,7 +231,7 @@ impl Chronicle {
         let is_comparable = |twin: &&Twin| twin.last().0 == index && !is_local;
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {
             twin.machine.query(operation, payload, &mut own);
-            let is_true = match raft::caller::split(operation, payload).1 {
+            let is_true = match machine::caller::split(operation, payload).1 {
                 // The twin has no old history, and so finds transfers that the replica leaves out.
                 LOOKUP_LOCAL_TRANSFERS => {
                     let mut all = own.chunks(size_of::<Transfer>());

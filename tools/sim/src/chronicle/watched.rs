@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use raft::caller::{Caller, NAMED};
-use raft::ids::Index;
-use raft::old_history::{OldHistory, Recall};
-use raft::ownership::Ownership;
-use raft::redaction::Redactor;
-use raft::residency::Residency;
-use raft::sender::Sender;
-use raft::state_machine::QueryProgress;
-use raft::state_machine::{
+use machine::caller::{Caller, NAMED};
+use machine::ids::Index;
+use machine::old_history::{OldHistory, Recall};
+use machine::ownership::Ownership;
+use machine::redaction::Redactor;
+use machine::residency::Residency;
+use machine::sender::Sender;
+use machine::state_machine::QueryProgress;
+use machine::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
     Refusal, RestoreError, StateMachine, TableFill, TransferRows,
 };
@@ -221,7 +221,7 @@ impl StateMachine for Watched {
             .map_or(Vec::new(), |kept| kept.due_body(operation))
     }
 
-    fn backup_mark(&self) -> Option<raft::state_machine::BackupMark> {
+    fn backup_mark(&self) -> Option<machine::state_machine::BackupMark> {
         self.machine.kept()?.backup_mark()
     }
 
@@ -406,7 +406,7 @@ impl StateMachine for Watched {
             .kept_mut()
             .ok_or(RestoreError::Unsupported)?
             .end_restore()?;
-        let is_birth = |split: &raft::ownership::Split| {
+        let is_birth = |split: &machine::ownership::Split| {
             split.child == self.scope.group
                 && self
                     .machine

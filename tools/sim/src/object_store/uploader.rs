@@ -13,8 +13,8 @@ use backup::uploader::{Answer, Settings, Uploader};
 use net::placement;
 use shard::group::receipt::Receipt;
 use shard::group::sealed_segments::History;
-use shard::history::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
-use shard::history::orders::{Event, Order};
+use shard::log_archive::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
+use shard::log_archive::orders::{Event, Order};
 
 use super::{BUDGET_BYTES, BYTES_MAX, CACHE_BYTES, PAGE_SIZES, SECOND, WAITING_MAX};
 use super::{SimObjectStore, Way, maintenance_plan};

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use raft::ids::{GroupId, NodeId, Time};
+use machine::ids::{GroupId, NodeId, Time};
 use raft::pool::{Assignment, Candidate, Pool, spread};
 use raft::target::{Sizes, Target};
 

@@ -21,8 +21,8 @@ use backup::moment::StoredMoment;
 use ledger::change::ChangesFilter;
 use ledger::instruction::operation::GET_CHANGES;
 use ledger::ledger::Ledger;
+use machine::state_machine::StateMachine;
 use net::placement;
-use raft::state_machine::StateMachine;
 use shard::sessions::Sessions;
 use zerocopy::{FromZeros, IntoBytes};
 

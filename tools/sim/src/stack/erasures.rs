@@ -13,7 +13,7 @@ use ledger::detail_lookup::{DetailKey, DetailLookup, DetailPart};
 use ledger::instruction::operation::{LOOKUP_DETAILS, PUT_ATTACHMENTS};
 use ledger::ledger::Ledger;
 use ledger::pieces::{Events, Subject};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use sealed::SegmentReader;
 use shard::group::redaction::{Erased, Owners};
 use transaction::Ask;

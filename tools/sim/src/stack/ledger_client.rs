@@ -19,10 +19,10 @@ use engine::{LedgerClientError, Pending};
 use ledger::account::Account;
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
+use machine::ids::Time;
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Message, Request};
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
-use raft::ids::Time;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chance::Chance;

@@ -13,7 +13,7 @@ use std::fmt::Write;
 use ledger::amendment::Amendment;
 use ledger::instruction::operation::{AMEND_ACCOUNTS, PUT_RULES};
 use ledger::status::CreateTransferStatus;
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use rulebook::file::File;
 use rulebook::keys;
 use rulebook::words::moment;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use raft::ids::Index;
-use raft::old_history::{Conditions, FileError, FileOrder};
-use raft::state_machine::{QuerySlice, StateMachine};
+use machine::ids::Index;
+use machine::old_history::{Conditions, FileError, FileOrder};
+use machine::state_machine::{QuerySlice, StateMachine};
 use shard::group::manifest::chapter_name;
 use wal::archive::memory::MemoryStore;
 

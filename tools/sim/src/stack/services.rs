@@ -7,7 +7,7 @@ use engine::background::Runner;
 use engine::config::Layout;
 use engine::coordinator::Effect;
 use engine::region::peering_port::service::PeeringService;
-use raft::ids::Time;
+use machine::ids::Time;
 use transaction::regions::Regions;
 
 use crate::stack::Actor;

@@ -6,7 +6,7 @@
 use ledger::change::{Change, ChangesFilter};
 use ledger::directory::{Directory, Listing, Step};
 use ledger::instruction::operation::{GET_DIRECTORY, PROPOSE_REASSIGNMENT};
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use transaction::Ask;
 
 use super::bank::ledger;
@@ -168,7 +168,7 @@ impl World {
         while self.plan.has_splits() {
             let groups = self.directory().map_or(0, |directory| directory.groups());
             let runs = |scope: &Scope| {
-                let has_it = |id: &raft::ids::NodeId| {
+                let has_it = |id: &machine::ids::NodeId| {
                     self.nodes[id.0 as usize - 1].replica(*scope).is_some()
                 };
                 scope.group < groups.min(self.nodes[0].groups)

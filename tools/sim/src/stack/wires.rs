@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use machine::caller::Caller;
 use net::frame::{Codec, Kind};
 use net::pool::Pool;
 use net::request::{ReplyHead, RequestHead};
 use net::session::Session;
-use raft::caller::Caller;
 
 use crate::client::Wire;
 use crate::network::{Machine, Network, Place};

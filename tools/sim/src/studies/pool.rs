@@ -4,7 +4,7 @@
 //! quiet time a node loses its power. The run then ends like any other, with recovery and the final
 //! checks.
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use serde::Serialize;
 
 use super::{GROUP, MILLISECOND, SECOND, in_quiet_world};

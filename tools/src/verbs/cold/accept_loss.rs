@@ -10,8 +10,8 @@ use engine::client::{Client, ClientError};
 use engine::clock::SystemClock;
 use ledger::instruction::operation::{ACCEPT_LOSS, GET_LOST_ROWS};
 use ledger::lost_rows::{LossReport, LostRows};
+use machine::old_history::INDEX_FILES;
 use net::request::Status;
-use raft::old_history::INDEX_FILES;
 use serde::Serialize;
 use zerocopy::{FromBytes, IntoBytes};
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use engine::folder::Folder;
 use engine::manifest::{FileId, Manifest};
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 use serde::Serialize;
 use wal::archive::{FileKind, Name, retired};
 use wal::limits::MANIFEST_BYTES_MAX;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use admin::cluster::Cluster;
 use admin::load::ClusterLoad;
 use engine::monitor::load::INTERVAL_NS;
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 use super::splits::MeasuredLedgers;
 use crate::catalogue::cluster;

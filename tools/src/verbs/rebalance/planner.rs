@@ -7,7 +7,7 @@
 //! - A move never concentrates a group's copies at one site more than before.
 //! - A plan moves each copy and each leadership at most once.
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 /// The number of periods into which a measurement is divided.
 pub(super) const PERIODS: usize = 3;

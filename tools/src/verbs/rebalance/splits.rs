@@ -243,7 +243,7 @@ mod tests {
         };
         change(&mut case);
         let nodes = Vec::from_iter((1..).zip(&case.nodes).map(|(id, cores)| MeasuredNode {
-            id: raft::ids::NodeId(id),
+            id: machine::ids::NodeId(id),
             site: String::new(),
             cores: cores.iter().map(|ratio| [*ratio; PERIODS]).collect(),
             is_resting: false,

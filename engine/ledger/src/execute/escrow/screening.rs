@@ -109,7 +109,7 @@ impl Books {
 
 #[cfg(test)]
 mod tests {
-    use raft::levels::{Features, LEVEL_MAX};
+    use machine::levels::{Features, LEVEL_MAX};
 
     use super::*;
     use crate::execute::batch;

@@ -7,7 +7,7 @@ use core::convert::Infallible;
 use std::sync::Arc;
 
 use foundation::executor::{Procedure, Shared, try_join_all};
-use raft::old_history::{FileOrder, INDEX_FILES, PEER_READ_BYTES, Source};
+use machine::old_history::{FileOrder, INDEX_FILES, PEER_READ_BYTES, Source};
 
 use super::files::{Lack, files_of};
 use super::progress::Part;

@@ -9,7 +9,7 @@ use core::convert::Infallible;
 use std::sync::Arc;
 
 use foundation::executor::{Procedure, try_join_all};
-use raft::old_history::{INDEX_FILES, Source};
+use machine::old_history::{INDEX_FILES, Source};
 
 use super::files::{FILES_AT_ONCE, Lack, bytes_of, files_of};
 use super::progress::{Part, Progress};

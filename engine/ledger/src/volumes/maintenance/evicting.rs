@@ -12,7 +12,7 @@ use core::convert::Infallible;
 use std::sync::Arc;
 
 use foundation::executor::{Procedure, try_join_all};
-use raft::old_history::{FileOrder, INDEX_FILES};
+use machine::old_history::{FileOrder, INDEX_FILES};
 
 use super::files::{FILES_AT_ONCE, Lack, bytes_of};
 use super::progress::Part;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raft::old_history::{FileError, FileOrder, PEER_READ_BYTES, Source};
+use machine::old_history::{FileError, FileOrder, PEER_READ_BYTES, Source};
 
 use super::progress::Part;
 use super::{RETRY_NS, Tasks};

@@ -7,7 +7,7 @@
 use core::convert::Infallible;
 use core::ops::Range;
 
-use raft::old_history::{FileOrder, Source};
+use machine::old_history::{FileOrder, Source};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{RETRY_NS, Restart, Tasks};

@@ -14,7 +14,7 @@
 use core::convert::Infallible;
 use core::ops::Range;
 
-use raft::old_history::{FileOrder, Source};
+use machine::old_history::{FileOrder, Source};
 
 use super::files::{Lack, find_file};
 use super::progress::Part;

@@ -7,7 +7,7 @@
 use core::convert::Infallible;
 
 use foundation::executor::{Procedure, try_join_all};
-use raft::old_history::{FileOrder, INDEX_FILES, Source};
+use machine::old_history::{FileOrder, INDEX_FILES, Source};
 
 use super::files::{FILES_AT_ONCE, Lack};
 use super::progress::Part;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::Duration;
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::network::addresses::name_resolver::{self, LookupResult, PAUSE, Subscription};
 use crate::network::addresses::place::Place;

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 use crate::network::addresses::host_name::HostName;
 use crate::network::addresses::name_resolver::{LookupResult, PAUSE, Subscription, subscribe};

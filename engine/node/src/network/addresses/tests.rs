@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 use super::{Addresses, FILE};
 use crate::config::error::EngineError;

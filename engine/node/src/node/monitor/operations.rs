@@ -13,8 +13,8 @@ use ledger::operations::records::{
     Account, AccountFilter, Moment, QueryFilter, SumsFilter, Transfer,
 };
 use ledger::transaction::reserves;
+use machine::caller::NAMED;
 use net::tigerbeetle::batches::trailer_bytes;
-use raft::caller::NAMED;
 use shard::metrics::busiest::Events;
 use zerocopy::IntoBytes;
 

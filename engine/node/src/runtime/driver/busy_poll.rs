@@ -8,7 +8,7 @@
 
 use std::thread;
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::config::clock::SystemClock;
 
@@ -91,7 +91,7 @@ impl BusyPoll {
 
 #[cfg(test)]
 mod tests {
-    use raft::ids::Time;
+    use machine::ids::Time;
 
     use super::BusyPoll;
     use crate::config::clock::SystemClock;

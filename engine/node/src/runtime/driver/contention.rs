@@ -12,7 +12,7 @@ use std::fs::File;
 use std::mem::{size_of, zeroed};
 use std::os::unix::fs::FileExt;
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 /// The interval between checks, in nanoseconds.
 const LOOK_NS: u64 = 1_000_000_000;

@@ -16,8 +16,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use machine::ids::Time;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Remote};
-use raft::ids::Time;
 
 use crate::runtime::driver::wake::Wake;
 
@@ -284,9 +284,9 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use bytes::Bytes;
+    use machine::ids::Time;
     use net::frame::Kind;
     use net::transport::{Event, Frame, Outgoing, Remote};
-    use raft::ids::Time;
 
     use super::{CONNECTION, CoreEnd, GatewayChannel, LOOK_BYTES};
     use crate::runtime::driver::wake::Wake;

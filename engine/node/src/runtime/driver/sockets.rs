@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
 use std::time::Duration;
 
+use machine::ids::Time;
 use net::counters::Counters;
 use net::ended::Ended;
 use net::placement::NodeCore;
@@ -17,7 +18,6 @@ use net::tls::name::Holder;
 use net::tls::stream::Reception;
 use net::transport::tcp::{TcpError, TcpTransport};
 use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
-use raft::ids::Time;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use cold::key::{FileKeeper, KeyError, KeyKeeper, WrappedKey};
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use shard::peers::encryption::{Encryption, Samples};
 
 use crate::config::error::EngineError;

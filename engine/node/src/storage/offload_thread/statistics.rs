@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use shard::history::offload::StoreCounts;
+use shard::log_archive::offload::StoreCounts;
 
 const COUNTS: usize = size_of::<StoreCounts>() / size_of::<u64>();
 

@@ -7,7 +7,7 @@
 
 use std::mem::{Discriminant, discriminant};
 
-use raft::ids::Time;
+use machine::ids::Time;
 use shard::metrics::notice::{Notice, Severity};
 
 use crate::telemetry::notices::event::Event;

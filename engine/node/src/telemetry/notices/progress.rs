@@ -5,7 +5,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 
-use raft::ids::Time;
+use machine::ids::Time;
 use shard::metrics::notice::Severity;
 
 use crate::telemetry::notices::event::Event;

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use machine::ids::{GroupId, Index};
 use raft::config::Damage as Lost;
-use raft::ids::{GroupId, Index};
 use wal::{Damage, DamageKind};
 
 use super::Notice;

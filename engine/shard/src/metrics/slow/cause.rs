@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::Time;
 use net::transport::ConnectionId;
-use raft::ids::Time;
 
 use super::timeline::{Piece, Timeline};
 use super::{ACTIVITIES, Activity, Answered, SlowRequest};

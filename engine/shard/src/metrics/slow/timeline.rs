@@ -10,8 +10,8 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
+use machine::ids::{Index, NodeId, Time};
 use net::transport::ConnectionId;
-use raft::ids::{Index, NodeId, Time};
 
 use super::{ACTIVITIES, Activity, Answered, Slice, SlowRequest, Span};
 use crate::clock::Clock;

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft::ids::GroupId;
-use raft::state_machine::StateMachine;
+use machine::ids::GroupId;
+use machine::state_machine::StateMachine;
 use wal::archive::{Archive, Contents};
 
 use crate::group::chapter_list::ChapterList;

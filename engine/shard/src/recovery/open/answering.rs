@@ -192,11 +192,11 @@ impl<'a, T: Transport> Answering<'a, T> {
 
 #[cfg(test)]
 mod tests {
+    use machine::ids::{NodeId, Time};
     use net::counters::Counters;
     use net::request::ReplyHead;
     use net::request::RequestHead;
     use net::transport::SendError;
-    use raft::ids::{NodeId, Time};
     use serde_json::Value;
 
     use super::*;

@@ -9,11 +9,11 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::{EntryId, GroupId, Index, Time};
+use machine::state_machine::StateMachine;
 use raft::config::{Config, Damage};
-use raft::ids::{EntryId, GroupId, Index, Time};
 use raft::membership::Membership;
 use raft::raft::Raft;
-use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use wal::archive::{Archive, Name};
 use wal::marks::GroupMark;

@@ -1,11 +1,11 @@
 //! Finds and builds the replicas of *later groups*, which were split off other groups and are therefore
 //! not in the cluster's initial layout.
 
+use machine::ids::{GroupId, Time};
+use machine::ownership::SPLITS_MAX;
+use machine::state_machine::StateMachine;
 use raft::config::Damage;
-use raft::ids::{GroupId, Time};
 use raft::membership::Membership;
-use raft::ownership::SPLITS_MAX;
-use raft::state_machine::StateMachine;
 use wal::archive::{Archive, ArchiveError, FileKind, Name};
 use wal::{Kind, Record};
 

@@ -5,11 +5,11 @@ use crate::group::hard_state::Base;
 use crate::group::shown_terms::ShownTerms;
 use crate::group::splitting::FIRST_ENTRY;
 use crate::mutants::{Mutant, is_planted};
+use machine::ids::{EntryId, Index, NodeId, Term};
+use machine::state_machine::StateMachine;
 use raft::config::{Damage, Restored};
 use raft::effects::HardState;
-use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::Membership;
-use raft::state_machine::StateMachine;
 use wal::marks::{GroupLoss, GroupMark};
 
 impl<M: StateMachine> Recovering<M> {

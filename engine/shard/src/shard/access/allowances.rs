@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use foundation::token_bucket::TokenBucket;
+use machine::ids::Time;
 use net::tls::name::Holder;
-use raft::ids::Time;
 
 const SECOND: u64 = 1_000_000_000;
 

@@ -5,10 +5,10 @@
 //!   TLS nobody is authenticated, so every connection may do that.
 //! - Every other request comes from [`Caller::LOCAL`].
 
+use machine::caller::{Caller, NAMED};
+use machine::state_machine::StateMachine;
 use net::request::{RequestHead, Status};
 use net::transport::{ConnectionId, Frame, Transport};
-use raft::caller::{Caller, NAMED};
-use raft::state_machine::StateMachine;
 
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::shard::shared_state::SharedState;

@@ -14,13 +14,13 @@
 //! Nodes, operators and connections without TLS are trusted.
 
 use bytes::Bytes;
+use machine::ids::Time;
+use machine::sender::Sender;
+use machine::state_machine::{Admission, Refusal, StateMachine};
 use net::frame::Kind;
 use net::request::{RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::{Event, Frame, Transport};
-use raft::ids::Time;
-use raft::sender::Sender;
-use raft::state_machine::{Admission, Refusal, StateMachine};
 use zerocopy::IntoBytes;
 
 use crate::clock::Clock;

@@ -1,9 +1,9 @@
 //! Prefetches rows of old history (past transfers that are not kept in memory), and wakes the
 //! prefetches and the reads that wait for its pages.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 use wal::device::Device;
 
 use crate::clock::Clock;

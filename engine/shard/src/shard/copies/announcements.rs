@@ -13,11 +13,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use machine::ids::{GroupId, Index, NodeId, Term, Time};
+use machine::state_machine::StateMachine;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
-use raft::ids::{GroupId, Index, NodeId, Term, Time};
 use raft::membership::Membership;
-use raft::state_machine::StateMachine;
 use rustc_hash::FxHashSet;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

@@ -15,19 +15,19 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::{GroupId, Index, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
 use raft::effects::Role;
-use raft::ids::{GroupId, Index, NodeId, Time};
-use raft::state_machine::StateMachine;
 use wal::archive::FileKind;
 
 use crate::context::{Context, Interfaces};
 use crate::group::absence::Presence;
 use crate::group::fault::Fault;
 use crate::group::manifest::manifest_name;
-use crate::history::ArchivedLogs;
 use crate::io::DynIo;
+use crate::log_archive::ArchivedLogs;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::frames;
 use crate::peers::request_kinds::COMPLETE_COPY;

@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use machine::ids::{NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::connection::End;
 use net::ended::Ended;
 use net::transport::{OwnAddress, PeerChange, Transport};
-use raft::ids::{NodeId, Time};
-use raft::state_machine::StateMachine;
 use wal::marks::Trust;
 
 use crate::metrics::incident::Incident;

@@ -17,13 +17,13 @@ mod acceptance;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use machine::ids::{EntryId, Index, NodeId, Term, Time};
+use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{EntryId, Index, NodeId, Term, Time};
 use raft::message::{Body, Message};
-use raft::state_machine::StateMachine;
 
 use self::acceptance::Acceptance;
 use crate::group::Groups;

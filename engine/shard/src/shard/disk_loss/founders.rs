@@ -11,6 +11,9 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::{Index, NodeId, Time};
+use machine::levels::{LEVEL_MAX, LEVEL_MIN};
+use machine::state_machine::StateMachine;
 use net::connection::End;
 use net::ended::Ended;
 use net::fetch::FetchHead;
@@ -18,9 +21,6 @@ use net::frame::Kind;
 use net::refusal::Refusal;
 use net::transport::{ConnectionId, Outgoing, PeerChange, Transport};
 use raft::config::Damage;
-use raft::ids::{Index, NodeId, Time};
-use raft::levels::{LEVEL_MAX, LEVEL_MIN};
-use raft::state_machine::StateMachine;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::founding::{FoundingRecord, StoredHistory};

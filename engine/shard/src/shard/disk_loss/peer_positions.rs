@@ -35,15 +35,15 @@ pub(crate) mod position_marks;
 mod settling;
 
 use bytes::Bytes;
+use machine::ids::{GroupId, NodeId, Term, Time};
+use machine::levels::{LEVEL_MAX, LEVEL_MIN};
+use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::placement::NodeCore;
 use net::transport::Outgoing;
 use raft::config::Damage;
-use raft::ids::{GroupId, NodeId, Term, Time};
-use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::membership::Membership;
-use raft::state_machine::StateMachine;
 use wal::marks::{PeerMark, Trust};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 use raft::pool::Assignment;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 //! may use.
 //!
 //! - Entries carry the level, so all replicas switch at the same entry. The level never decreases.
-//! - Every new entry carries at least [`raft::levels::LEVEL_MIN`]. A group with older data thus rises
+//! - Every new entry carries at least [`machine::levels::LEVEL_MIN`]. A group with older data thus rises
 //!   at the first entry of its leader's term, which precedes every write and every linearizable read.
 //!   A crash cannot leave that half done, because the next leader's first entry does the same.
 //! - A group rises further only by an upgrade command, which names the level in its target
@@ -11,10 +11,10 @@
 //!   refused.
 
 use bytes::Bytes;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::transport::{PeerChange, Transport};
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::group::entry::{Entry, EntryHead, EntryKind};

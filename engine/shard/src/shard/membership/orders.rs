@@ -14,20 +14,20 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use machine::ids::{GroupId, NodeId, Time};
+use machine::levels::{LEVEL_MAX, LEVEL_MIN};
+use machine::state_machine::StateMachine;
 pub use net::request::CORE;
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{GroupId, NodeId, Time};
-use raft::levels::{LEVEL_MAX, LEVEL_MIN};
 use raft::pool::Assignment;
-use raft::state_machine::StateMachine;
 use raft::steering::Step;
 use raft::target::{Target, TargetError};
 use serde::{Deserialize, Serialize};
 
 use crate::group::replica::Replica;
-use crate::history::ArchivedLogs;
 use crate::io::DynWal;
+use crate::log_archive::ArchivedLogs;
 pub use crate::operations::{NODES, ORDER};
 use crate::peers::placement::{Placement, count_sites};
 use crate::shard::disk_loss::peer_positions::PeerPositions;

@@ -3,9 +3,9 @@
 //! A smaller commit quorum needs a larger election quorum, so the group then survives fewer failures. It
 //! is used only if it is measurably faster, and if the group still survives the loss of any one site.
 
+use machine::ids::NodeId;
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::NodeId;
-use raft::state_machine::StateMachine;
 use raft::target::Sizes;
 
 use crate::group::replica::Replica;

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raft::ids::NodeId;
+use machine::ids::NodeId;
 
 /// The nodes that all groups of a core have removed, or `None` for a core without groups.
 type Removed = Option<Vec<NodeId>>;

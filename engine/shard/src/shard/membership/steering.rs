@@ -4,8 +4,8 @@
 //! - Raft chooses the next step, and validates it again when it is taken.
 //! - Only a fraction of the core's groups takes a step at the same heartbeat.
 
-use raft::ids::{NodeId, Term, Time};
-use raft::state_machine::StateMachine;
+use machine::ids::{NodeId, Term, Time};
+use machine::state_machine::StateMachine;
 use raft::steering::Step;
 
 use crate::group::chapter_list::ChapterList;

@@ -12,9 +12,9 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::Time;
 use net::request::{RequestHead, Status};
 use net::transport::ConnectionId;
-use raft::ids::Time;
 
 /// The time for which a lease lasts without being renewed, in nanoseconds.
 pub const CLAIM_NS: u64 = 2_000_000_000;

@@ -5,15 +5,15 @@
 //! That satisfies every option.
 
 use bytes::Bytes;
+use machine::ids::{GroupId, Index, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::demand::{Demand, Durability, Freshness};
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::transport::{ConnectionId, Frame, Transport};
 use raft::effects::Role;
-use raft::ids::{GroupId, Index, NodeId, Time};
 use raft::membership::Membership;
 use raft::quorum_read::ReadAnswer;
-use raft::state_machine::StateMachine;
 
 use crate::peers::frames;
 use crate::peers::request_kinds::LOG_END;

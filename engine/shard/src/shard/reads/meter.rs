@@ -11,7 +11,7 @@
 //! - The rows that a read reports as processed count as time too, so a slice also ends if the clock
 //!   stands still.
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::clock::Clock;
 use crate::context::NextRun;

@@ -21,13 +21,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use machine::ids::{Index, NodeId, Time};
+use machine::old_history::Wait;
+use machine::ownership::is_misrouted;
+use machine::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
 use net::request::{Consistency, RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::ConnectionId;
-use raft::ids::{Index, NodeId, Time};
-use raft::old_history::Wait;
-use raft::ownership::is_misrouted;
-use raft::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
 
 use crate::clock::Clock;
 use crate::context::NextRun;
@@ -533,7 +533,7 @@ impl Reads {
             // Without a leader, this status would mean that the node lacks the group.
             return Some((Status::UnknownGroup, leader.or(Some(replica.raft.id()))));
         }
-        let is_unnamed = raft::caller::is_missing(&replica.machine, head.operation);
+        let is_unnamed = machine::caller::is_missing(&replica.machine, head.operation);
         (is_unnamed || read.wait(replica) == Wait::Failed).then_some((Status::Busy, leader))
     }
 

@@ -8,11 +8,11 @@
 //! - A relayed append never makes a node follow its sender, because it may arrive after that leader
 //!   has stepped down.
 
+use machine::ids::{GroupId, Index, NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::envelope::GroupMessage;
-use raft::ids::{GroupId, Index, NodeId, Time};
 use raft::message::{Body, Message};
 use raft::progress::Flow;
-use raft::state_machine::StateMachine;
 
 use crate::peers::Peer;
 use crate::peers::relay::Label;

@@ -8,11 +8,11 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use machine::ids::{NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
-use raft::ids::{NodeId, Time};
 use raft::message::{Body, Message};
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::group::replica::Replica;

@@ -3,9 +3,9 @@
 //! Each follower computes the order from facts that all of them share, so no message is needed. If their
 //! views differ, two may campaign together, which costs time but never safety.
 
+use machine::ids::{NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::placement::NodeCore;
-use raft::ids::{NodeId, Time};
-use raft::state_machine::StateMachine;
 
 use crate::metrics::health::lacks_links;
 use crate::shard::shared_state::SharedState;

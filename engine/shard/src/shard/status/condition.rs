@@ -1,15 +1,15 @@
 //! Checks with every heartbeat whether a problem has begun or ended.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 use wal::{Device, Shortage};
 
 use crate::group::replica::Replica;
-use crate::history::offload::StoreCounts;
 use crate::io::Io;
 use crate::limits;
+use crate::log_archive::offload::StoreCounts;
 use crate::metrics::condition::SpaceLeft;
 use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};

@@ -1,8 +1,8 @@
 //! The problems (troubles) that a core reports about its files: it lacks a resource to open them, a
 //! file is damaged, a snapshot lacks one of its chapter files, or files of old transfers (old history) are missing.
 
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use wal::Shortage;
 use wal::archive::{FileKind, Name};
 

@@ -7,13 +7,13 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::frame::Kind;
 use net::inspect::{InspectHead, ReportHead, Topic};
 use net::request;
 use net::transport::Outgoing;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 use serde::Serialize;
 
 use crate::group::chapter_list::ChapterList;

@@ -2,10 +2,10 @@
 //!
 //! A report changes nothing in the shard, and its cost is bounded however many groups there are.
 
+use machine::ids::{NodeId, Term, Time};
+use machine::state_machine::StateMachine;
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{NodeId, Term, Time};
-use raft::state_machine::StateMachine;
 
 use crate::group::era;
 use crate::group::replica::Replica;

@@ -103,7 +103,7 @@ impl ReportQueue {
 
 #[test]
 fn the_largest_assignment_is_within_the_limit_of_a_change() {
-    use raft::ids::NodeId;
+    use machine::ids::NodeId;
     use raft::pool::{ADDRESSES_MAX, Assignment, NODES_MAX, Pool};
     use raft::target::{ADDRESS_BYTES_MAX, Target};
 

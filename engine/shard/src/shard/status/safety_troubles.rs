@@ -1,9 +1,9 @@
 //! The problems (troubles) that arise when a core refuses to trust something: a founding that is not
 //! complete, a node of another founding, clocks that disagree, or a state that its peers contradict.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 
 use crate::founding::StoredHistory;
 use crate::group::digests::Verdict;

@@ -1,9 +1,9 @@
 //! The status of sealed segments and the object store.
 
-use raft::state_machine::StateMachine;
+use machine::state_machine::StateMachine;
 use serde::Serialize;
 
-use crate::history::offload::StoreCounts;
+use crate::log_archive::offload::StoreCounts;
 use crate::shard::status::ShardView;
 use crate::shard::status::document::SealedTotals;
 

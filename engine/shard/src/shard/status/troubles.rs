@@ -1,11 +1,11 @@
 //! Lists the current problems (*troubles*) of a core, each with the time at which it began and its
 //! remedy.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::transport::OwnAddress;
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 
 use crate::group::replica::Replica;
 use crate::limits;

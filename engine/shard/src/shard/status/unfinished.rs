@@ -6,10 +6,10 @@
 //! current time. That time is the one of the group's timestamps, and may differ from this node's
 //! clock. A group that lives on other nodes is listed as its leader has announced it.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::request::RequestHead;
 use net::transport::ConnectionId;
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::group::replica::Stamps;

@@ -5,16 +5,16 @@ use super::inward::{IncomingFile, Piece};
 use super::{Fetch, FetchStage, FetchStep, FetchedSnapshot};
 use crate::context::{Context, Interfaces, NextRun};
 use crate::group::manifest::Manifest;
-use crate::history::ArchivedLogs;
-use crate::history::offload::Offloading;
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::offload::Offloading;
 use crate::peers::request_kinds::{NEWEST, kind_number};
 use crate::snapshot::Snapshots;
 use crate::turn::decide;
 use bytes::Bytes;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use net::fetch::{PartHead, PartStatus};
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
 use wal::archive::{Contents, FileKind, Name, Place};
 
 impl Snapshots {

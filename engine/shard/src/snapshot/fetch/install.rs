@@ -7,12 +7,12 @@ use crate::group::fault::{Fault, FaultKind};
 use crate::group::hard_state::Base;
 use crate::group::manifest::Manifest;
 use crate::group::window::Window;
-use crate::history::ArchivedLogs;
+use crate::log_archive::ArchivedLogs;
 use crate::snapshot::Snapshots;
 use crate::turn::{apply, decide};
+use machine::ids::{Index, Time};
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::{Index, Time};
-use raft::state_machine::StateMachine;
 use wal::archive::FileKind;
 
 impl Snapshots {

@@ -3,7 +3,7 @@
 use crate::group::manifest::FileId;
 use crate::limits;
 use bytes::Bytes;
-use raft::ids::Time;
+use machine::ids::Time;
 use std::collections::VecDeque;
 use wal::archive::{Archive, Name, Place};
 use xxhash_rust::xxh3::Xxh3;

@@ -2,13 +2,13 @@
 //! replica of its group, and then no peer can supply them.
 
 use bytes::Bytes;
-use raft::ids::Time;
-use raft::old_history::Source;
+use machine::ids::Time;
+use machine::old_history::Source;
 use wal::archive::FileKind;
 
 use super::{Fetch, FetchStage};
 use crate::context::{Context, Interfaces};
-use crate::history::offload::Offloading;
+use crate::log_archive::offload::Offloading;
 use crate::snapshot::Snapshots;
 
 /// The sources that such a replica tries in turn, one after each failure. `None` is the next peer.

@@ -1,8 +1,8 @@
 //! Offers the state of a group that has been split to the new group; see [`crate::group::splitting`].
 
-use raft::ids::{Index, Time};
-use raft::old_history::INDEX_FILES;
-use raft::state_machine::StateMachine;
+use machine::ids::{Index, Time};
+use machine::old_history::INDEX_FILES;
+use machine::state_machine::StateMachine;
 use wal::archive::{Archive, Inheritance};
 
 use crate::context::{Context, Interfaces};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use raft::ids::{Index, Time};
-use raft::state_machine::StateMachine;
+use machine::ids::{Index, Time};
+use machine::state_machine::StateMachine;
 use wal::archive::{Contents, FileKind, Name};
 
 use super::{Content, InProgress};

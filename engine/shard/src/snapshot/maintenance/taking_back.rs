@@ -1,7 +1,7 @@
 //! Takes a group's chapters back from the archive's thread.
 
-use raft::ids::Time;
-use raft::state_machine::StateMachine;
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use wal::archive::{Archive, Name};
 
 use super::{InProgress, Maintenance};

@@ -8,8 +8,8 @@ use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use machine::ids::Index;
+use machine::state_machine::{Command, StateMachine};
 
 use super::*;
 use node::client::ClientError;
@@ -168,7 +168,7 @@ fn a_position_after_a_lost_account_or_a_lost_transfer_is_refused() {
 /// Returns a bank whose group 0 has only notes, which are no changes. They are written from this time on.
 fn with_notes(time: u64) -> Bank {
     let mut bank = Bank::new();
-    bank.ledgers[0].raise(raft::levels::LEVEL_MAX);
+    bank.ledgers[0].raise(machine::levels::LEVEL_MAX);
     for key in 1..=200 {
         let mut events = ledger::pieces::Events::default();
         events.note(key.into(), &Transfer::new(key.into(), 1, 1), &[7; 300]);

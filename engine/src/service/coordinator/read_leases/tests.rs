@@ -57,7 +57,7 @@ impl Cluster {
         let gateway = |node_index| Coordinator::new(layout.clone(), node_index, Arc::default());
         Self {
             gateways: (0..3).map(gateway).collect(),
-            level: raft::levels::LEVEL_MIN.into(),
+            level: machine::levels::LEVEL_MIN.into(),
             ..Self::default()
         }
     }

@@ -1,9 +1,9 @@
 //! Tells a core for how long the calls in a sub-request have waited, so that it can count each from its arrival.
 
+use machine::ids::Time;
 use net::request::RequestHead;
 use net::tigerbeetle::batches::Batches;
 use net::waits::Waits;
-use raft::ids::Time;
 use shard::sessions::Once;
 
 use crate::service::gateway::once::LEDGER_ONCE;

@@ -5,8 +5,8 @@ use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
-use raft::ids::{Index, Time};
-use raft::state_machine::{Admission, Command, StateMachine};
+use machine::ids::{Index, Time};
+use machine::state_machine::{Admission, Command, StateMachine};
 
 use super::*;
 use crate::service::background::Runner;

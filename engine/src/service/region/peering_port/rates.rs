@@ -15,7 +15,7 @@ use foundation::token_bucket::TokenBucket;
 use ledger::instruction::operation;
 use ledger::transaction::Resolve;
 use ledger::transfer::Transfer;
-use raft::ids::Time;
+use machine::ids::Time;
 
 /// One second in nanoseconds. The limit allows a burst of one second's worth of events.
 const SECOND: u64 = 1_000_000_000;

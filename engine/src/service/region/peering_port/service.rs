@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ledger::instruction::operation;
+use machine::caller::Caller;
+use machine::ids::Time;
 use net::request::{ReplyHead, RequestHead, Status};
-use raft::caller::Caller;
-use raft::ids::Time;
 use transaction::border::{Border, Verdict, operation_for, passed};
 use transaction::regions::Regions;
 use transaction::votes::{self, BallotBox};
@@ -326,7 +326,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         // A group that a split has created accepts no reservations from other regions, but answers
         // `RESOLVE` with the states of its own payments.
         let splits = if head.operation == operation::RESOLVE {
-            raft::ownership::SPLITS_MAX
+            machine::ownership::SPLITS_MAX
         } else {
             0
         };

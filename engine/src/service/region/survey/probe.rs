@@ -9,9 +9,9 @@ use std::time::Duration;
 use std::{io, thread};
 
 use ledger::instruction::operation;
+use machine::ids::Time;
 use net::client::ClientConnection;
 use net::request::RequestHead;
-use raft::ids::Time;
 use transaction::regions;
 use transaction::regions::peering::Peering;
 

@@ -7,7 +7,7 @@
 
 use ledger::instruction::operation::{ACCEPT_LOSS, GET_LOST_ROWS};
 use ledger::lost_rows::{LossReport, LostRows};
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::copies::KEPT;

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 use wal::archive::memory::MemoryStore;
 use wal::archive::{FileKind, Name};
 use xxhash_rust::xxh3::xxh3_64;

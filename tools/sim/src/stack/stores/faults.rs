@@ -1,7 +1,7 @@
 //! The faults of a world whose store loses objects. The seed enables some of the kinds in [`Loss`],
 //! beside the usual kinds that the world allows.
 
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 
 use super::{STEP_NS, StoreRun, VOLUME_ROWS};
 use crate::chance::Chance;

@@ -7,7 +7,7 @@ use backup::catalog;
 use backup::replay::{Files, Rebuilder, store_chapter};
 use backup::state::StoredState;
 use cold::offload::Policy;
-use raft::old_history::INDEX_FILES;
+use machine::old_history::INDEX_FILES;
 use wal::archive::memory::MemoryStore;
 
 use super::{DAY, StoreRun};

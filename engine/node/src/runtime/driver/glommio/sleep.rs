@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_lite::future;
 use glommio::timer::Timer;
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::config::clock::SystemClock;
 use crate::runtime::driver::NEVER;

@@ -11,10 +11,10 @@
 
 use std::collections::BTreeMap;
 
+use machine::ids::{EntryId, Index, NodeId, Term, Time};
+use machine::state_machine::StateMachine;
 use raft::config::Damage;
 use raft::effects::Role;
-use raft::ids::{EntryId, Index, NodeId, Term, Time};
-use raft::state_machine::StateMachine;
 
 use super::{Comparison, Comparisons};
 use crate::group::era;

@@ -9,8 +9,8 @@
 //! | a core | a node's id | that core of the node |
 //! | `0xffff_fffe`, `0xffff_ffff` | a core | a predecessor of this log; the higher value if it was ever known to be complete |
 
+use machine::ids::NodeId;
 use net::placement::NodeCore;
-use raft::ids::NodeId;
 use wal::marks::PeerMark;
 
 const PREDECESSOR: u32 = u32::MAX - 1;

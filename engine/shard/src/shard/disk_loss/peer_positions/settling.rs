@@ -5,10 +5,10 @@
 //! as having lost its votes. Otherwise it would stay unconfirmed, and the node's other replicas
 //! would need the peers' confirmation again at every start.
 
+use machine::ids::Time;
+use machine::state_machine::StateMachine;
 use raft::config::Damage;
-use raft::ids::Time;
 use raft::raft::Raft;
-use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::shard::disk_loss::peer_positions::PeerPositions;

@@ -7,14 +7,14 @@
 //! - While a file waits for the store, later entries stay in the log. They are sealed together
 //!   afterwards, so an outage leaves no pile of small files.
 
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::state_machine::StateMachine;
 
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Replica;
-use crate::history::ArchivedLogs;
-use crate::history::offload::Offloading;
-use crate::history::orders::Order;
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::offload::Offloading;
+use crate::log_archive::orders::Order;
 
 impl Offloading {
     /// Schedules a check for uploads when a leader has applied the first entry of its term, or a

@@ -23,10 +23,10 @@ pub(crate) mod survey;
 pub use self::answer::{AnswerHead, Cursor, ENTRIES, Piece, PieceHead, parse};
 pub use crate::metrics::counts::HistoryCounts;
 
-use crate::history::backfill::Backfill;
-use crate::history::offload::Offloading;
-use crate::history::reader::Reads;
-use crate::history::sealing::Sealing;
+use crate::log_archive::backfill::Backfill;
+use crate::log_archive::offload::Offloading;
+use crate::log_archive::reader::Reads;
+use crate::log_archive::sealing::Sealing;
 
 /// The state of one shard's sealing, uploads, backfill and reads of the archived log.
 pub(crate) struct ArchivedLogs {

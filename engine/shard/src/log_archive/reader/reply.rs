@@ -1,13 +1,13 @@
 //! Sends the reply or the refusal that ends a read of a group's archived log.
 
-use raft::ids::Time;
+use machine::ids::Time;
 use zerocopy::IntoBytes;
 
 use super::reading::ArchivedRead;
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Stamps;
-use crate::history::ArchivedLogs;
-use crate::history::answer::{AnswerHead, Cursor};
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::answer::{AnswerHead, Cursor};
 use crate::turn::reply::{Position, Status};
 
 impl ArchivedLogs {

@@ -2,12 +2,12 @@
 
 use crate::group::entry::{EntryHead, HEAD_BYTES};
 use crate::group::group_files::Lent;
-use crate::history::answer::{AnswerHead, PieceHead};
 use crate::limits;
+use crate::log_archive::answer::{AnswerHead, PieceHead};
 use crate::mutants::{Mutant, is_planted};
+use machine::ids::Time;
 use net::request::RequestHead;
 use net::transport::ConnectionId;
-use raft::ids::Time;
 use sealed::{OwnedEntry, SegmentEntries, SegmentReader};
 use std::sync::Arc;
 use wal::archive::Contents;

@@ -11,8 +11,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 
-use raft::ids::Time;
-use raft::redaction::Redactor;
+use machine::ids::Time;
+use machine::redaction::Redactor;
 use sealed::{SegmentEntries, SegmentError, SegmentReader, SegmentSpec, SegmentWriter};
 use wal::OwnedRecord;
 use wal::archive::{Archive, Name, Place, Work};
@@ -21,8 +21,8 @@ use crate::group::entry::EntryHead;
 use crate::group::group_files::Lent;
 use crate::group::redaction::redact;
 use crate::group::sealed_segments::{History, SealedSegment, sealed_segment_name};
-use crate::history::compression::{Compression, PendingEntry};
 use crate::limits;
+use crate::log_archive::compression::{Compression, PendingEntry};
 use crate::mutants::{Mutant, is_planted};
 
 pub(super) type Walk = SegmentEntries<Arc<SegmentReader<Lent>>, Lent>;

@@ -13,20 +13,20 @@ mod reply;
 
 use std::collections::VecDeque;
 
+use machine::ids::Time;
 use net::request::RequestHead;
 use net::transport::{ConnectionId, Frame};
-use raft::ids::Time;
 use wal::ReadError;
 use zerocopy::FromBytes;
 
 use self::reading::{ArchivedRead, Source};
 use crate::context::{Context, Interfaces, NextRun, Slice};
 use crate::group::sealed_segments::SealedSegments;
-use crate::history::ArchivedLogs;
-use crate::history::answer::{AnswerHead, Cursor};
-use crate::history::offload::{LookupOutcome, LookupResult};
 use crate::io::LogRead;
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::answer::{AnswerHead, Cursor};
+use crate::log_archive::offload::{LookupOutcome, LookupResult};
 use crate::metrics::counts::HistoryCounts;
 use crate::turn::reply::Status;
 

@@ -10,11 +10,11 @@
 //! - Only entries that are applied and durable are sealed, because those cannot be superseded.
 //! - After a crash, every entry is in the log, in a complete sealed segment, or in both.
 //! - An entry that can be neither read nor repaired is counted and requested from peers
-//!   ([`crate::history::backfill`]).
+//!   ([`crate::log_archive::backfill`]).
 
 use std::collections::VecDeque;
 
-use raft::ids::{GroupId, Index, Time};
+use machine::ids::{GroupId, Index, Time};
 use wal::ReadError;
 use wal::archive::{Archive, ArchiveError, Contents, FileKind, Name};
 
@@ -23,11 +23,11 @@ use crate::group::Groups;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::{History, SealCounts, SealedSegment};
-use crate::history::ArchivedLogs;
-use crate::history::redacting::Redactions;
-use crate::history::segment_builder::{BuildStep, SegmentBuilder};
 use crate::io::LogRead;
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::redacting::Redactions;
+use crate::log_archive::segment_builder::{BuildStep, SegmentBuilder};
 use crate::mutants::{Mutant, is_planted};
 
 /// The bit that marks the token of a log read as belonging to sealing. The tokens of reads for

@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use machine::ids::{Index, Term, Time};
+use machine::levels::Features;
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::{Index, Term, Time};
-use raft::levels::Features;
-use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use wal::Device;
 use wal::archive::Contents;
@@ -30,12 +30,12 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::context::{Context, Interfaces};
 use crate::group::receipt::Receipt;
-use crate::history::ArchivedLogs;
-use crate::history::orders::{Event, Order, Standing};
-use crate::history::peer_stores::PeerStores;
-use crate::history::survey::{LedGroup, Survey};
 use crate::io::Io;
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::orders::{Event, Order, Standing};
+use crate::log_archive::peer_stores::PeerStores;
+use crate::log_archive::survey::{LedGroup, Survey};
 use crate::metrics::space_progress::SpaceProgress;
 use crate::setup::Setup;
 use crate::turn::decide;
@@ -217,7 +217,7 @@ pub(crate) struct Offloading {
     /// The store client's messages about stored snapshots, each with the slot of its group.
     pub(crate) state_events: Vec<(u32, Event)>,
     /// The store client's replies to commands about old history, each with its token.
-    pub(crate) old_answers: Vec<(u64, raft::old_history::FileAnswer)>,
+    pub(crate) old_answers: Vec<(u64, machine::old_history::FileAnswer)>,
     pub(crate) standing: Standing,
     pub(super) peer_stores: PeerStores,
     /// The id (*origin*) of this fork of the cluster's history, if a peer has reported it. The node

@@ -19,9 +19,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use machine::ids::{Index, NodeId, Time};
 use net::fetch::{PartHead, PartStatus};
 use raft::effects::Role;
-use raft::ids::{Index, NodeId, Time};
 use wal::OwnedRecord;
 
 use crate::context::{Context, Interfaces, NextRun};
@@ -29,10 +29,10 @@ use crate::group::Groups;
 use crate::group::lone_entry::{lone_entry, record_of};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::History;
-use crate::history::ArchivedLogs;
-use crate::history::segment_builder::SegmentBuilder;
 use crate::io::DynWal;
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::segment_builder::SegmentBuilder;
 use crate::peers::request_kinds::OLD_ENTRY;
 
 /// A peer's reply to the request for one old entry.

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use crate::machine::state_machine::{Command, RestoreError};
+use crate::state_machine::{Command, RestoreError};
 
 /// A key in the payload of a log entry. It may be zeroed already.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,13 +4,13 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::caller::Caller;
 use crate::ids::Index;
-use crate::machine::caller::Caller;
-use crate::machine::old_history::{OldHistory, Recall};
-use crate::machine::ownership::Ownership;
-use crate::machine::redaction::Redactor;
-use crate::machine::residency::Residency;
-use crate::machine::sender::Sender;
+use crate::old_history::{OldHistory, Recall};
+use crate::ownership::Ownership;
+use crate::redaction::Redactor;
+use crate::residency::Residency;
+use crate::sender::Sender;
 
 /// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
 /// the client sent, unless [`StateMachine::encrypt`] has replaced them.

@@ -15,9 +15,9 @@
 //! - Upload receipts for entries beyond the end of the stored log refer to another store, and are
 //!   forgotten once the other voters have accepted the change of stores.
 
+use machine::ids::{Index, Term, Time};
+use machine::state_machine::StateMachine;
 use raft::effects::Role;
-use raft::ids::{Index, Term, Time};
-use raft::state_machine::StateMachine;
 use sealed::OwnedEntry;
 use wal::ReadError;
 use zerocopy::IntoBytes;
@@ -25,11 +25,11 @@ use zerocopy::IntoBytes;
 use crate::context::{Context, Interfaces};
 use crate::group::redaction::are_copies;
 use crate::group::replica::Replica;
-use crate::history::ArchivedLogs;
-use crate::history::offload::Offloading;
-use crate::history::orders::{Mismatch, Order, StoredLog};
 use crate::io::{DynWal, LogRead};
 use crate::limits;
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::offload::Offloading;
+use crate::log_archive::orders::{Mismatch, Order, StoredLog};
 
 /// The bit that marks the token of a log read as belonging to a survey.
 const READ_BIT: u64 = 1 << 58;

@@ -118,7 +118,7 @@ pub enum Order {
         token: u64,
         /// True if the file is read from the store that the cluster used before.
         is_previous: bool,
-        /// The file's number; see [`raft::old_history`].
+        /// The file's number; see [`machine::old_history`].
         file: u64,
         /// The position of the part in the file.
         offset: u64,
@@ -136,8 +136,8 @@ pub enum Order {
     },
     /// Tells the client about the group's splits. Files from before a split are stored under the parent
     /// group's name.
-    LearnSplits(Vec<raft::ownership::Split>),
-    /// Lists chapters, as [`raft::old_history::FileOrder::List`] describes.
+    LearnSplits(Vec<machine::ownership::Split>),
+    /// Lists chapters, as [`machine::old_history::FileOrder::List`] describes.
     ListOld {
         /// A number that the answer repeats.
         token: u64,
@@ -188,7 +188,7 @@ pub enum Event {
     /// The offered segment that begins at this index is damaged on the node's disk.
     Damaged(u64),
     /// The answer to the command about old history that has this token.
-    Old(u64, raft::old_history::FileAnswer),
+    Old(u64, machine::old_history::FileAnswer),
     /// The answer to [`Order::Identify`]. It is sent only when it has changed.
     Identified(Standing),
 }

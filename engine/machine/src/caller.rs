@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-use crate::machine::state_machine::StateMachine;
+use crate::state_machine::StateMachine;
 
 /// The operation of a request that names its caller. No client may send it, and no state machine that
 /// requests names may use the number for anything else.

@@ -10,12 +10,12 @@
 //! - The leader needs a quorum of voters who do not object, and they must outnumber those who do.
 //! - Only recent answers on the present connections count.
 
+use machine::ids::Time;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Transport};
-use raft::ids::Time;
 
 use crate::context::{Context, Interfaces};
-use crate::history::offload::Offloading;
+use crate::log_archive::offload::Offloading;
 use crate::peers::frames;
 use crate::peers::request_kinds::STORE;
 

@@ -11,7 +11,7 @@
 
 use core::fmt;
 
-use crate::machine::state_machine::{ChapterWork, QueryProgress};
+use crate::state_machine::{ChapterWork, QueryProgress};
 
 /// The lowest number of a file that is not a chapter.
 pub const INDEX_FILES: u64 = 1 << 63;

@@ -5,11 +5,11 @@
 //! - Without an object store, the oldest segments are deleted when the archived log exceeds its
 //!   size limit.
 
-use raft::ids::Time;
+use machine::ids::Time;
 
 use crate::context::{Context, Interfaces};
 use crate::group::sealed_segments::{History, sealed_segment_name};
-use crate::history::ArchivedLogs;
+use crate::log_archive::ArchivedLogs;
 
 impl ArchivedLogs {
     /// Returns whether there is space for another sealed segment. Without an object store, it first

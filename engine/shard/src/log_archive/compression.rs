@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raft::ids::Time;
+use machine::ids::Time;
 use sealed::{Entry, SegmentError, SegmentWriter, Taken};
 
 use crate::limits;

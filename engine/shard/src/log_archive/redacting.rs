@@ -13,16 +13,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft::redaction::Redactor;
-use raft::state_machine::StateMachine;
+use machine::redaction::Redactor;
+use machine::state_machine::StateMachine;
 use sealed::SegmentReader;
 
 use crate::context::{Context, Interfaces};
 use crate::group::redaction::{Erased, Owners};
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::{History, SealedSegment, SealedSegments};
-use crate::history::ArchivedLogs;
-use crate::history::segment_builder::{SegmentBuilder, Walk};
+use crate::log_archive::ArchivedLogs;
+use crate::log_archive::segment_builder::{SegmentBuilder, Walk};
 
 /// The redactions of one shard's sealed segments, by group.
 #[derive(Default)]

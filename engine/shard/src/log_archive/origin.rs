@@ -4,12 +4,12 @@
 //! Group 0 records the origin, and a node uses its object store only if the identity object in that
 //! store names the same one. Any node that has verified the store can pass the origin on.
 
+use machine::ids::GroupId;
 use net::transport::{ConnectionId, Transport};
-use raft::ids::GroupId;
 
 use crate::context::{Context, Interfaces};
 use crate::group::replica::Replica;
-use crate::history::offload::Offloading;
+use crate::log_archive::offload::Offloading;
 use crate::peers::frames;
 use crate::peers::request_kinds::ORIGIN;
 
