@@ -3,6 +3,7 @@
 //! A state machine depends on this crate and not on consensus, so it is not compiled again when Raft or
 //! the shard changes. Begin with [`state_machine`].
 
+pub mod barriers;
 pub mod caller;
 pub mod ids;
 pub mod levels;

@@ -1,16 +1,13 @@
 //! The ledger's support for backups. It tracks the newest barrier (a log entry up to which the log
 //! is uploaded) and the changes since then, and predicts a command's first timestamp.
-//!
-//! The record of barriers is in no snapshot or digest, and no write's reply depends on it.
 
-use machine::ids::Index;
 use machine::state_machine::{BackupMark, Command, StateMachine};
 use zerocopy::IntoBytes;
 
 use crate::instruction::{Request, Write};
 use crate::ledger::{Ledger, after};
 use crate::records::limits::COMMAND_TIME_MAX;
-use crate::records::mark::{Marked, Marks};
+use crate::records::mark::Marks;
 
 impl Ledger {
     /// Returns the first timestamp that a command would take if it were applied next, or 0 if it
@@ -65,8 +62,10 @@ impl Ledger {
         command: Command<'_>,
         reply: &mut Vec<u8>,
     ) {
-        let is_first = self.barriers.changed_at.get() < self.barriers.marked_at.get();
-        let first = is_first.then(|| self.first_timestamp_of(request, command.time));
+        let first = match self.barriers.is_unchanged() {
+            true => self.first_timestamp_of(request, command.time),
+            false => 0,
+        };
         // Remove the rows that a split has moved to another group. A barrier skips this step,
         // because it must record the digest from before its entry.
         if !matches!(request, Write::MarkMoment(_)) {
@@ -81,8 +80,7 @@ impl Ledger {
             _ => true,
         };
         if has_changed {
-            self.barriers.changed_at.set(command.index.0);
-            self.barriers.first_change = first.map_or(self.barriers.first_change, Into::into);
+            self.barriers.note_change(command.index, first);
         }
     }
 
@@ -92,42 +90,21 @@ impl Ledger {
         command: Command<'_>,
         reply: &mut Vec<u8>,
     ) {
-        let (index, digest) = (command.index.0, self.digest());
-        let rows = self.books.transfers.len();
+        let (digest, rows) = (self.digest(), self.books.transfers.len());
         self.timestamp = self.begin(command.time).first;
-        // Report a change just before this barrier, so that no earlier barrier counts as up to date.
-        // That is needed if this entry expired transfers, or if the replica knows no earlier barrier
-        // and so cannot rule out a change.
-        if self.barriers.marked_at == 0 || self.books.transfers.len() > rows {
-            self.barriers.changed_at.set(index.saturating_sub(1));
+        // The barrier's own entry may have expired transfers.
+        if self.books.transfers.len() > rows {
+            self.barriers.note_change_before(command.index);
         }
-        self.barriers.marked_at.set(index);
-        self.barriers.marked_time.set(self.timestamp);
-        self.barriers.marked_digest.set(digest);
-        if wants_snapshot {
-            self.barriers.snapshot_at.set(index);
-        }
-        let marked = Marked {
-            index: index.into(),
-            time: self.timestamp.into(),
-            digest: digest.into(),
-        };
+        let marked = (self.barriers).mark(command.index, wants_snapshot, self.timestamp, digest);
         reply.extend_from_slice(marked.as_bytes());
     }
 
     pub(super) fn barrier_status(&self) -> Marks {
-        Marks {
-            level: u64::from(self.level()).into(),
-            ..self.barriers
-        }
+        self.barriers.at_level(self.level())
     }
 
     pub(super) fn newest_barrier(&self) -> Option<BackupMark> {
-        let known = |index: u64| (index > 0).then_some(Index(index));
-        let index = known(self.barriers.marked_at.get())?;
-        Some(BackupMark::new(
-            index,
-            known(self.barriers.snapshot_at.get()),
-        ))
+        self.barriers.newest()
     }
 }
