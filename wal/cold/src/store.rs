@@ -108,7 +108,7 @@ pub enum Task {
         after: String,
     },
     /// Lists the store's *remnants* like [`Task::List`]. A remnant is a copy of an object that no other
-    /// listing shows: an old version in an S3 bucket, or a folder's temporary file. Its name is that of
+    /// listing shows: an old version in a bucket, or a folder's temporary file. Its name is that of
     /// the object, `#` and an id, and works in `Get`, `Delete` and `LockOf`.
     ListRemnants {
         /// The name after which the listing starts, or an empty string to start at the beginning.

@@ -1,8 +1,9 @@
 //! Tests the clients of Google Cloud Storage and Azure Blob Storage against a local mock.
 
+use cold::kinds::Kind;
 use cold::location::Location;
 use cold::store::remote::Remote;
-use cold::store::{StoreError, Task};
+use cold::store::{Outcome, StoreError, Task};
 
 use crate::folder::{Real, nothing_is_behind_the_end};
 use crate::server::Server;
@@ -67,6 +68,53 @@ fn a_bucket_of_google_keeps_small_and_large_objects() {
         Err(StoreError::Unsupported)
     );
     assert!(server.bucket().keys().contains(&"eu/west/v2/a/z"));
+}
+
+#[test]
+fn old_versions_are_listed_read_and_deleted_and_current_ones_stay() {
+    for (bucket, right) in [
+        ("gs://bucket/x", "storage.objects.delete"),
+        ("az://account/bucket/x", "Blob Data Owner"),
+    ] {
+        let server = Server::start();
+        let mut real = open(&server, bucket, &[]);
+        let remnants = |real: &mut Real, after: &str| {
+            let after = after.to_owned();
+            match real.perform(Task::ListRemnants { after }) {
+                Ok(Outcome::Listed(all, false)) => {
+                    Vec::from_iter(all.into_iter().map(|it| it.name))
+                }
+                other => panic!("{bucket}: {other:?}"),
+            }
+        };
+        // They fill more than one page of the mock.
+        let names = (0..105).map(|nth| format!("{}{nth:03}", Kind::Segment.prefix(1)));
+        let names = Vec::from_iter(names);
+        assert!(remnants(&mut real, "").is_empty());
+        for name in &names {
+            assert_eq!(real.create(name, name), Ok(()));
+        }
+        assert!(remnants(&mut real, "").is_empty());
+        server.bucket().has_locks = true;
+        let deleted = [&names[0], &names[50], &names[104]];
+        for name in deleted {
+            assert_eq!(real.delete(name), Ok(()));
+        }
+        let old = deleted.map(|name| format!("{name}#Version"));
+        assert_eq!(remnants(&mut real, ""), old);
+        assert_eq!(remnants(&mut real, &old[1]), old[2..]);
+        assert_eq!(real.read(&old[2]).as_ref(), Ok(deleted[2]));
+
+        server.answers(|request| request.version().map(|_| (403, "AccessDenied")));
+        let refusal = real.delete(&old[0]).expect_err("it lacks the right");
+        assert!(refusal.to_string().contains(right), "{refusal}");
+        server.answers(|_| None);
+        for name in &old {
+            assert_eq!(real.delete(name), Ok(()));
+        }
+        let left = |name: &String| server.bucket().versions_with(name.as_bytes());
+        assert_eq!((deleted.map(left), left(&names[1])), ([0; 3], 1));
+    }
 }
 
 #[test]

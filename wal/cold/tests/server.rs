@@ -8,6 +8,7 @@
 //!   overwrite keeps the old version.
 //! - For a request with a bearer token it acts as the XML API of Google Cloud Storage, which has a
 //!   header of its own for conditional puts.
+//! - It lists and deletes versions also in the manners of Google Cloud Storage and Azure Blob Storage.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -37,6 +38,26 @@ pub(crate) struct Request {
     /// The request's headers, keyed by their lowercase names.
     pub(crate) headers: BTreeMap<String, String>,
     body: Vec<u8>,
+}
+
+impl Request {
+    fn parameter(&self, name: &str) -> &str {
+        self.query.get(name).map_or("", String::as_str)
+    }
+
+    fn is_for_google(&self) -> bool {
+        (self.headers.get("authorization")).is_some_and(|value| value.starts_with("Bearer "))
+    }
+
+    /// Returns the version that the request names, in the parameter that its service has for that.
+    pub(crate) fn version(&self) -> Option<&str> {
+        let name = match self.headers.contains_key("x-ms-version") {
+            true => "versionid",
+            false if self.is_for_google() => "generation",
+            false => "versionId",
+        };
+        self.query.get(name).map(String::as_str)
+    }
 }
 
 /// An HTTP response: status, headers and body.
@@ -297,6 +318,7 @@ impl Bucket {
         let has = |name: &str| request.query.contains_key(name);
         match (request.method.as_str(), request.key.as_str()) {
             ("GET", "") if has("list-type") => self.list(request),
+            ("GET", "") if request.parameter("include") == "versions" => self.list_blobs(request),
             ("GET", "") if has("versions") => self.list_versions(request),
             ("GET", "") if self.has_locks => xml_reply(
                 "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>".to_owned(),
@@ -312,7 +334,7 @@ impl Bucket {
                 self.uploads.remove(&request.query["uploadId"]);
                 (204, Vec::new(), Vec::new())
             }
-            ("DELETE", key) if has("versionId") => {
+            ("DELETE", key) if request.version().is_some() => {
                 self.overwritten.remove(key);
                 self.hidden.remove(key);
                 (204, Vec::new(), Vec::new())
@@ -330,7 +352,7 @@ impl Bucket {
 
     fn create(&mut self, key: String, request: &Request) -> Reply {
         let header = |name: &str| request.headers.get(name).map_or("", String::as_str);
-        let only_new = match header("authorization").starts_with("Bearer ") {
+        let only_new = match request.is_for_google() {
             true => header("x-goog-if-generation-match") == "0",
             false => header("if-none-match") == "*",
         };
@@ -397,7 +419,7 @@ impl Bucket {
 
     /// Returns the current version of an object, or an old one if the request names a version.
     fn version(&mut self, key: &str, request: &Request) -> Option<&mut Object> {
-        match request.query.get("versionId").map(String::as_str) {
+        match request.version() {
             Some("old") => self.overwritten.get_mut(key),
             Some(_) => self.hidden.get_mut(key).map(|(object, _)| object),
             None => self.objects.get_mut(key),
@@ -415,7 +437,11 @@ impl Bucket {
     }
 
     fn list_versions(&self, request: &Request) -> Reply {
-        let parameter = |name: &str| request.query.get(name).map_or("", String::as_str);
+        let is_as_s3 = (request.headers).contains_key("x-goog-interop-list-objects-format");
+        if request.is_for_google() && !is_as_s3 {
+            return xml_reply("<ListBucketResult/>".to_owned());
+        }
+        let parameter = |name: &str| request.parameter(name);
         let entry = |tag: &str, key: &str, is_latest: bool, second: u64, bytes: usize| {
             let date = humantime::format_rfc3339_millis(time(second));
             format!(
@@ -429,7 +455,11 @@ impl Bucket {
         }
         for (key, (it, hidden)) in &self.hidden {
             let version = entry("Version", key, false, it.written, it.bytes.len());
-            all.insert(key, entry("DeleteMarker", key, true, *hidden, 0) + &version);
+            let marker = match request.is_for_google() {
+                true => String::new(),
+                false => entry("DeleteMarker", key, true, *hidden, 0),
+            };
+            all.insert(key, marker + &version);
         }
         for (key, it) in &self.overwritten {
             let version = entry("Version", key, false, it.written, it.bytes.len());
@@ -444,6 +474,33 @@ impl Bucket {
         xml_reply(format!(
             "<ListVersionsResult><IsTruncated>{more}</IsTruncated><NextKeyMarker>{last}</NextKeyMarker>\
              {entries}</ListVersionsResult>"
+        ))
+    }
+
+    /// Answers Azure's `List Blobs` for all versions.
+    fn list_blobs(&self, request: &Request) -> Reply {
+        let current = "<VersionId>now</VersionId><IsCurrentVersion>true</IsCurrentVersion>";
+        let current = if self.has_locks { current } else { "" };
+        let hidden = self.hidden.iter();
+        let hidden = hidden.map(|(key, (it, _))| (key, it, "<VersionId>Version</VersionId>"));
+        let objects = self.objects.iter().map(|(key, it)| (key, it, current));
+        let mut all = Vec::from_iter(hidden.chain(objects));
+        let first = (request.parameter("marker")).max(request.parameter("startFrom"));
+        all.retain(|(key, ..)| {
+            key.starts_with(request.parameter("prefix")) && key.as_str() >= first
+        });
+        all.sort_by_key(|(key, ..)| *key);
+        let blobs = String::from_iter(all.iter().take(100).map(|(key, it, version)| {
+            let bytes = it.bytes.len();
+            format!(
+                "<Blob><Name>{key}</Name>{version}\
+                 <Properties><Content-Length>{bytes}</Content-Length></Properties><OrMetadata /></Blob>"
+            )
+        }));
+        let next = all.get(100).map_or("", |(key, ..)| key.as_str());
+        xml_reply(format!(
+            "\u{feff}<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults ContainerName=\"bucket\">\
+             <Blobs>{blobs}</Blobs><NextMarker>{next}</NextMarker></EnumerationResults>"
         ))
     }
 
@@ -489,7 +546,7 @@ impl Bucket {
         if !self.may_list {
             return refused(403, "AccessDenied");
         }
-        let parameter = |name: &str| request.query.get(name).map_or("", String::as_str);
+        let parameter = |name: &str| request.parameter(name);
         let after = parameter("continuation-token").max(parameter("start-after"));
         let mut found = self
             .objects

@@ -9,6 +9,7 @@
 
 mod answer;
 mod azure;
+mod direct;
 mod google;
 mod hidden;
 mod lock;
@@ -26,7 +27,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::StreamExt;
-use object_store::gcp::GoogleCloudStorage;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
@@ -36,6 +36,7 @@ use object_store::{
 use tokio::time::Instant;
 
 use self::azure::Azure;
+use self::google::Google;
 #[cfg(feature = "testing")]
 pub(crate) use self::hidden::fuzz_page;
 use self::s3::S3;
@@ -109,7 +110,7 @@ pub(super) struct BucketClient {
 
 enum Client {
     S3(Box<S3>),
-    Google(GoogleCloudStorage),
+    Google(Google),
     Azure(Azure),
 }
 
@@ -133,7 +134,7 @@ impl BucketClient {
         let ((service, name), endpoint) = (bucket.service(), bucket.endpoint.as_deref());
         let client = match service {
             Service::S3 => Client::S3(Box::new(S3::open(bucket, prefix.clone(), variables)?)),
-            Service::Google => Client::Google(google::open(name, endpoint, variables)?),
+            Service::Google => Client::Google(Google::open(name, endpoint, variables)?),
             Service::Azure => Client::Azure(Azure::open(name, endpoint, variables)?),
         };
         Ok(Self {
@@ -158,6 +159,17 @@ impl BucketClient {
         deadline: Arc<Deadline>,
     ) -> Result<Outcome, StoreError> {
         let perform = async {
+            if let Some((name, version)) = remnant_of(&summary.name) {
+                if let Task::Delete { .. } = task {
+                    let path = self.prefix.path(name);
+                    return self.delete_remnant(summary, &path, version).await;
+                }
+                let of_object = TaskSummary {
+                    name: name.to_owned(),
+                    ..summary.clone()
+                };
+                return (self.on_version(task, &of_object, Some(version.to_owned()))).await;
+            }
             let Client::S3(s3) = &self.client else {
                 return self.on_version(task, summary, None).await;
             };
@@ -170,21 +182,6 @@ impl BucketClient {
                     self.explain_emptiness(s3, summary).await?;
                 }
                 return Ok(Outcome::Listed(listed, false));
-            }
-            if let Task::ListRemnants { after } = &task {
-                let listed = remnants::list(&s3.signed, summary, &self.prefix, after).await?;
-                return Ok(Outcome::Listed(listed, false));
-            }
-            if let Some((name, version)) = remnant_of(&summary.name) {
-                if let Task::Delete { .. } = task {
-                    let path = self.prefix.path(name);
-                    return remnants::delete(&s3.signed, summary, &path, version).await;
-                }
-                let of_object = TaskSummary {
-                    name: name.to_owned(),
-                    ..summary.clone()
-                };
-                return (self.on_version(task, &of_object, Some(version.to_owned()))).await;
             }
             let again = hidden::may_concern(&task).then(|| task.clone());
             match (self.on_version(task, summary, None).await, again) {
@@ -242,8 +239,10 @@ impl BucketClient {
             (Task::List { prefix, after }, _) => {
                 (self.list(&prefix, &after).await).map(|found| Outcome::Listed(found, false))
             }
-            // The old versions of Google Cloud and Azure are out of this client's reach.
-            (Task::ListRemnants { .. }, _) => Ok(Outcome::Listed(Vec::new(), false)),
+            (Task::ListRemnants { after }, _) => {
+                let listed = self.list_remnants(summary, &after).await?;
+                return Ok(Outcome::Listed(listed, false));
+            }
             (Task::Delete { .. }, _) => return self.delete(&path, summary).await,
             (Task::Lock { until, .. }, Client::S3(s3)) => {
                 return lock::lock(&s3.signed, summary, &path, version.as_deref(), until).await;
@@ -260,7 +259,7 @@ impl BucketClient {
     fn objects(&self) -> &dyn Objects {
         match &self.client {
             Client::S3(s3) => &s3.plain,
-            Client::Google(google) => google,
+            Client::Google(google) => &google.objects,
             Client::Azure(azure) => &azure.objects,
         }
     }
@@ -379,9 +378,18 @@ impl BucketClient {
 
     async fn delete(&self, path: &Path, summary: &TaskSummary) -> Result<Outcome, StoreError> {
         let deleted = match &self.client {
-            Client::Azure(azure) => azure.delete(path).await,
+            Client::Azure(azure) => azure.delete(path, None).await,
             _ => self.objects().delete(path).await,
         };
+        self.deletion(deleted, summary)
+    }
+
+    /// Returns the outcome of a deletion, which succeeds also if the object was missing.
+    fn deletion(
+        &self,
+        deleted: Result<(), Error>,
+        summary: &TaskSummary,
+    ) -> Result<Outcome, StoreError> {
         match deleted.map_err(self.failed(summary)) {
             Ok(()) | Err(StoreError::NotFound) => Ok(Outcome::Done),
             Err(error) => Err(error),
@@ -416,7 +424,7 @@ impl BucketClient {
     async fn list_first(&self, folder: &Path, count: usize) -> Result<Vec<Listed>, Error> {
         let objects: &dyn PaginatedListStore = match &self.client {
             Client::S3(s3) => &s3.plain,
-            Client::Google(google) => google,
+            Client::Google(google) => &google.objects,
             Client::Azure(azure) => &azure.objects,
         };
         let (folder, mut found, mut page_token) = (format!("{folder}/"), Vec::new(), None);

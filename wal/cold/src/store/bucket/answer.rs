@@ -146,10 +146,15 @@ const fn rights(service: Service, verb: Verb) -> &'static str {
             "the rights s3:PutObjectRetention, s3:GetObjectRetention and s3:GetBucketObjectLockConfiguration"
         }
         (Service::Google, Verb::Read) => "the permission storage.objects.get",
-        (Service::Google, Verb::List) => "the permission storage.objects.list",
-        (Service::Google, Verb::Delete | Verb::Replace) => "the permission storage.objects.delete",
+        (Service::Google, Verb::List | Verb::ListRemnants) => "the permission storage.objects.list",
+        (Service::Google, Verb::Delete | Verb::DeleteRemnant | Verb::Replace) => {
+            "the permission storage.objects.delete"
+        }
         (Service::Google, _) => "the permission storage.objects.create",
-        (Service::Azure, Verb::Read | Verb::List) => "the role Storage Blob Data Reader",
+        (Service::Azure, Verb::Read | Verb::List | Verb::ListRemnants) => {
+            "the role Storage Blob Data Reader"
+        }
+        (Service::Azure, Verb::DeleteRemnant) => "the role Storage Blob Data Owner",
         (Service::Azure, _) => "the role Storage Blob Data Contributor",
     }
 }

@@ -1,14 +1,16 @@
 //! The client of a container of Azure Blob Storage, with credentials from `AZURE_` variables or else
 //! from the machine's managed identity.
 
-use http::{Method, Request, header};
+use http::Method;
 use object_store::Error;
 use object_store::azure::{AzureAuthorizer, AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder};
-use object_store::client::{HttpClient, HttpConnector, HttpRequestBody};
 use object_store::path::Path;
-use url::Url;
+use serde::Deserialize;
 
+use super::direct::Direct;
+use super::hidden::Walk;
 use super::noted::RecordingConnector;
+use super::remnants::OldVersion;
 use super::settings;
 use crate::location::Service;
 use crate::store::remote::OpenError;
@@ -19,9 +21,8 @@ const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
 
 pub(super) struct Azure {
     pub(super) objects: MicrosoftAzure,
-    http: HttpClient,
+    direct: Direct,
     account: String,
-    container: Url,
 }
 
 impl Azure {
@@ -58,9 +59,8 @@ impl Azure {
         }
         let noting = RecordingConnector::new(Some(Service::Azure));
         Ok(Self {
-            http: noting.connect(&options)?,
+            direct: Direct::open(&noting, &options, &format!("{endpoint}/{container}"))?,
             account: account.to_owned(),
-            container: Url::parse(&format!("{endpoint}/{container}")).map_err(generic)?,
             objects: builder
                 .with_account(account)
                 .with_container_name(container)
@@ -72,24 +72,91 @@ impl Azure {
         })
     }
 
-    /// Deletes a blob with a request of its own. `object_store` sends a batch, whose status does not
-    /// show that a retention policy has refused the deletion.
-    pub(super) async fn delete(&self, path: &Path) -> Result<(), Error> {
-        let mut url = self.container.clone();
-        if let Ok(mut segments) = url.path_segments_mut() {
-            segments.extend(path.parts());
+    /// Deletes a blob, or one of its old versions, with a request of its own. `object_store` sends a batch, whose
+    /// status does not show that a retention policy has refused the deletion.
+    pub(super) async fn delete(&self, path: &Path, version: Option<&str>) -> Result<(), Error> {
+        let query = version.map(|id| ("versionid", id));
+        (self.send(Method::DELETE, path, query.as_slice()).await).map(drop)
+    }
+
+    /// Requests the next page of a listing of versions. Azure's marker takes the place of the walk's version.
+    pub(super) async fn list_versions(&self, walk: &Walk<'_>) -> Result<String, Error> {
+        let mut query = vec![
+            ("restype", "container"),
+            ("comp", "list"),
+            ("include", "versions"),
+            ("prefix", walk.prefix),
+        ];
+        match &walk.next {
+            Some((_, Some(marker))) => query.push(("marker", marker.as_str())),
+            Some((key, None)) if !key.is_empty() => query.push(("startFrom", key.as_str())),
+            _ => {}
         }
-        let request = Request::builder().method(Method::DELETE).uri(url.as_str());
-        let request = request.header(header::CONTENT_LENGTH, 0);
-        let mut request = request.body(HttpRequestBody::empty()).map_err(generic)?;
+        self.send(Method::GET, &Path::default(), &query).await
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &Path,
+        query: &[(&str, &str)],
+    ) -> Result<String, Error> {
+        let mut request = self.direct.request(method, path, query)?;
         let credential = self.objects.credentials().get_credential().await?;
         AzureAuthorizer::new(&credential, &self.account).try_authorize(&mut request)?;
-        let response = self.http.execute(request).await.map_err(generic)?;
-        let (head, body) = response.into_parts();
-        let text = body.bytes().await.map_err(generic)?;
-        let text = format!("{}: {}", head.status, String::from_utf8_lossy(&text));
-        head.status.is_success().then_some(()).ok_or(generic(text))
+        self.direct.send(request).await
     }
+}
+
+/// A response to `List Blobs`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Page {
+    blobs: Blobs,
+    #[serde(default)]
+    next_marker: String,
+}
+
+#[derive(Deserialize)]
+struct Blobs {
+    #[serde(rename = "Blob", default)]
+    all: Vec<Blob>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Blob {
+    name: String,
+    /// It is empty for a blob that was written while versioning was off.
+    #[serde(default)]
+    version_id: String,
+    is_current_version: Option<bool>,
+    properties: Properties,
+}
+
+#[derive(Deserialize)]
+struct Properties {
+    #[serde(rename = "Content-Length")]
+    bytes: u64,
+}
+
+/// Advances a walk by a page of [`Azure::list_versions`]. Returns `None` if that is malformed.
+pub(super) fn take_versions(walk: &mut Walk<'_>, text: &str) -> Option<()> {
+    let page: Page = quick_xml::de::from_str(text).ok()?;
+    let marker = Some(page.next_marker).filter(|marker| !marker.is_empty());
+    let next = marker.map(|marker| (String::new(), Some(marker)));
+    if next.is_some() && next == walk.next {
+        return None;
+    }
+    let is_old = |blob: &Blob| !blob.version_id.is_empty() && blob.is_current_version != Some(true);
+    let old = page.blobs.all.into_iter().filter(is_old);
+    walk.old = Vec::from_iter(old.map(|blob| OldVersion {
+        key: blob.name,
+        id: blob.version_id,
+        bytes: blob.properties.bytes,
+    }));
+    walk.next = next;
+    Some(())
 }
 
 fn endpoint_of(account: &str, suffix: &str) -> String {
@@ -149,12 +216,5 @@ fn key_of(variable: &str) -> Option<AzureConfigKey> {
         "IDENTITY_ENDPOINT" => Some(AzureConfigKey::MsiEndpoint),
         _ if variable.starts_with("AZURE_") => variable.to_ascii_lowercase().parse().ok(),
         _ => None,
-    }
-}
-
-fn generic(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::Generic {
-        store: "Azure",
-        source: cause.into(),
     }
 }

@@ -18,6 +18,7 @@ use http::{Method, StatusCode};
 use object_store::path::Path;
 use serde::Deserialize;
 
+use super::remnants::{OldVersion, unreadable};
 use super::signed::{Signed, milliseconds};
 use super::{Conclusion, PROBE, Prefix, lock};
 use crate::kinds::{Deleter, Kind, Lock};
@@ -334,7 +335,7 @@ pub(super) struct Object {
 
 /// A listing of the versions of all keys with a prefix (`ListObjectVersions`).
 pub(super) struct Walk<'a> {
-    prefix: &'a str,
+    pub(super) prefix: &'a str,
     /// The key and the version after which the next page begins, or `None` at the end.
     pub(super) next: Option<(String, Option<String>)>,
     /// The key and the time of each current marker whose version may be on a later page.
@@ -344,7 +345,7 @@ pub(super) struct Walk<'a> {
     /// The number of versions that the first page has at most, if it is to be a short one.
     first_page: Option<usize>,
     /// The versions on the last page that are not current.
-    pub(super) old: Vec<Version>,
+    pub(super) old: Vec<OldVersion>,
 }
 
 #[derive(Deserialize)]
@@ -365,15 +366,15 @@ enum Entry {
     Other,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Version {
-    pub(super) key: String,
-    pub(super) version_id: String,
+struct Version {
+    key: String,
+    version_id: String,
     is_latest: bool,
     last_modified: String,
     #[serde(default)]
-    pub(super) size: u64,
+    size: u64,
 }
 
 impl<'a> Walk<'a> {
@@ -388,16 +389,23 @@ impl<'a> Walk<'a> {
         }
     }
 
+    /// Returns the query of the request for the next page.
+    pub(super) fn query(&self) -> Vec<(&str, &str)> {
+        let mut query = vec![("versions", ""), ("prefix", self.prefix)];
+        if let Some((key, version)) = &self.next {
+            query.extend((!key.is_empty()).then_some(("key-marker", key.as_str())));
+            query.extend(version.as_deref().map(|id| ("version-id-marker", id)));
+        }
+        query
+    }
+
     pub(super) async fn page(
         &mut self,
         signed: &Signed,
         summary: &TaskSummary,
     ) -> Result<Vec<Object>, StoreError> {
-        let (key, version) = self.next.clone().unwrap_or_default();
-        let mut query = vec![("versions", ""), ("prefix", self.prefix)];
-        query.extend((!key.is_empty()).then_some(("key-marker", key.as_str())));
-        query.extend(version.as_deref().map(|id| ("version-id-marker", id)));
         let most = self.first_page.take().map(|most| most.to_string());
+        let mut query = self.query();
         query.extend(most.as_deref().map(|most| ("max-keys", most)));
         let whole = Path::default();
         let response = (signed.send(summary, Method::GET, &whole, &query, String::new())).await?;
@@ -407,13 +415,11 @@ impl<'a> Walk<'a> {
         if response.text.contains("<ListBucketResult") {
             return Err(StoreError::Unsupported);
         }
-        let unreadable = || format!("{summary}: the listing of versions cannot be read");
-        let objects = self.take(&response.text);
-        objects.ok_or_else(|| StoreError::Unavailable(unreadable()))
+        (self.take(&response.text)).ok_or_else(|| unreadable(summary))
     }
 
     /// Parses a page, which lists the versions of each key from the newest to the oldest.
-    fn take(&mut self, text: &str) -> Option<Vec<Object>> {
+    pub(super) fn take(&mut self, text: &str) -> Option<Vec<Object>> {
         let page: Page = quick_xml::de::from_str(text).ok()?;
         let next = match page.is_truncated {
             true => Some((page.next_key_marker?, page.next_version_id_marker)),
@@ -431,7 +437,11 @@ impl<'a> Walk<'a> {
                     let time = milliseconds(&marker.last_modified)?;
                     self.markers.insert(marker.key.clone(), time);
                 }
-                Entry::Version(version) if !version.is_latest => self.old.push(version.clone()),
+                Entry::Version(version) if !version.is_latest => self.old.push(OldVersion {
+                    key: version.key.clone(),
+                    id: version.version_id.clone(),
+                    bytes: version.size,
+                }),
                 _ => {}
             }
         }
@@ -462,6 +472,9 @@ impl<'a> Walk<'a> {
 pub(crate) fn fuzz_page(text: &str) {
     let objects = Walk::new("").take(text).unwrap_or_default();
     assert!(objects.is_sorted_by(|one, next| one.key < next.key));
+    let mut of_azure = Walk::new("");
+    super::azure::take_versions(&mut of_azure, text);
+    assert!(of_azure.old.iter().all(|old| !old.id.is_empty()));
 }
 
 #[cfg(test)]
