@@ -307,6 +307,36 @@ fn a_revocation_at_one_node_reaches_the_others_and_a_new_disk() {
 }
 
 #[test]
+fn a_holder_that_one_node_refuses_is_refused_by_all_until_that_node_admits_it() {
+    let mut cluster = Cluster::of(3).with_http().formatted();
+    let token = cluster.local().text("cert token add client shop");
+    let listed = std::fs::read_to_string(cluster.path("tokens.toml")).expect("it is ours");
+    let files = [1, 2, 3].map(|id| cluster.path(&format!("tokens-{id}.toml")));
+    let write = |node: usize, text: &str| std::fs::write(&files[node], text).expect("it is ours");
+    (0..3).for_each(|node| write(node, &listed));
+    let flags = "--http-tokens tokens-#.toml";
+    cluster.start_all(flags);
+    let headers = format!("Authorization: Bearer {}\r\n", token.trim());
+    let read = |cluster: &Cluster| {
+        crate::http::client::Http::of(cluster, 2).request("GET /v1/accounts", &headers, "")
+    };
+    until("node 3 serves the holder", || read(&cluster).0 == 200);
+    write(0, &format!("refused = ['client/shop']\n{listed}"));
+    let remembered = cluster.folder_of(2).join("refused-holders");
+    until("node 3 knows the refusal", || remembered.exists());
+    cluster.kill(0);
+    cluster.start(2, flags);
+    let (status, problem) = read(&cluster);
+    assert!(
+        status == 401 && problem.to_string().contains("node 1"),
+        "{problem}"
+    );
+    write(0, &listed);
+    cluster.start(0, flags);
+    until("node 3 serves it again", || read(&cluster).0 == 200);
+}
+
+#[test]
 fn a_node_that_others_reach_has_no_authority_and_sends_no_admin_token_in_clear() {
     let mut cluster = Cluster::of(1).formatted();
     certificates(cluster.folder());

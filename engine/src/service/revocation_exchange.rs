@@ -68,9 +68,17 @@ impl RevocationExchange {
                 if stop.load(Ordering::Acquire) {
                     return;
                 }
-                if waiting.is_empty() && self.revocations.are_in_use() {
-                    waiting = self.client.members_at(own).unwrap_or_default();
+                if waiting.is_empty()
+                    && self.revocations.are_in_use()
+                    && let Some(members) = self.client.members_at(own)
+                {
+                    // A node that is still starting may know no members.
+                    let is_known = members.contains(&own);
+                    waiting = members;
                     waiting.retain(|node| *node != own);
+                    if is_known {
+                        self.revocations.keep_refusals_of(&waiting);
+                    }
                     // The nodes begin with different peers, so that news spreads in all directions at once.
                     waiting.sort_by_key(|node| node.0.wrapping_sub(own.0));
                 }
@@ -96,7 +104,7 @@ impl RevocationExchange {
                 bytes => document.extend_from_slice(&bytes),
             }
         }
-        self.revocations.take(&document, &hash)?;
+        self.revocations.take(node, &document, &hash)?;
         self.taken.insert(node, Bytes::copy_from_slice(&hash));
         Some(())
     }

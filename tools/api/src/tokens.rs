@@ -4,6 +4,7 @@
 //! - While the token file cannot be used, every token is refused, because the file may revoke any of them.
 //! - A certificate or a set of keys that cannot be used changes nothing, and is reported until it is mended.
 //! - A token that the node has once read as revoked stays revoked, whatever the file says later.
+//! - A holder is refused while the file of any node of the cluster refuses it.
 
 mod certificate;
 mod claims;
@@ -11,6 +12,7 @@ pub mod file;
 mod pauses;
 pub(crate) mod provider;
 mod purpose;
+mod refusals;
 mod signatures;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +36,7 @@ use self::certificate::Certificate;
 use self::file::{Digest, Grant, TokenFile};
 use self::pauses::Pauses;
 use self::provider::KeySet;
+use self::refusals::PeerRefusals;
 use crate::problem::{Problem, UNAUTHORIZED, UNAVAILABLE};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -59,6 +62,7 @@ pub struct Tokens {
     remembered: Mutex<Option<RevocationFile>>,
     /// The revocations that the node exchanges with its peers.
     shared: OnceLock<Revocations>,
+    of_peers: OnceLock<PeerRefusals>,
     fetched: Notify,
 }
 
@@ -210,6 +214,7 @@ impl Tokens {
             state: Mutex::new(state),
             remembered: Mutex::default(),
             shared: OnceLock::new(),
+            of_peers: OnceLock::new(),
             fetched: Notify::new(),
         })
     }
@@ -282,7 +287,9 @@ impl Tokens {
     /// data folder from now on.
     pub(crate) fn remember_revocations(&self, server: &Server) -> io::Result<()> {
         let folder = server.folder();
-        self.shared.get_or_init(|| server.share_revoked_tokens());
+        let shared = self.shared.get_or_init(|| server.share_revoked_tokens());
+        let of_peers = PeerRefusals::open(folder, shared.clone())?;
+        self.of_peers.get_or_init(|| of_peers);
         let parse = |text: &str| {
             text.lines()
                 .map(hex::FromHex::from_hex)
@@ -300,6 +307,8 @@ impl Tokens {
 
     /// Exchanges new revocations with the node, and writes them to its data folder, if there is one.
     fn remember(&self) -> io::Result<()> {
+        let own = BTreeSet::from_iter(self.state().file.refused.iter().map(Holder::to_string));
+        let refusals = (self.of_peers.get()).map_or(Ok(()), |of_peers| of_peers.exchange(own));
         if let Some(shared) = self.shared.get() {
             shared.exchange_tokens(&mut self.state().revoked);
         }
@@ -319,7 +328,7 @@ impl Tokens {
         let written = kept
             .as_mut()
             .map_or(Ok(()), |file| file.update(count, lines));
-        written.map_err(io::Error::other)
+        written.and(refusals).map_err(io::Error::other)
     }
 
     /// Returns the holder of a token that is valid now.
@@ -343,6 +352,12 @@ impl Tokens {
         let grant = known.map_or_else(|| self.verify(token, digest), Ok)?;
         if self.state().file.refused.contains(&grant.holder) {
             return Err(UNAUTHORIZED.because(format!("all tokens of {} are refused", grant.holder)));
+        }
+        if let Some(peer) = (self.of_peers.get()).and_then(|all| all.refusing(&grant.holder)) {
+            return Err(UNAUTHORIZED.because(format!(
+                "all tokens of {} are refused, because the file of node {peer} says so",
+                grant.holder
+            )));
         }
         let is_valid = SystemClock.wall() < grant.until;
         is_valid

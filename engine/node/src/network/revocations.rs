@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use crate::config::error::EngineError;
 use crate::config::files::replace_file;
 use crate::config::text;
-pub use crate::network::revocations::exchange::{Revocations, RevokedTokens};
+pub use crate::network::revocations::exchange::{Refusals, Revocations, RevokedTokens};
 
 /// The size limit of a file, which has room for several of the longest lists.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// One such file in a data folder. Its revocations only ever grow, so their number tells whether it is current.
+/// One such file in a data folder. Revocations only ever grow, so their number tells whether it is current.
 #[derive(Debug)]
 pub struct RevocationFile {
     dir: PathBuf,
@@ -49,6 +49,14 @@ impl RevocationFile {
         Ok((file, parsed))
     }
 
+    /// Replaces the file durably by `text`.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn replace(&self, text: &str) -> Result<(), EngineError> {
+        replace_file(&self.dir, self.name, text)
+    }
+
     /// Replaces the file durably by `text`, which has `count` revocations, unless it has them already.
     ///
     /// # Errors
@@ -59,7 +67,7 @@ impl RevocationFile {
         text: impl FnOnce() -> String,
     ) -> Result<(), EngineError> {
         if count != self.written {
-            replace_file(&self.dir, self.name, &text())?;
+            self.replace(&text())?;
             self.written = count;
         }
         Ok(())

@@ -1,11 +1,13 @@
 //! The revocations that a node offers to its peers and takes from them: certificates of the cluster and of regions,
 //! and tokens.
 //!
-//! Revocations only ever grow, so nodes agree by taking the union of their lists, and need no consensus.
+//! Revocations only ever grow, so nodes agree by taking the union of their lists, and need no consensus. A refusal of a
+//! holder can be taken back, so each node offers only its own, and remembers those of each peer apart.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use machine::ids::NodeId;
 use net::tls::revoked::Revoked;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
@@ -17,19 +19,28 @@ const PAGE_BYTES: usize = 256 << 10;
 /// The SHA-256 hashes of revoked tokens.
 pub type RevokedTokens = BTreeSet<[u8; 32]>;
 
+/// The holders whose tokens each peer refuses, by the peer's id.
+pub type Refusals = BTreeMap<u32, BTreeSet<String>>;
+
 /// All revocations of a node, as its peers get them.
 #[derive(Serialize, Deserialize)]
 struct Document {
     /// The lists of the cluster's and of the regions' certificates, in the format of `revoked.txt`.
     certificates: [String; 2],
     tokens: RevokedTokens,
+    /// The holders that the node's own file of tokens refuses, once it has read that file.
+    refused: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// The revoked tokens, once the node's HTTP API accepts tokens.
     tokens: Option<RevokedTokens>,
-    /// The number of revocations in `document`, once that exists.
+    refused: Option<BTreeSet<String>>,
+    /// The number of times that `refused` has changed.
+    changes: usize,
+    of_peers: Refusals,
+    /// The number of revocations and of changes in `document`, once that exists.
     published: Option<usize>,
     document: Vec<u8>,
     hash: [u8; 16],
@@ -69,6 +80,30 @@ impl Revocations {
         }
     }
 
+    /// Offers the holders that this node refuses to its peers, and returns those that the peers refuse.
+    #[must_use]
+    pub fn exchange_refusals(&self, own: BTreeSet<String>) -> Refusals {
+        let mut state = self.state();
+        if state.refused.as_ref() != Some(&own) {
+            state.refused = Some(own);
+            state.changes += 1;
+        }
+        state.of_peers.clone()
+    }
+
+    /// Adds the refusals that the node has remembered, for the peers that have not answered since its start.
+    pub fn recall_refusals(&self, remembered: Refusals) {
+        let of_peers = &mut self.state().of_peers;
+        for (peer, refused) in remembered {
+            of_peers.entry(peer).or_insert(refused);
+        }
+    }
+
+    /// Forgets the refusals of all nodes but these.
+    pub(crate) fn keep_refusals_of(&self, peers: &[NodeId]) {
+        (self.state().of_peers).retain(|peer, _| peers.contains(&NodeId(*peer)));
+    }
+
     /// Returns whether the node accepts any credential that can be revoked.
     pub(crate) fn are_in_use(&self) -> bool {
         self.certificates.iter().any(Option::is_some) || self.state().tokens.is_some()
@@ -79,11 +114,12 @@ impl Revocations {
         let certificates = self.certificates.iter().flatten();
         let count: usize = certificates.map(|tls| tls.credentials().revoked()).sum();
         let state = self.state();
-        let count = count + state.tokens.as_ref().map_or(0, BTreeSet::len);
+        let count = count + state.changes + state.tokens.as_ref().map_or(0, BTreeSet::len);
         if state.published == Some(count) {
             return;
         }
         let tokens = state.tokens.clone().unwrap_or_default();
+        let refused = state.refused.clone();
         // A core reads the state, and must not wait for the encoding.
         drop(state);
         let list = |tls: &Tls| tls.credentials().revocation_list().to_string();
@@ -92,6 +128,7 @@ impl Revocations {
         let document = serde_json::to_vec(&Document {
             certificates,
             tokens,
+            refused,
         });
         let document = document.expect("strings and numbers always serialize");
         let (hash, mut state) = (hash_of(&document), self.state());
@@ -110,7 +147,7 @@ impl Revocations {
     }
 
     /// Adds the revocations in a peer's document. Returns `None` if that is malformed or has another hash.
-    pub(crate) fn take(&self, document: &[u8], hash: &[u8]) -> Option<()> {
+    pub(crate) fn take(&self, peer: NodeId, document: &[u8], hash: &[u8]) -> Option<()> {
         (hash_of(document) == hash).then_some(())?;
         let mut document: Document = serde_json::from_slice(document).ok()?;
         for (tls, list) in self.certificates.iter().zip(&document.certificates) {
@@ -119,9 +156,11 @@ impl Revocations {
                 tls.credentials().revoke(list);
             }
         }
-        if let Some(tokens) = &mut self.state().tokens {
+        let mut state = self.state();
+        if let Some(tokens) = &mut state.tokens {
             tokens.append(&mut document.tokens);
         }
+        (state.of_peers).extend(document.refused.map(|refused| (peer.0, refused)));
         Some(())
     }
 }
@@ -141,9 +180,34 @@ fn a_document_of_several_pages_arrives_whole_or_not_at_all() {
     let pages = (1..).map(|number| sender.page(number));
     let pages = Vec::from_iter(pages.take_while(|page| !page.is_empty()));
     assert!(pages.len() > 1);
-    assert_eq!(receiver.take(&pages[1..].concat(), &sender.page(0)), None);
-    assert_eq!(receiver.take(b"{", &hash_of(b"{")), None);
-    assert_eq!(receiver.take(&pages.concat(), &sender.page(0)), Some(()));
+    assert_eq!(
+        receiver.take(NodeId(1), &pages[1..].concat(), &sender.page(0)),
+        None
+    );
+    assert_eq!(receiver.take(NodeId(1), b"{", &hash_of(b"{")), None);
+    assert_eq!(
+        receiver.take(NodeId(1), &pages.concat(), &sender.page(0)),
+        Some(())
+    );
     receiver.exchange_tokens(&mut own);
     assert_eq!(own, RevokedTokens::from_iter((0..=9_000).map(token)));
+}
+
+#[test]
+fn a_peers_refusals_hold_until_it_takes_them_back_or_leaves() {
+    let (sender, receiver) = (Revocations::default(), Revocations::default());
+    let shop = || BTreeSet::from(["client/shop".to_owned()]);
+    let passed = |own: Option<BTreeSet<String>>| {
+        drop(own.map(|own| sender.exchange_refusals(own)));
+        sender.publish();
+        let taken = receiver.take(NodeId(1), &sender.page(1), &sender.page(0));
+        assert_eq!(taken, Some(()));
+        receiver.exchange_refusals(BTreeSet::new())
+    };
+    receiver.recall_refusals(Refusals::from([(1, shop())]));
+    assert_eq!(passed(None)[&1], shop());
+    assert!(passed(Some(BTreeSet::new()))[&1].is_empty());
+    assert_eq!(passed(Some(shop()))[&1], shop());
+    receiver.keep_refusals_of(&[NodeId(2)]);
+    assert!(receiver.exchange_refusals(BTreeSet::new()).is_empty());
 }
