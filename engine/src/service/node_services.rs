@@ -7,6 +7,7 @@
 //! rules              transactions    has several groups
 //! region::watch      transactions    is a region
 //! region::map_file   region-map      is a region
+//! region::scales     region-scales   is a region
 //! region::survey     region-survey   is a region
 //! erasures           erasures        keeps a ledger
 //! ```
@@ -37,6 +38,7 @@ use crate::service::background::thread::ServiceThread;
 use crate::service::region::Region;
 use crate::service::region::map_file::MapFile;
 use crate::service::region::remote::RemoteRegions;
+use crate::service::region::scales::ScaleReader;
 use crate::service::region::survey::Survey;
 use crate::service::region::watch::{self, Finding};
 use node::client::Client;
@@ -47,6 +49,9 @@ use node::network::tls::Tls;
 
 /// The pause between two rounds of collecting the reports of all regions.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
+
+/// The pause after a check of the node's first map of regions has failed.
+const CHECK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Starts the services that this node needs. `tls` holds its certificates for the cores.
 pub(crate) fn start(
@@ -65,24 +70,20 @@ pub(crate) fn start(
     let (region, (counted, counts)) = (region.map(Region::refreshed), sync_channel(0));
     if let Some(region) = &region {
         let mut survey = Survey::new(region, layout, node);
-        threads.push(ServiceThread::start(
-            "region-survey",
-            Duration::ZERO,
-            move |stop| {
-                while !stop.load(Ordering::Acquire) {
-                    survey.round();
-                    thread::park_timeout(SURVEY_EVERY);
-                }
-            },
-        )?);
-        let client = client_of(layout, node, &founding, tls.as_ref());
+        threads.push(in_rounds("region-survey", move || survey.round())?);
+        let client = || client_of(layout, node, &founding, tls.as_ref());
+        let mut scales = ScaleReader::new(region, client());
+        threads.push(in_rounds("region-scales", move || _ = scales.round())?);
         // A new map of regions must not remove the cluster that decides an open payment, so the map's
         // file is read directly after each count of the open payments.
-        let mut file = MapFile::new(region, layout, node, client);
+        let mut file = MapFile::new(region, layout, node, client());
         threads.push(ServiceThread::start(
             "region-map",
             Duration::ZERO,
-            move |_| {
+            move |stop| {
+                while !stop.load(Ordering::Acquire) && !file.release_first_map() {
+                    thread::park_timeout(CHECK_AGAIN);
+                }
                 counts.iter().for_each(|()| file.look());
             },
         )?);
@@ -117,6 +118,19 @@ pub(crate) fn client_of(
     let discovery = Discovery::known(layout.clone(), None).expecting(founding.clone());
     let client = Client::discovered(discovery, identity);
     tls.into_iter().cloned().fold(client, Client::with_tls)
+}
+
+/// Starts a thread that repeats `round` as often as the regions' reports are collected.
+fn in_rounds(
+    name: &'static str,
+    mut round: impl FnMut() + Send + 'static,
+) -> io::Result<ServiceThread> {
+    ServiceThread::start(name, Duration::ZERO, move |stop| {
+        while !stop.load(Ordering::Acquire) {
+            round();
+            thread::park_timeout(SURVEY_EVERY);
+        }
+    })
 }
 
 impl Runner {

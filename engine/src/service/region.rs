@@ -5,6 +5,7 @@
 //! bank           the view of all regions that a node offers to its operators
 //! map_file       takes a changed file as the new map, unless that would do harm
 //! local_ledgers  searches the cluster for accounts in the ledgers that a new map gives away
+//! scales         the scales of ledgers, which regions report to each other
 //! survey         queries all regions for their reports, and finds troubles and the fastest routes
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        blocking connections to peering ports, for the survey and for votes
@@ -19,6 +20,7 @@ pub(crate) mod map_file;
 pub mod peering_port;
 pub mod reconcile;
 pub(crate) mod remote;
+pub(crate) mod scales;
 mod settlement;
 pub(crate) mod survey;
 pub(crate) mod watch;
@@ -33,12 +35,15 @@ use bytes::Bytes;
 use machine::ids::NodeId;
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
+use shard::metrics::kinds;
 use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 use transaction::routes::Routes;
 
 use crate::service::region::bank::{Bank, NodeReport};
+pub use crate::service::region::scales::RemoteScale;
+use crate::service::region::scales::Scales;
 use node::config::Layout;
 use node::config::error::EngineError;
 pub use node::config::error::region::RegionError;
@@ -78,6 +83,11 @@ pub(crate) struct Findings {
     folder: Option<PathBuf>,
     /// True until a search has found no local account in the ledgers that the node's first map gives to others.
     is_map_unchecked: bool,
+    /// True while the gateway must not route by that map, because this cluster may never have used it.
+    is_map_withheld: bool,
+    own_scales: Scales,
+    /// The scales that the other regions have last reported, by their clusters.
+    remote_scales: BTreeMap<u64, Scales>,
     /// The clusters that decide this region's payments, best first, once the survey has ordered them.
     deciders: Option<Vec<u64>>,
     /// The fastest route to each region, as far as the survey has measured it.
@@ -114,6 +124,9 @@ impl Region {
             map: Arc::clone(&map),
             folder: None,
             is_map_unchecked: false,
+            is_map_withheld: false,
+            own_scales: Scales::default(),
+            remote_scales: BTreeMap::new(),
             deciders: None,
             routes: Routes::new(),
             troubles: Default::default(),
@@ -174,7 +187,21 @@ impl Region {
 
     /// Returns the node's troubles with other regions and with its map.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
-        self.findings().troubles.concat()
+        let mut troubles = self.findings().troubles.concat();
+        troubles.extend(self.is_map_withheld().then(|| {
+            Trouble::failure(
+                kinds::MAP_NOT_TAKEN,
+                "the gateway waits until the node has checked its first map of regions against the cluster's accounts"
+                    .to_owned(),
+                "let every group of this cluster serve, and wait",
+            )
+        }));
+        troubles
+    }
+
+    /// Returns whether the gateway must wait for the check of the node's first map.
+    pub(crate) fn is_map_withheld(&self) -> bool {
+        self.findings().is_map_withheld
     }
 
     /// Returns the parts of the map for `quorate status`, each with its line in the file and a

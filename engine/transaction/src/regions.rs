@@ -156,6 +156,17 @@ impl Regions {
         }
     }
 
+    /// Returns this map without the ledgers of all regions but that of the cluster `own`, which then keeps them local.
+    #[must_use]
+    pub fn without_remote_ledgers(&self, own: u64) -> Self {
+        let mut map = self.clone();
+        map.kept
+            .retain(|(.., index)| self.all[*index].cluster == own);
+        let others = map.all.iter_mut().filter(|region| region.cluster != own);
+        others.for_each(|region| region.ledgers.clear());
+        map
+    }
+
     /// Returns the line of the file at which the region with this index begins.
     #[must_use]
     pub fn line_of(&self, index: usize) -> usize {

@@ -250,6 +250,11 @@ impl Clients {
         Some(map.all[map.keeper_of(ledger)?].name.clone())
     }
 
+    /// Returns the node's region and its cluster.
+    pub(crate) fn own_region(&self) -> Option<(Region, u64)> {
+        Some((self.region.as_ref()?.0.clone(), self.layout.cluster))
+    }
+
     /// Returns whether the map of regions says that this cluster was restored from another.
     pub(crate) fn is_successor(&self) -> bool {
         let region = self.region.as_ref().map(|(region, _)| region.refreshed());

@@ -96,9 +96,9 @@ impl Handler {
     ) -> Self {
         let memory = |refusal| Budget::new(WRITE_MEMORY_BYTES_MAX, refusal);
         Self {
+            scales: Arc::new(Scales::new(clients.own_region())),
             clients,
             stop,
-            scales: Arc::default(),
             turns: Turns::default(),
             dates: Arc::default(),
             front_ends,

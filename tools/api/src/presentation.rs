@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use engine::LedgerClient;
+use engine::region::{Region, RemoteScale};
+use engine::{LedgerClient, LedgerDefinition};
 use serde_json::Value;
 use tables::notation;
 
 use crate::handler::unsent;
-use crate::problem::{IMPLAUSIBLE, Problem};
+use crate::problem::{IMPLAUSIBLE, Problem, UNAVAILABLE};
 use crate::records::Options;
 
 /// The value that `amounts`, `times` or `id_form` has if the request chooses the form that is not the default:
@@ -48,13 +49,39 @@ impl Quantity {
     }
 }
 
-/// The scales of the ledgers that requests have needed. A scale never changes.
+/// The scales of the ledgers that requests have needed. A ledger of another region has the scale that it has there.
 #[derive(Default)]
-pub(crate) struct Scales(Mutex<BTreeMap<u32, u8>>);
+pub(crate) struct Scales {
+    /// A stored scale never changes.
+    known: Mutex<BTreeMap<u32, u8>>,
+    /// The node's region and its cluster.
+    region: Option<(Region, u64)>,
+}
 
 impl Scales {
+    pub(crate) fn new(region: Option<(Region, u64)>) -> Self {
+        Self {
+            known: Mutex::default(),
+            region,
+        }
+    }
+
     fn known(&self) -> MutexGuard<'_, BTreeMap<u32, u8>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn remote(&self, ledger: u32) -> RemoteScale {
+        (self.region.as_ref()).map_or(RemoteScale::None, |(region, own)| {
+            region.remote_scale(*own, ledger)
+        })
+    }
+
+    /// Returns the scale that holds for a ledger with this local definition.
+    pub(crate) fn in_force(&self, local: &LedgerDefinition) -> u8 {
+        match self.remote(local.ledger) {
+            RemoteScale::Defined(scale) => scale,
+            RemoteScale::None | RemoteScale::Unknown => local.scale,
+        }
     }
 
     pub(crate) async fn learn(
@@ -64,14 +91,22 @@ impl Scales {
     ) -> Result<(), Problem> {
         ledgers.sort_unstable();
         ledgers.dedup();
+        for &ledger in &ledgers {
+            match self.remote(ledger) {
+                RemoteScale::None => {}
+                RemoteScale::Defined(scale) => _ = self.known().insert(ledger, scale),
+                RemoteScale::Unknown => {
+                    return Err(UNAVAILABLE.because(format!(
+                        "amounts=decimal needs the scale of ledger {ledger}, which its region has not reported; repeat the request, or give amounts in the smallest unit"
+                    )));
+                }
+            }
+        }
         ledgers.retain(|ledger| *ledger != 0 && !self.known().contains_key(ledger));
         let found = client.ledger_definitions(&ledgers).await.map_err(unsent)?;
-        self.known().extend(
-            found
-                .into_iter()
-                .flatten()
-                .map(|one| (one.ledger, one.scale)),
-        );
+        for one in found.into_iter().flatten() {
+            self.known().entry(one.ledger).or_insert(one.scale);
+        }
         Ok(())
     }
 

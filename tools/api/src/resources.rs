@@ -14,6 +14,7 @@ use tables::attachment::Attachment;
 
 use crate::budget::Share;
 use crate::handler::{Admitted, Handler, failed_write, unsent};
+use crate::presentation::Scales;
 use crate::problem::{
     CONFLICT, FORBIDDEN, IMPLAUSIBLE, MALFORMED, NOT_FOUND, Problem, UNAVAILABLE,
 };
@@ -121,8 +122,9 @@ struct NewLedger {
     scale: f64,
 }
 
-fn ledger_value(one: &LedgerDefinition) -> Value {
-    json!({ "ledger": one.ledger, "name": one.name, "currency": one.currency, "scale": one.scale })
+fn ledger_value(one: &LedgerDefinition, scales: &Scales) -> Value {
+    let scale = scales.in_force(one);
+    json!({ "ledger": one.ledger, "name": one.name, "currency": one.currency, "scale": scale })
 }
 
 /// Waits for the status of a write that stores bytes under a key, and turns the refusals that all such writes share into errors.
@@ -170,7 +172,7 @@ impl Exchange {
                 .pop()
                 .flatten()
             {
-                Some(found) => ledger_value(&found),
+                Some(found) => ledger_value(&found, &self.handler.scales),
                 None => return Err(NOT_FOUND.because(format!("ledger {ledger} is not defined"))),
             },
             Resource::DefineLedger => self.define_ledger(ledger, body).await?,
@@ -207,11 +209,12 @@ impl Exchange {
 
     async fn list_ledgers(self) -> Result<Response, Problem> {
         let all = books::definitions_within(&self.reader, |bytes| self.reserve(bytes)).await?;
+        let scales = Arc::clone(&self.handler.scales);
         let mut text = Reply::new(self.into_share());
         text.push(b"[")?;
         for (at, one) in all.into_iter().enumerate() {
             text.push(if at == 0 { b"" } else { b"," })?;
-            text.push_value(&ledger_value(&one))?;
+            text.push_value(&ledger_value(&one, &scales))?;
         }
         text.push(b"]")?;
         text.finish()
@@ -318,6 +321,12 @@ impl Exchange {
                     "a name may have {name} bytes and a currency {currency}; shorten them"
                 ))
             })?;
+        let in_force = self.handler.scales.in_force(&definition);
+        if in_force != scale {
+            return Err(CONFLICT.because(format!(
+                "ledger {ledger} has the scale {in_force} in the region that keeps it; give that scale"
+            )));
+        }
         let is_correction = books::corrects_currency(&self.reader, &definition).await?;
         self.check_deadline()?;
         let sent = self.writer.put_definition(&definition, is_correction)?;
@@ -328,7 +337,7 @@ impl Exchange {
             PutStatus::ScaleMustNotChange => Err(CONFLICT.because(format!(
                 "ledger {ledger} has another scale than {scale}, on which its amounts depend; keep that scale, or use another ledger"
             ))),
-            _ => Ok(ledger_value(&definition)),
+            _ => Ok(ledger_value(&definition, &self.handler.scales)),
         }
     }
 }

@@ -63,6 +63,36 @@ fn a_node_without_a_gateway_of_the_user_pays_another_region() {
 }
 
 #[test]
+fn a_decimal_amount_for_another_region_has_the_scale_that_its_ledger_has_there() {
+    let (_files, clusters) = two_regions("");
+    let [mut de, mut us] = [0, 1].map(|at| Http::of(&clusters[at], 0));
+    let accounts =
+        json!([1, 2, 3, 4].map(|id| json!({ "id": id, "ledger": (id + 1) / 2, "code": 1 })));
+    de.write("/v1/accounts", &accounts);
+    us.write("/v1/accounts", &accounts);
+    let define = |http: &mut Http, ledger: u32, scale: u8| {
+        let body = json!({ "name": "Dollar", "currency": "USD", "scale": scale }).to_string();
+        (http.request(&format!("PUT /v1/ledgers/{ledger}"), JSON, &body)).0
+    };
+    // The payer's region has guessed the scale before the ledger's own region defines it.
+    assert_eq!([define(&mut de, 1, 2), define(&mut de, 2, 0)], [200; 2]);
+    assert_eq!([define(&mut us, 20, 2), define(&mut us, 2, 3)], [200; 2]);
+    until("the scale is reported", || {
+        de.get("/v1/ledgers/2")["scale"] == 3
+    });
+    assert_eq!([define(&mut de, 20, 0), define(&mut de, 20, 2)], [409, 200]);
+    let payment = json!([
+        flagged(transfer(10, 2, 1, 50, 1), "linked"),
+        transfer(11, 3, 4, 60, 2)
+    ]);
+    let statuses = de.write("/v1/transfers?amounts=decimal", &payment);
+    assert_eq!(statuses, ["created"; 2]);
+    until("the payee has the money", || {
+        us.get("/v1/accounts/4")["credits_posted"] == "60000"
+    });
+}
+
+#[test]
 fn payments_that_depend_on_one_abroad_hold_up_no_others() {
     let (_files, [de, us]) = two_regions("");
     drop(us);

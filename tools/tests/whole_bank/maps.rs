@@ -203,18 +203,22 @@ fn a_node_refuses_a_map_that_gives_away_a_ledger_with_local_accounts() {
 }
 
 #[test]
-fn a_nodes_first_map_is_checked_for_local_accounts_too() {
+fn a_nodes_first_map_is_checked_before_the_gateway_routes_by_it() {
     let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     bank.client(DE).create_accounts(&[Account::new(7, 77, 1)]);
     bank[DE].kill(0);
     std::fs::remove_file(bank[DE].folder_of(0).join("map-used")).expect("it was written");
     bank.write("de.toml", &bank.map().replace("1000..1999", "70..1999"));
     bank.start(DE, "de.toml");
+    let further = [Account::new(8, 77, 1)];
+    assert_eq!(bank.client(DE).create_accounts(&further), [CREATED]);
     until("the ledger is reported", || {
         trouble(&bank, DE, "map_not_taken").is_some_and(|text| text.contains("ledger 77"))
     });
-    // The node has not remembered that map, so a restart corrects it.
-    bank.start(DE, MAP);
-    let further = [Account::new(8, 77, 1)];
-    assert_eq!(bank.client(DE).create_accounts(&further), [CREATED]);
+    bank.write("de.toml", &bank.map());
+    until("the corrected map is in force", || {
+        trouble(&bank, DE, "map_not_taken").is_none()
+    });
+    let payment = bank.payment(1, DE, &[US], 1);
+    assert_eq!(bank.client(DE).create_transfers(&payment), [CREATED; 2]);
 }

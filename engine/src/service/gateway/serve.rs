@@ -20,6 +20,7 @@ use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::gateway::{GatewaySetup, delegates, limits};
+use crate::service::region::remote::RemoteRegions;
 use node::config::Layout;
 use node::config::clock::SystemClock;
 use node::network::addresses::lookup::Lookup;
@@ -33,8 +34,8 @@ pub(crate) const WAKER: Token = Token(usize::MAX - 1);
 /// number grows when nodes join.
 const CLIENTS: usize = 1 << 24;
 const EVENTS: usize = 1024;
-/// The polling interval while the listener fails or no receive buffer is free. No event signals the
-/// end of either condition.
+/// The polling interval while the listener fails, no receive buffer is free, or the map of regions is withheld. No
+/// event signals the end of these conditions.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// Everything that one thread of the gateway owns.
@@ -55,6 +56,8 @@ pub(crate) struct EventLoop {
     busy_poll: BusyPoll,
     /// The handle for host name lookups, if any node is addressed by name.
     lookup: Option<Lookup>,
+    /// The remote regions, until the node has checked its first map. Meanwhile, clients wait in the listener's backlog.
+    withheld: Option<RemoteRegions>,
 }
 
 /// The settings and the handles that all threads of a gateway have in common.
@@ -105,6 +108,7 @@ impl EventLoop {
             counters: Arc::clone(counters),
             busy_poll: BusyPoll::new(setup.awake_ns),
             lookup: setup.lookup.clone(),
+            withheld: setup.remote.clone(),
         }
     }
 
@@ -123,6 +127,8 @@ impl EventLoop {
             }
             let now = SystemClock.now();
             self.coordinator.wall_is(SystemClock.wall());
+            // The check may replace the map, so its end must be seen before the map is read.
+            self.withheld.take_if(|remote| !remote.is_withheld());
             if let Some(remote) = self.coordinator.take_new_map() {
                 for upstream in self.upstreams.reach(remote) {
                     self.lose(upstream, now);
@@ -191,6 +197,9 @@ impl EventLoop {
     }
 
     fn timeout(&self, now: Time) -> Option<Duration> {
+        if self.withheld.is_some() {
+            return Some(RETRY);
+        }
         let may_read = self.coordinator.has_room() && !self.connections.ready.is_empty();
         let acceptor = self.acceptor.as_ref();
         if may_read || acceptor.is_some_and(Acceptor::has_more) {
@@ -224,7 +233,9 @@ impl EventLoop {
     }
 
     fn turn(&mut self, now: Time) {
-        self.accept(now);
+        if self.withheld.is_none() {
+            self.accept(now);
+        }
         let starved: Vec<usize> = self.upstreams.starved().collect();
         for upstream in starved {
             self.read_upstream(upstream, now);

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::service::region::scales::Scales;
+
 /// The state of a region, or of a decision cluster (which records whether payments between regions
 /// commit). Later variants are worse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -108,6 +110,8 @@ pub(crate) struct RegionReport {
     /// The part of the incoming payments in `links` that the answering node has received itself.
     pub(crate) incoming_here: BTreeMap<String, f64>,
     pub(crate) decider: Option<String>,
+    /// The scales of the region's ledgers, unless its version reports none.
+    pub(crate) scales: Option<Scales>,
 }
 
 /// A region or a decision cluster, as one node sees it.

@@ -6,12 +6,13 @@
 
 use ledger::account::Account;
 use ledger::filter::QueryFilter;
-use ledger::instruction::operation::QUERY_ACCOUNTS;
+use ledger::instruction::operation::{GET_PARTNER_PAYMENTS, QUERY_ACCOUNTS};
 use machine::ids::GroupId;
+use net::request::Status;
 use transaction::regions::Regions;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use node::client::Client;
+use node::client::{Client, ClientError};
 
 /// The number of accounts that one request reads.
 const PAGE: u32 = 2_000;
@@ -26,6 +27,21 @@ pub(crate) struct LocalLedgers {
 impl LocalLedgers {
     pub(crate) const fn new(client: Client) -> Self {
         Self { client, used: None }
+    }
+
+    /// Returns whether any group has posted a payment with another region, or `None` if a group does not answer.
+    pub(super) fn has_partners(&mut self) -> Option<bool> {
+        let found = self.client.with_directory(|client, directory| {
+            for group in (0..directory.groups()).map(GroupId) {
+                match client.request(group, GET_PARTNER_PAYMENTS, Vec::<u8>::new()) {
+                    Ok(payments) if !payments.is_empty() => return Some(true),
+                    Ok(_) | Err(ClientError::Refused(Status::UnknownOperation)) => {}
+                    Err(_) => return None,
+                }
+            }
+            Some(false)
+        });
+        found.ok()?
     }
 
     /// Returns a ledger that has accounts here, and that only the map `new` assigns to another region. `old` is

@@ -6,6 +6,8 @@
 //! - A refused map is checked again at every read, because the open payments that it would leave
 //!   undecided may have ended.
 //! - The data folder keeps the last map that has passed the checks, so a restart does not get around them.
+//! - Without such a map, the gateway waits for the check of the given one. A cluster that has already had payments with
+//!   other regions does not wait, because it has used a map before, and its payments must go on.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,7 +42,9 @@ impl Region {
         };
         let (given, remembered) = (&self.given, read_map(&dir.join(REMEMBERED)).ok());
         let Some(old) = remembered.filter(|old| role(old) == role(given)) else {
-            self.findings().is_map_unchecked = true;
+            let mut findings = self.findings();
+            findings.is_map_unchecked = true;
+            findings.is_map_withheld = gives_away(None, given, cluster);
             return;
         };
         if old.check_change(given, cluster, |_| true).is_err()
@@ -98,19 +102,35 @@ impl MapFile {
         };
         self.region.findings().own.has_other_file = !is_in_force;
         let is_unchecked = self.region.findings().is_map_unchecked;
-        if let (true, Ok(bytes)) = (is_in_force && is_unchecked, &read) {
-            self.check_first_map(bytes);
+        if is_in_force && is_unchecked {
+            self.check_first_map();
         }
         self.last = Some((read, is_in_force));
     }
 
+    /// Tries to end the gateway's wait for the node's first map, and returns whether it has ended.
+    pub(crate) fn release_first_map(&mut self) -> bool {
+        if self.region.is_map_withheld() {
+            match self.local_ledgers.has_partners() {
+                Some(true) => self.region.findings().is_map_withheld = false,
+                Some(false) => self.check_first_map(),
+                None => {}
+            }
+        }
+        !self.region.is_map_withheld()
+    }
+
     /// Searches for local accounts in the other regions' ledgers, if the node had no map to begin with but the
-    /// given one. A search that fails is repeated at the next read.
-    fn check_first_map(&mut self, bytes: &[u8]) {
-        match self.local_ledgers.taken_by(None, self.region.map()) {
-            Ok(None) => {
-                self.region.findings().is_map_unchecked = false;
-                self.remember(bytes);
+    /// given one. A search that fails is repeated later.
+    fn check_first_map(&mut self) {
+        let map = Arc::clone(self.region.map());
+        match self.local_ledgers.taken_by(None, &map) {
+            Ok(None) => self.remember(&map.to_toml()),
+            // The file then counts as a change of this map, and is refused like any other that gives the ledger away.
+            Ok(Some(_)) if self.region.is_map_withheld() => {
+                let local = Arc::new(map.without_remote_ledgers(self.cluster));
+                self.region.change(|shared| shared.map = local);
+                self.region.refresh();
             }
             Ok(Some(ledger)) => {
                 let text = format!(
@@ -119,16 +139,17 @@ impl MapFile {
                 );
                 let fix = "give that region other ledgers, and restart this node";
                 let trouble = Trouble::warning(kinds::MAP_NOT_TAKEN, text, fix);
-                self.region.report(Source::MapFile, &[trouble]);
+                return self.region.report(Source::MapFile, &[trouble]);
             }
-            Err(_) => {}
+            Err(_) => return,
         }
+        let mut findings = self.region.findings();
+        (findings.is_map_unchecked, findings.is_map_withheld) = (false, false);
     }
 
     /// Keeps a map in the data folder. A failure must not stop the node, whose disk may be full.
-    fn remember(&self, bytes: &[u8]) {
-        let text = foundation::text::decode(bytes).expect("it was parsed");
-        if let Err(error) = replace_file(&self.dir, REMEMBERED, &text) {
+    fn remember(&self, text: &str) {
+        if let Err(error) = replace_file(&self.dir, REMEMBERED, text) {
             log::warn!(target: TARGET, "{error}");
         }
     }
@@ -160,7 +181,7 @@ impl MapFile {
         self.region.report(Source::MapFile, &[]);
         let is_unchecked = self.region.findings().is_map_unchecked;
         if let (false, Ok(bytes)) = (is_unchecked, read) {
-            self.remember(bytes);
+            self.remember(&foundation::text::decode(bytes).expect("it was parsed"));
         }
         true
     }

@@ -181,6 +181,11 @@ impl RemoteRegions {
         &self.map
     }
 
+    /// Returns whether requests must wait for the check of the node's first map.
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.region.as_ref().is_some_and(Region::is_map_withheld)
+    }
+
     pub(crate) fn reception(&self) -> Option<Reception> {
         self.region.as_ref().map(Region::reception)
     }

@@ -21,6 +21,7 @@ use transaction::regions::{self, Regions};
 
 use self::probe::{Probe, ProbeResult};
 use crate::service::region::bank::{Bank, Health, Link, NodeReport, RegionReport, RegionView};
+use crate::service::region::scales::Scales;
 use crate::service::region::{Findings, Region, Source};
 use node::config::Layout;
 use node::config::clock::SystemClock;
@@ -76,6 +77,7 @@ impl Survey {
                 .iter()
                 .map(|probe| (probe.cluster(), probe.result(now))),
         );
+        self.take_scales(&probed);
         let mut report = self.own_report(&map, &probed, now);
         let of = |region: &regions::Region| {
             let found = probed
@@ -115,6 +117,24 @@ impl Survey {
         let json = serde_json::to_vec(&report).unwrap_or_default();
         let mut shared = self.region.findings();
         (shared.report, shared.bank) = (json.into(), Some(Arc::new(bank)));
+    }
+
+    /// Remembers the scales in the other regions' reports, so that a restart of the reporting node loses none.
+    fn take_scales(&self, probed: &[(u64, ProbeResult)]) {
+        let others = probed
+            .iter()
+            .filter(|(cluster, _)| *cluster != self.cluster);
+        for (cluster, probed) in others {
+            let Some(report) = &probed.report else {
+                continue;
+            };
+            let known = &mut self.region.findings().remote_scales;
+            match &report.scales {
+                None => _ = known.entry(*cluster).or_insert(Scales::UNREPORTED),
+                Some(scales) if scales.is_unread() => {}
+                Some(scales) => _ = known.insert(*cluster, scales.clone()),
+            }
+        }
     }
 
     /// Starts and ends probes, so that there is one for each other region and for each own port.
@@ -163,6 +183,7 @@ impl Survey {
         let (since, earlier) = &self.counts[0];
         let mut report = RegionReport {
             nodes: vec![own],
+            scales: Some(self.region.findings().own_scales.clone()),
             ..RegionReport::default()
         };
         for (cluster, probed) in probed
