@@ -12,16 +12,16 @@ mod server;
 mod service;
 
 pub use node;
-pub use node::client::{self, log_reader, members};
+pub use node::client::{log_reader, members};
 pub use node::config::{self, archive, clock, error, losses};
-pub use node::network::{access, addresses, local_users, revocations, tls};
+pub use node::network::{addresses, local_users, revocations, tls};
 pub use node::runtime::{core, driver};
 pub use node::storage::{folder, keys, log};
 pub use node::telemetry::notices;
 pub use node::{monitor, protections, security};
 
 pub use crate::server::restore;
-pub use crate::service::background;
+pub use crate::service::{access, background, client};
 pub use crate::service::{changes, coordinator, gateway, ledger_client, region, resolver, spill};
 
 pub use ledger;
@@ -48,7 +48,10 @@ pub use crate::folder::FormatOptions;
 pub use crate::ledger_client::{LedgerClient, LedgerClientError, Pending};
 pub use crate::log::format;
 pub use crate::server::{Server, ServerBuilder, ServerStopper, TestLedger};
-pub use node::client::{Client, ClientError};
+pub use crate::service::client::{Client, ClientError};
+pub use crate::service::ledger_node::{Node, NodeBuilder, ledger_application};
 pub use node::config::size::ByteSize;
 pub use node::config::{Io, Layout, Limits, NodeAddress, Options};
-pub use node::{Node, NodeBuilder};
+pub use node::{
+    Bytes, ConnectionError, OldHistory, QueryProgress, Recall, Status, Stopper, machine,
+};

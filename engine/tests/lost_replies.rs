@@ -11,7 +11,7 @@ use engine::{Asker, Client, Command, Index, Io, StateMachine};
 
 use crate::counter::{add, number, summing};
 
-#[path = "../examples/embed.rs"]
+#[path = "../node/examples/embed.rs"]
 #[allow(dead_code, reason = "only its state machine is needed")]
 mod embed;
 

@@ -37,7 +37,7 @@ pub(crate) fn parse_days(text: &str) -> Result<u32, String> {
 
 /// Parses a duration. A number without a unit has the unit `usual`.
 pub(crate) fn parse_duration_in(text: &str, usual: &str) -> Result<Duration, String> {
-    engine::config::text::duration(text, usual).ok_or_else(|| {
+    transaction::syntax::duration(text, usual).ok_or_else(|| {
         format!(
             "expected a time in units from ns to weeks, as in 500ms, 10s or 1m30s; the default unit is {usual}"
         )

@@ -4,6 +4,7 @@
 //! the shard changes. Begin with [`state_machine`].
 
 pub mod barriers;
+mod ask;
 pub mod caller;
 pub mod ids;
 pub mod levels;
@@ -13,3 +14,5 @@ pub mod redaction;
 pub mod residency;
 pub mod sender;
 pub mod state_machine;
+
+pub use crate::ask::Ask;

@@ -8,15 +8,14 @@
 //!   timeout before another is tried, and later requests try it last.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
-mod amendments;
-mod cut;
-mod directory;
+pub mod directory;
 pub mod discovery;
 mod leaders;
 pub mod log_reader;
 pub mod members;
 mod pipeline;
-pub(crate) mod search;
+pub(crate) mod revocation_exchange;
+pub mod search;
 mod slow_reads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,10 +31,12 @@ use net::checksum::crc;
 use net::client::{ClientConnection, ClientError as ConnectionError, ClientOptions};
 use net::founding::ExpectedFounding;
 use net::frame::Kind;
+use net::refusal::Refusal;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::SessionError;
 use net::tls::fault::Fault;
 
+use crate::client::directory::GroupDirectory;
 use crate::client::discovery::Discovery;
 use crate::client::leaders::{Attempts, Leaders, Outcome};
 use crate::client::search::{OVERDUE_NS, Search};
@@ -69,6 +70,22 @@ pub enum ClientError {
     Unavailable(Status),
 }
 
+impl ClientError {
+    /// Returns whether this error means that the node does not know the operation. A node with TLS
+    /// refuses an unknown operation as not allowed.
+    #[must_use]
+    pub const fn is_unknown_operation(&self) -> bool {
+        use ConnectionError::Session;
+        matches!(
+            self,
+            Self::Refused(Status::UnknownOperation)
+                | Self::TimedOut(Some(Session(SessionError::ToldOff(Refusal::NotAllowed(
+                    1..
+                )))))
+        )
+    }
+}
+
 /// A client of one cluster.
 #[derive(Debug)]
 pub struct Client {
@@ -85,8 +102,8 @@ pub struct Client {
     /// The time from which the next node that answers is asked for new nodes.
     refresh_at: Time,
     caller: Option<Caller>,
-    /// The directory, which says which group has each ledger, once the client has read it.
-    directory: Option<ledger::directory::Directory>,
+    /// The directory of the groups, if the state machine has one and the client follows it.
+    directory: Option<Box<dyn GroupDirectory>>,
     /// True if a group has refused a request because it has a newer directory.
     is_outdated: bool,
     /// The number of groups in the last directory, which the client keeps when it forgets that directory.
@@ -123,6 +140,15 @@ impl Client {
         }
     }
 
+    /// Creates a client for a service within `node`. Its requests name no caller, so they have the node's rights.
+    #[must_use]
+    pub fn of_node(discovery: Discovery, node: NodeId) -> Self {
+        let identity = u128::from(SystemClock.wall()) << 64 | u128::from(node.0);
+        let mut client = Self::discovered(discovery, identity);
+        client.caller = None;
+        client
+    }
+
     /// Makes the client connect over TLS with these certificates.
     #[must_use]
     pub fn with_tls(mut self, tls: Tls) -> Self {
@@ -148,6 +174,12 @@ impl Client {
 
     fn caller_name(&self) -> &str {
         self.caller.as_ref().map_or("", Caller::as_str)
+    }
+
+    /// Returns the total timeout of a request.
+    #[must_use]
+    pub const fn patience(&self) -> Duration {
+        self.timeout
     }
 
     /// Sets the total timeout of a request.
@@ -459,7 +491,7 @@ impl Client {
 }
 
 /// Connects to a core or a peering port of a cluster, over TLS if certificates are given.
-pub(crate) fn connect(
+pub fn connect(
     address: SocketAddr,
     cluster: u64,
     founding: &ExpectedFounding,
@@ -497,7 +529,7 @@ fn left(deadline: Time) -> Result<Duration, ConnectionError> {
 }
 
 /// Returns whether a request that was refused with this status may succeed later, or at another node.
-pub(crate) const fn is_passing(status: Status) -> bool {
+pub const fn is_passing(status: Status) -> bool {
     matches!(
         status,
         Status::NotLeader

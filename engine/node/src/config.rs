@@ -14,12 +14,12 @@ pub mod archive;
 pub mod clock;
 mod cluster;
 pub mod error;
-pub(crate) mod files;
-pub(crate) mod gateway;
+pub mod files;
+pub mod gateway;
 pub(crate) mod keys;
 pub mod losses;
 pub mod miniature;
-pub(crate) mod origin;
+pub mod origin;
 pub mod size;
 pub mod text;
 

@@ -2,7 +2,7 @@
 
 pub mod access;
 pub mod addresses;
-pub(crate) mod known_cores;
+pub mod known_cores;
 pub mod local_users;
 pub mod revocations;
 pub mod tls;

@@ -3,6 +3,7 @@
 //! - A node holds its folder's lock from before its first core starts until after its last one has
 //!   ended.
 
+pub mod application;
 mod builder;
 mod erased;
 mod host;
@@ -23,12 +24,15 @@ use net::frame::Codec;
 
 use crate::client::Client;
 use crate::client::discovery::Discovery;
+use crate::client::revocation_exchange::RevocationExchange;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::{Layout, Limits, Options};
 use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
+use crate::network::tls::Tls;
+use crate::node::application::{Application, GatewayStart, RunningGateway};
 pub use crate::node::builder::NodeBuilder;
 use crate::node::plan::Plan;
 pub use crate::node::plan::try_port;
@@ -38,34 +42,32 @@ use crate::runtime::cpus::{self, reservations::CpuReservations};
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
 use crate::runtime::local_cores::{CORES_PER_CLIENT, LocalCores};
-use crate::runtime::{descriptors, memory};
-use crate::service::background::thread::ServiceThread;
-use crate::service::gateway::counters::Counters;
-use crate::service::gateway::{Gateway, GatewaySetup};
-use crate::service::revocation_exchange::RevocationExchange;
+use crate::runtime::service_thread::ServiceThread;
 use crate::storage::folder::Folder;
 use crate::storage::keys::StoreRecord;
 use crate::storage::last_start::LastStart;
 use crate::telemetry::backup::BackupAge;
+use crate::telemetry::gateway::Counters;
 use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
 
 /// A running node. Dropping it stops it; `stop` and `wait` also return how it ended.
 #[derive(Debug)]
 pub struct Node {
     // Fields are dropped in this order: the gateway closes, the cores end, the lock is released.
-    gateway: Option<Gateway>,
+    gateway: Option<Box<dyn RunningGateway>>,
     cores: Cores,
     _revocation_exchange: ServiceThread,
-    pub(crate) last_start: LastStart,
+    last_start: LastStart,
     folder: Folder,
     layout: Layout,
     cpu_reservations: CpuReservations,
     // Writes the log lines of the other threads.
     writer: NoticeWriter,
     /// The node's knowledge of its object store, if it has one.
-    pub(crate) expected_store: Option<backup::identity::Expectation>,
+    expected_store: Option<backup::identity::Expectation>,
     /// What the clients within this node demand of the nodes that they reach.
-    pub(crate) expected_founding: ExpectedFounding,
+    expected_founding: ExpectedFounding,
+    tls: Option<Tls>,
 }
 
 impl Node {
@@ -77,6 +79,7 @@ impl Node {
             addresses: Addresses::default(),
             losses: Losses::default(),
             security: Security::default(),
+            application: Application::default(),
             cores: None,
             monitor: None,
             cold_keys: None,
@@ -96,39 +99,13 @@ impl Node {
     /// running.
     ///
     /// # Errors
-    /// Returns the errors of `start_with`, and `Log` or `Open` if a core's log cannot be opened.
+    /// Returns the errors of `Folder::open` and `Cores::start`, `Config`, and `Log` or `Open` if a core's log cannot be opened.
     pub fn start<M: StateMachine + 'static>(
         dir: &Path,
         options: &Options,
         machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
     ) -> Result<Self, EngineError> {
         Self::builder(dir).options(options.clone()).start(machine)
-    }
-
-    /// Opens the folder at `dir` and starts its cores with custom work: `build` returns the builder
-    /// of what each core runs. Returns when all cores are running.
-    ///
-    /// # Errors
-    /// Returns the errors of `Folder::open` and `Cores::start`, and `Config`.
-    pub fn start_with<B: Build>(
-        dir: &Path,
-        options: &Options,
-        mut build: impl FnMut(&Folder, u16) -> B,
-    ) -> Result<Self, EngineError> {
-        let failed = |source| EngineError::Start { core: 0, source };
-        let writer = NoticeWriter::start().map_err(failed)?;
-        let start = Start {
-            dir,
-            options,
-            addresses: Addresses::default(),
-            security: Security::default(),
-            counters: Arc::default(),
-            backup: None,
-            stale_reads_ms: None,
-            local_cores: None,
-            writer,
-        };
-        start.begin(|folder, _, core| build(folder, core))
     }
 
     /// Returns this node's id.
@@ -138,8 +115,39 @@ impl Node {
     }
 
     /// Returns the number of cores with which the cluster was founded.
-    pub(crate) const fn founding_cores(&self) -> u16 {
+    #[must_use]
+    pub const fn founding_cores(&self) -> u16 {
         self.folder.founding_cores
+    }
+
+    /// Returns what the clients within this node demand of the nodes that they reach.
+    #[must_use]
+    pub fn expected_founding(&self) -> ExpectedFounding {
+        self.expected_founding.clone()
+    }
+
+    /// Returns the node's knowledge of its object store, if it has one.
+    #[must_use]
+    pub fn expected_store(&self) -> Option<backup::identity::Expectation> {
+        self.expected_store.clone()
+    }
+
+    /// Returns the nanoseconds since the previous start of this folder.
+    #[must_use]
+    pub fn last_start_age_ns(&self) -> u64 {
+        self.last_start.age_ns()
+    }
+
+    /// Returns the cluster as the clients within this node find it, with the node's certificates.
+    #[must_use]
+    pub fn discovery(&self) -> Discovery {
+        Discovery::known(self.layout.clone(), self.tls.clone()).expecting(self.expected_founding())
+    }
+
+    /// Returns a new client of the cluster, for one of the node's own services.
+    #[must_use]
+    pub fn client(&self) -> Client {
+        Client::of_node(self.discovery(), self.id())
     }
 
     /// Returns the cluster's layout, with this node's cores and the address overrides of this start.
@@ -150,8 +158,8 @@ impl Node {
 
     /// The gateway for clients of TigerBeetle, if it is enabled.
     #[must_use]
-    pub fn gateway(&self) -> Option<&Gateway> {
-        self.gateway.as_ref()
+    pub fn gateway(&self) -> Option<&dyn RunningGateway> {
+        self.gateway.as_deref()
     }
 
     /// A handle that stops the node, for signal handlers and other threads.
@@ -175,11 +183,12 @@ impl Node {
             layout: _,
             expected_store: _,
             expected_founding: _,
+            tls: _,
             cpu_reservations,
             writer,
         } = self;
         let result = cores.wait();
-        let closed = gateway.map_or(Ok(()), Gateway::close);
+        let closed = gateway.map_or(Ok(()), RunningGateway::close);
         drop((last_start, folder, cpu_reservations));
         let result = result.and(closed);
         let notices = writer.notices();
@@ -206,6 +215,9 @@ struct Start<'a> {
     options: &'a Options,
     addresses: Addresses,
     security: Security,
+    /// The name of the state machine.
+    machine: &'static str,
+    application: Application,
     counters: Arc<Counters>,
     backup: Option<BackupAge>,
     stale_reads_ms: Option<u32>,
@@ -220,20 +232,27 @@ fn new_incarnation() -> u64 {
 }
 
 impl Start<'_> {
+    fn report(&self) -> SecurityReport {
+        let gateway = self.options.tigerbeetle.as_ref();
+        let mut report = SecurityReport::new(&self.security, gateway, &self.counters);
+        (report.backup, report.machine) = (self.backup.clone(), self.machine);
+        report.application = self.application.clone();
+        report
+    }
+
     fn begin<B: Build>(
         self,
         mut build: impl FnMut(&Folder, (&Lookup, &Addresses, &SecurityReport), u16) -> B,
     ) -> Result<Node, EngineError> {
+        let (report, ledger) = (self.report(), self.application.ledger);
         let (dir, options, security) = (self.dir, self.options, self.security);
         let (addresses, counters, writer) = (self.addresses, self.counters, self.writer);
-        descriptors::raise_limit();
-        memory::limit_chapters();
         let folder = Folder::open(dir, options.cluster)?;
         let (node, notices) = (folder.node(), writer.notices());
         counters.log_to(notices.clone());
         writer.is_of(node);
         let (formatted, cores) = (folder.layout(), folder.founding_cores);
-        (security.region()).inspect(|region| region.resume(dir, formatted.cluster));
+        (security.region()).inspect(|region| region.resume_in(dir, formatted.cluster));
         let plan = Plan::new(dir, formatted, cores, node, options, addresses, &security)?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
@@ -241,8 +260,6 @@ impl Start<'_> {
         log_start(&notices, layout, listen, options, dir);
         let exchange = exchange_revocations(&security, layout, node, &counters)?;
         let gateway = options.tigerbeetle.as_ref();
-        let mut report = SecurityReport::new(&security, gateway, &counters);
-        report.backup = self.backup;
         report.log_at_start(&notices);
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, cpu_reservations) = cpus::choose(layout, node, options, dir)?;
@@ -250,11 +267,10 @@ impl Start<'_> {
         let channels = new_channels(layout.cores, gateway.is_some(), self.local_cores.is_some());
         let awake_ns = polling_ns(layout.cores, options.awake_us, &writer.notices());
         let configs = (0..).zip(cpus).map(|(core, cpu)| {
-            let network = network(layout, &folder, listen, core, options, incarnation);
             let config = CoreConfig {
                 core,
                 cpu,
-                network,
+                network: network(layout, &folder, listen, core, options, incarnation),
                 awake_ns,
                 hatch: channels.get(usize::from(core)).cloned(),
                 users: users.clone(),
@@ -264,16 +280,20 @@ impl Start<'_> {
         let cores = Cores::start(options.io, configs.collect())?;
         let last_start = LastStart::record(dir);
         (self.local_cores).inspect(|local| local.offer(node, &channels));
-        let gateway = gateway.map(|gateway| {
-            let setup = GatewaySetup {
-                security: plan.of_gateway,
-                remote: plan.remote,
+        let gateway = gateway.zip(ledger).map(|(options, ledger)| {
+            (ledger.open_gateway)(GatewayStart {
+                options,
+                security: &security,
+                admission: plan.of_gateway,
                 stale_reads_ms: self.stale_reads_ms,
-                lookup: Some(lookup),
+                lookup,
                 awake_ns,
-            };
-            let stopper = cores.stopper();
-            Gateway::open_among(gateway, setup, layout, node, counters, &channels, stopper)
+                layout,
+                node,
+                counters,
+                channels: &channels,
+                stopper: cores.stopper(),
+            })
         });
         Ok(Node {
             gateway: gateway.transpose()?,
@@ -286,6 +306,7 @@ impl Start<'_> {
             writer,
             expected_store: None,
             expected_founding: ExpectedFounding::default(),
+            tls: security.tls().cloned(),
         })
     }
 }

@@ -4,5 +4,6 @@ pub mod core;
 pub(crate) mod cpus;
 pub(crate) mod descriptors;
 pub mod driver;
-pub(crate) mod local_cores;
-pub(crate) mod memory;
+pub mod local_cores;
+pub mod memory;
+pub mod service_thread;

@@ -9,7 +9,7 @@ pub(crate) mod last_start;
 pub mod log;
 pub(crate) mod offload_thread;
 pub(crate) mod set_aside;
-pub(crate) mod set_aside_expiry;
+pub mod set_aside_expiry;
 pub(crate) mod single_start;
 mod space;
 pub(crate) mod uploads;

@@ -1,5 +1,7 @@
 //! Reports what a node does: its log lines, the times of its requests, and the problems that it shows in its status.
 
-pub(crate) mod backup;
+pub mod backup;
+pub mod bank;
 pub mod front_ends;
+pub mod gateway;
 pub mod notices;

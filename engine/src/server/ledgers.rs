@@ -100,6 +100,12 @@ impl Memory {
     }
 }
 
+/// Returns the number of rows in a chapter of the ledger.
+#[must_use]
+pub fn chapter_rows() -> usize {
+    miniature::chapter_rows().unwrap_or(LedgerLimits::default().chapter_rows)
+}
+
 /// Returns a ledger's limits. Up to `unshelved` transfers may wait in memory until they are written
 /// to a chapter file. That limit is at least two chapters, however many groups there are.
 pub(super) fn limits(limits: Limits, unshelved: u64) -> LedgerLimits {
@@ -110,7 +116,7 @@ pub(super) fn limits(limits: Limits, unshelved: u64) -> LedgerLimits {
         accounts_max: count(limits.accounts_max).min(ROWS_MAX),
         transfers_max,
         pendings_max: transfers_max.min(default.pendings_max),
-        chapter_rows: miniature::chapter_rows(),
+        chapter_rows: chapter_rows(),
         unshelved_max: count(unshelved).max(2 * default.chapter_rows),
     }
 }

@@ -33,12 +33,12 @@ use wal::archive::folder::{ArchiveThread, FolderArchive};
 use wal::cipher::{self, DataKeys};
 
 use crate::server::ledgers;
-use crate::service::background::thread::ServiceThread;
+use crate::service::client::Client;
 use crate::service::gateway::with_sessions;
 use crate::service::restore_points::{NodeStore, RestorePoints, block_on};
-use node::client::Client;
 use node::config::clock::SystemClock;
 use node::config::origin::Origin;
+use node::runtime::service_thread::ServiceThread;
 use node::telemetry::notices::TARGET;
 
 /// The folder in the data folder that has the files of a replay.

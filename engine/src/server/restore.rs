@@ -36,6 +36,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+pub use crate::server::ledgers::chapter_rows;
 use backup::catalog::Route;
 pub use backup::catalog::RouteError;
 use backup::erasures;

@@ -18,7 +18,7 @@ use zerocopy::little_endian::U64;
 
 use self::scratch::Scratch;
 use crate::server::Server;
-use node::client::Client;
+use crate::service::client::Client;
 use node::config::clock::TestClock;
 use node::config::gateway::GatewayOptions;
 use node::config::{Io, Layout, SEGMENT_BYTES_MIN};
@@ -72,7 +72,7 @@ impl TestLedger {
                     anywhere: false,
                 });
             });
-        let clock = Arc::clone(builder.node.clock.of_test.insert(Arc::default()));
+        let clock = Arc::clone(builder.supervisor.node.clock.of_test.insert(Arc::default()));
         let ledger = Self {
             clock,
             server: builder.start().map_err(io::Error::other)?,
@@ -101,7 +101,7 @@ impl TestLedger {
     /// Returns the time on the ledger's clock, which keeps running.
     #[must_use]
     pub fn now(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_nanos(self.server.clock.wall())
+        SystemTime::UNIX_EPOCH + Duration::from_nanos(self.server.clock().wall())
     }
 
     /// Advances the ledger's clock, and returns when the holds that are then due have expired, each at its own time.
@@ -109,7 +109,7 @@ impl TestLedger {
     /// # Errors
     /// Returns `InvalidInput` if the clock would reach the year 2200, and another error if the server does not answer.
     pub fn advance(&self, by: Duration) -> io::Result<()> {
-        let clock = &self.server.clock;
+        let clock = self.server.clock();
         if Duration::from_nanos(clock.wall()).saturating_add(by) >= TIME_MAX {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,

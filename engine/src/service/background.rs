@@ -4,7 +4,6 @@
 //! connects it to sockets on one thread (`links`), and the simulator connects it to its own network.
 
 pub(crate) mod links;
-pub(crate) mod thread;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

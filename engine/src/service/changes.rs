@@ -24,7 +24,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 pub use crate::service::changes::cursor::Cursor;
 pub use crate::service::changes::position::Position;
 pub use crate::service::changes::stream::{Event, Stream};
-use node::client::{Client, ClientError};
+use crate::service::client::{Client, ClientError};
 
 /// The reason why changes could not be read.
 #[derive(Debug, thiserror::Error)]

@@ -89,13 +89,13 @@ use crate::service::coordinator::stale_reads::StaleReads;
 use crate::service::coordinator::sub_requests::{CALL, SubRequests};
 use crate::service::coordinator::turns::Turns;
 use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
-use crate::service::gateway::counters::Counters;
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
 use crate::service::region::remote::RemoteRegions;
 use node::config::{Layout, cluster_number};
+use node::telemetry::gateway::Counters;
 
 /// The special timestamp in a ping by which a ledger client asks whether its read is in progress.
 /// TigerBeetle's clients send their clock's value there, which is never this high.

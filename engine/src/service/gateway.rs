@@ -22,7 +22,6 @@
 
 mod acceptor;
 pub(crate) mod client_connections;
-pub mod counters;
 pub(crate) mod delegates;
 pub mod limits;
 pub mod once;
@@ -40,25 +39,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-use machine::ids::NodeId;
 use mio::{Poll, Waker};
-use net::tls::stream::Reception;
 use shard::sessions::Sessions;
 
 use crate::service::gateway::acceptor::Acceptor;
-use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::serve::{Common, EventLoop};
+use crate::service::region::Region;
 use crate::service::region::remote::RemoteRegions;
-use node::config::Layout;
+use node::application::{GatewayStart, RunningGateway};
 use node::config::error::EngineError;
 pub use node::config::gateway::GatewayOptions;
 use node::network::addresses::lookup::Lookup;
-use node::network::local_users::LocalUsers;
 use node::runtime::core::{Stopper, patiently};
-use node::runtime::driver::gateway_channel::GatewayChannel;
 use node::runtime::driver::wake::Wake;
 use node::runtime::driver::{listen, slice};
+use node::security::GatewaySecurity;
+pub use node::telemetry::gateway as counters;
+use node::telemetry::gateway::Counters;
 
 /// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
 /// must use the result as the group's state machine, whether or not it runs a gateway.
@@ -68,18 +66,6 @@ pub fn with_sessions(
     ledger: ledger::ledger::Ledger,
 ) -> Sessions<ledger::ledger::Ledger> {
     Sessions::new(ledger, once::LEDGER_ONCE, group.0 == 0).with_claims(&once::LEDGER_CLAIMS)
-}
-
-/// The TLS configuration of a gateway's connections, and the users that need no certificate.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct GatewaySecurity {
-    /// The configuration for connections from clients.
-    pub(crate) clients: Option<Reception>,
-    /// The configuration for connections to the cores of other nodes. It may allow plain TCP to
-    /// nodes that do not support TLS.
-    pub(crate) cores: Option<Reception>,
-    /// The users that may connect without a certificate, or `None` if users are not checked.
-    pub(crate) users: Option<LocalUsers>,
 }
 
 /// The settings that a gateway gets from its node, in addition to its `GatewayOptions`.
@@ -104,18 +90,17 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Starts the gateway. If one of its threads ever ends unexpectedly, `stopper` stops the node.
-    /// The caller has already checked that the gateway may listen at its address.
-    pub(crate) fn open_among(
-        options: &GatewayOptions,
-        mut setup: GatewaySetup,
-        layout: &Layout,
-        node: NodeId,
-        counters: Arc<Counters>,
-        channels: &[GatewayChannel],
-        stopper: Stopper,
-    ) -> Result<Self, EngineError> {
-        let address = options.address;
+    pub(crate) fn open(start: GatewayStart<'_>) -> Result<Box<dyn RunningGateway>, EngineError> {
+        let (layout, node, counters) = (start.layout, start.node, start.counters);
+        let (address, channels, stopper) = (start.options.address, start.channels, start.stopper);
+        let remote = Region::of(start.security).map(|region| RemoteRegions::new(region, layout));
+        let mut setup = GatewaySetup {
+            security: start.admission,
+            remote: remote.transpose()?,
+            stale_reads_ms: start.stale_reads_ms,
+            lookup: Some(start.lookup),
+            awake_ns: start.awake_ns,
+        };
         let failed = |source| EngineError::Door { address, source };
         let in_use = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
         let listener = patiently(|| listen(address), in_use).map_err(failed)?;
@@ -161,7 +146,7 @@ impl Gateway {
             let events = EventLoop::new(&common, poll, acceptor.take(), inlet, &pairs);
             gateway.spawn(events, stopper.clone()).map_err(failed)?;
         }
-        Ok(gateway)
+        Ok(Box::new(gateway))
     }
 
     fn spawn(&mut self, events: EventLoop, stopper: Stopper) -> io::Result<()> {
@@ -189,16 +174,6 @@ impl Gateway {
         &self.counters
     }
 
-    /// Stops the gateway and joins its threads.
-    ///
-    /// # Errors
-    /// Returns `Door` if a thread had already ended with an error.
-    pub(crate) fn close(mut self) -> Result<(), EngineError> {
-        let address = self.address;
-        self.end()
-            .map_err(|source| EngineError::Door { address, source })
-    }
-
     fn end(&mut self) -> io::Result<()> {
         self.flag.store(true, Ordering::Release);
         // An error means that the counter in the kernel is full: then the thread wakes in any case.
@@ -212,6 +187,18 @@ impl Gateway {
             );
         }
         result
+    }
+}
+
+impl RunningGateway for Gateway {
+    fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    fn close(mut self: Box<Self>) -> Result<(), EngineError> {
+        let address = self.address;
+        self.end()
+            .map_err(|source| EngineError::Door { address, source })
     }
 }
 

@@ -34,18 +34,17 @@ use net::founding::ExpectedFounding;
 
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};
-use crate::service::background::thread::ServiceThread;
+use crate::service::client::Client;
 use crate::service::region::Region;
 use crate::service::region::map_file::MapFile;
 use crate::service::region::remote::RemoteRegions;
 use crate::service::region::scales::ScaleReader;
 use crate::service::region::survey::Survey;
 use crate::service::region::watch::{self, Finding};
-use node::client::Client;
 use node::client::discovery::Discovery;
 use node::config::Layout;
-use node::config::clock::SystemClock;
 use node::network::tls::Tls;
+use node::runtime::service_thread::ServiceThread;
 
 /// The pause between two rounds of collecting the reports of all regions.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
@@ -114,10 +113,8 @@ pub(crate) fn client_of(
     founding: &ExpectedFounding,
     tls: Option<&Tls>,
 ) -> Client {
-    let identity = u128::from(SystemClock.wall()) << 64 | u128::from(node.0);
-    let discovery = Discovery::known(layout.clone(), None).expecting(founding.clone());
-    let client = Client::discovered(discovery, identity);
-    tls.into_iter().cloned().fold(client, Client::with_tls)
+    let discovery = Discovery::known(layout.clone(), tls.cloned()).expecting(founding.clone());
+    node::Client::of_node(discovery, node).into()
 }
 
 /// Starts a thread that repeats `round` as often as the regions' reports are collected.

@@ -13,18 +13,19 @@
 //! watch          checks that other regions still have their payments, and reports troubles
 //! ```
 
-pub mod bank;
 pub(crate) mod foreign;
 pub(crate) mod local_ledgers;
 pub(crate) mod map_file;
 pub mod peering_port;
 pub mod reconcile;
 pub(crate) mod remote;
+mod report;
 pub(crate) mod scales;
 mod settlement;
 pub(crate) mod survey;
 pub(crate) mod watch;
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -35,13 +36,13 @@ use bytes::Bytes;
 use machine::ids::NodeId;
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
+use serde_json::{Value, json};
 use shard::metrics::kinds;
 use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 use transaction::routes::Routes;
 
-use crate::service::region::bank::{Bank, NodeReport};
 pub use crate::service::region::scales::RemoteScale;
 use crate::service::region::scales::Scales;
 use node::config::Layout;
@@ -49,6 +50,9 @@ use node::config::error::EngineError;
 pub use node::config::error::region::RegionError;
 use node::network::addresses::place::Place;
 use node::network::tls::Tls;
+use node::security::{NodeRegion, Security};
+pub use node::telemetry::bank;
+use node::telemetry::bank::{Bank, NodeReport};
 
 /// The map of all regions, and the certificates of the local region.
 ///
@@ -150,6 +154,13 @@ impl Region {
         })
     }
 
+    /// Returns the region that these settings name, if any.
+    #[must_use]
+    pub fn of(security: &Security) -> Option<&Self> {
+        let region: &dyn Any = &**security.region()?;
+        region.downcast_ref()
+    }
+
     /// Switches to the current map. Returns whether the map, the order of the decision clusters or
     /// a route has changed since the last call.
     pub(crate) fn refresh(&mut self) -> bool {
@@ -185,20 +196,6 @@ impl Region {
         }
     }
 
-    /// Returns the node's troubles with other regions and with its map.
-    pub(crate) fn troubles(&self) -> Vec<Trouble> {
-        let mut troubles = self.findings().troubles.concat();
-        troubles.extend(self.is_map_withheld().then(|| {
-            Trouble::failure(
-                kinds::MAP_NOT_TAKEN,
-                "the gateway waits until the node has checked its first map of regions against the cluster's accounts"
-                    .to_owned(),
-                "let every group of this cluster serve, and wait",
-            )
-        }));
-        troubles
-    }
-
     /// Returns whether the gateway must wait for the check of the node's first map.
     pub(crate) fn is_map_withheld(&self) -> bool {
         self.findings().is_map_withheld
@@ -206,10 +203,10 @@ impl Region {
 
     /// Returns the parts of the map for `quorate status`, each with its line in the file and a
     /// hash.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = serde_json::Value> {
+    fn parts(&self) -> impl Iterator<Item = Value> {
         self.map.parts().map(|(what, line, hash)| {
             let origin = format!("{}, line {line}", self.path.display());
-            serde_json::json!({ "what": what, "origin": origin, "hash": hash })
+            json!({ "what": what, "origin": origin, "hash": hash })
         })
     }
 
@@ -321,6 +318,52 @@ impl Region {
     }
 }
 
+impl NodeRegion for Region {
+    fn certificates(&self) -> &Tls {
+        &self.tls
+    }
+
+    fn resume_in(&self, dir: &Path, cluster: u64) {
+        self.resume(dir, cluster);
+    }
+
+    fn check(&self, layout: &Layout) -> Result<(), EngineError> {
+        remote::RemoteRegions::new(self, layout).map(drop)
+    }
+
+    fn peering_address(&self, layout: &Layout, node: NodeId) -> Result<SocketAddr, EngineError> {
+        self.address_of(layout, node)
+    }
+
+    fn troubles(&self) -> Vec<Trouble> {
+        let mut troubles = self.findings().troubles.concat();
+        troubles.extend(self.is_map_withheld().then(|| {
+            Trouble::failure(
+                kinds::MAP_NOT_TAKEN,
+                "the gateway waits until the node has checked its first map of regions against the cluster's accounts"
+                    .to_owned(),
+                "let every group of this cluster serve, and wait",
+            )
+        }));
+        troubles
+    }
+
+    fn add_to_status(&self, status: &mut Value) {
+        let region = self.refreshed();
+        status["map"] = json!(format!("{:016x}", region.map.digest()));
+        status["map_parts"] = region.parts().collect();
+        status["map_clusters"] = json!(reconcile::lineage(region.map()));
+    }
+
+    fn bank(&self) -> Option<Arc<Bank>> {
+        self.findings().bank.clone()
+    }
+
+    fn describe(&self, describe: &mut dyn FnMut(&mut NodeReport)) {
+        describe(&mut self.findings().own);
+    }
+}
+
 /// Reads a map of regions from a file.
 ///
 /// # Errors
@@ -332,7 +375,10 @@ pub fn read_map(path: &Path) -> Result<Regions, EngineError> {
     };
     let bytes = wal::whole_file::read(path, MAP_BYTES_MAX as u64);
     let bytes = bytes.map_err(|error| error_of(RegionError::File(error)))?;
-    Regions::parse(&bytes).map_err(|error| error_of(error.into()))
+    Regions::parse(&bytes).map_err(|error| {
+        let (cause, remedy) = (error.to_string(), error.fault.remedy());
+        error_of(RegionError::Map { cause, remedy })
+    })
 }
 
 /// Returns the host and the port of an entry of the map.

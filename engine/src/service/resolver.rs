@@ -10,11 +10,11 @@ use std::io;
 
 use machine::ids::NodeId;
 
-use crate::service::background::thread::ServiceThread;
 use crate::service::node_services;
 use crate::service::region::Region;
 use node::config::Layout;
 use node::network::tls::Tls;
+use node::runtime::service_thread::ServiceThread;
 
 /// Resolves the transactions of a node's groups until it is dropped.
 #[derive(Debug)]

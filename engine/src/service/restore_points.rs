@@ -38,15 +38,15 @@ use net::founding::ExpectedFounding;
 use transaction::Ask;
 
 use self::comparison::Comparison;
-pub(crate) use self::last::FinalRestorePoint;
-use crate::service::background::thread::ServiceThread;
+use self::last::FinalRestorePoint;
+use crate::service::client::Client;
 use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::node_services::client_of;
-use node::client::Client;
 use node::config::Layout;
-use node::config::archive::ColdOptions;
+use node::config::archive::{ColdOptions, Periods};
 use node::config::clock::SystemClock;
 use node::network::tls::Tls;
+use node::runtime::service_thread::ServiceThread;
 use node::storage::keys::FolderKeys;
 use node::telemetry::backup::BackupAge;
 use node::telemetry::notices::TARGET;
@@ -64,25 +64,6 @@ const BARRIERS: Ask = Ask {
     operation: GET_MARKS,
     body: Vec::new(),
 };
-
-/// The nanoseconds between two restore points while the ledger changes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Periods {
-    pub(crate) usual: u64,
-    /// The period under a sustained light load, when the fees for requests make up all of the object
-    /// store's cost. The value 0 means that the usual period holds for every load.
-    pub(crate) light: u64,
-}
-
-impl Default for Periods {
-    fn default() -> Self {
-        let (usual, light) = match node::config::miniature::is_on() {
-            true => (250_000_000, 0),
-            false => (2_000_000_000, 10_000_000_000),
-        };
-        Self { usual, light }
-    }
-}
 
 /// A connection to an object store, with the checks that every request of a node must pass.
 pub(crate) type NodeStore = Enforced<Guard<Remote>>;

@@ -100,7 +100,7 @@ impl HistoryCheck {
                 posts: TELL.into(),
                 ..Resolve::default()
             };
-            let request = Ask::resolving(current, payments.iter().map(query_state));
+            let request = crate::resolving(current, payments.iter().map(query_state));
             Some(Inquiry {
                 ask: request,
                 payments,

@@ -53,28 +53,15 @@ pub mod versions;
 pub mod votes;
 
 use ledger::transaction::{Answer, Resolve, State};
+pub use machine::Ask;
 use zerocopy::{FromBytes, IntoBytes};
 
-/// A request for a group. It is idempotent, and the caller retries it until it is answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
-    /// The destination group. The value includes the cluster if the group may be remote
-    /// ([`address`]).
-    pub group: u64,
-    /// The number of the ledger operation.
-    pub operation: u8,
-    /// The body of the request.
-    pub body: Vec<u8>,
-}
-
-impl Ask {
-    /// Returns a request to a group to resolve these transactions.
-    fn resolving(group: u64, resolves: impl Iterator<Item = Resolve>) -> Self {
-        Self {
-            group,
-            operation: ledger::instruction::operation::RESOLVE,
-            body: Vec::from_iter(resolves).as_bytes().to_vec(),
-        }
+/// Returns a request to a group to resolve these transactions.
+fn resolving(group: u64, resolves: impl Iterator<Item = Resolve>) -> Ask {
+    Ask {
+        group,
+        operation: ledger::instruction::operation::RESOLVE,
+        body: Vec::from_iter(resolves).as_bytes().to_vec(),
     }
 }
 

@@ -230,7 +230,7 @@ impl Resolver {
                     }
                 });
                 // The round's last request applies the outcomes in the local group.
-                let request = Ask::resolving(self.group, follows);
+                let request = crate::resolving(self.group, follows);
                 Ok(Vec::from_iter(
                     Some(request).filter(|request| !request.body.is_empty()),
                 ))
@@ -274,7 +274,7 @@ impl Resolver {
                     after: now.saturating_sub(one.since.get()).into(),
                     ..expire(one, action)
                 };
-                requests.push(Ask::resolving(receiver, some.iter().map(aged)));
+                requests.push(crate::resolving(receiver, some.iter().map(aged)));
                 self.request_sizes.push(some.len());
             }
         }

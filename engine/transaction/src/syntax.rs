@@ -1,10 +1,11 @@
 //! The syntax that the map of regions shares with flags and settings files: durations, and the
 //! mistakes that an editor hides.
 //!
-//! It is in this crate because no lower crate parses text that people type.
+//! It is in this crate because no lower crate depends on `jiff`.
 
 use std::time::Duration;
 
+pub use foundation::text::invisible_character;
 use jiff::{Span, SpanRelativeTo};
 
 /// The quotation marks that word processors put in place of straight ones.
@@ -27,30 +28,6 @@ pub fn duration(text: &str, usual: &str) -> Option<Duration> {
     let span = text.parse::<Span>().ok()?;
     let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     signed.try_into().ok()
-}
-
-/// Names the first character before any comment that looks like a space or like nothing, but is
-/// something else. Text that was copied from a web page or a chat often has one. Call this for a
-/// line of TOML that was refused.
-#[must_use]
-pub fn invisible_character(line: &str) -> Option<String> {
-    let letters = line.chars().take_while(|letter| *letter != '#');
-    letters.zip(1..).find_map(|(letter, column): (_, usize)| {
-        let (name, fix) = match letter {
-            '\u{a0}' | '\u{2007}' | '\u{202f}' => {
-                ("a no-break space", "type a plain space instead")
-            }
-            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
-                ("an invisible character", "remove it")
-            }
-            _ if letter.is_whitespace() && !letter.is_ascii() => {
-                ("a typographic space", "type a plain space instead")
-            }
-            _ => return None,
-        };
-        let code = u32::from(letter);
-        Some(format!("column {column} has {name} (U+{code:04X}); {fix}"))
-    })
 }
 
 #[cfg(test)]

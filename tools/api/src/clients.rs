@@ -122,7 +122,7 @@ impl Clients {
         security: &Security,
         runtimes: &[Handle],
     ) -> io::Result<Self> {
-        let region = security.region().cloned().map(|region| {
+        let region = engine::region::Region::of(security).cloned().map(|region| {
             let lacks = || io::Error::other("in a region, the HTTP API needs the node's gateway");
             let mut gateway = server.gateway_address().ok_or_else(lacks)?;
             // A listener at `[::]` accepts IPv4 too, and a host may lack `::1`.

@@ -124,7 +124,7 @@ impl Current {
             ))
         };
         let time = match name {
-            "by" => return engine::config::text::duration(value, "s").ok_or_else(malformed),
+            "by" => return transaction::syntax::duration(value, "s").ok_or_else(malformed),
             "to" => notation::of_iso(value, false).ok_or_else(malformed)?,
             _ => return Err(malformed()),
         };

@@ -102,6 +102,30 @@ fn checked<'a>(
     Ok(text)
 }
 
+/// Names the first character before any comment that looks like a space or like nothing, but is
+/// something else. Text that was copied from a web page or a chat often has one. Call this for a
+/// line of TOML that was refused.
+#[must_use]
+pub fn invisible_character(line: &str) -> Option<String> {
+    let letters = line.chars().take_while(|letter| *letter != '#');
+    letters.zip(1..).find_map(|(letter, column): (_, usize)| {
+        let (name, fix) = match letter {
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => {
+                ("a no-break space", "type a plain space instead")
+            }
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+                ("an invisible character", "remove it")
+            }
+            _ if letter.is_whitespace() && !letter.is_ascii() => {
+                ("a typographic space", "type a plain space instead")
+            }
+            _ => return None,
+        };
+        let code = u32::from(letter);
+        Some(format!("column {column} has {name} (U+{code:04X}); {fix}"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Decoder, Encoding, UTF_8, decode, decode_as};

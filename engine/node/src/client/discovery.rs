@@ -27,16 +27,19 @@ const GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// A cluster as a client has found it: its layout, and where to look for its nodes again.
 #[derive(Clone, Debug)]
 pub struct Discovery {
-    pub(crate) layout: Layout,
-    pub(crate) founding: ExpectedFounding,
-    pub(crate) tls: Option<Tls>,
+    /// The cluster's nodes, as far as their addresses are known.
+    pub layout: Layout,
+    /// The founding of which the clients accept nodes.
+    pub founding: ExpectedFounding,
+    /// The certificates with which the clients connect.
+    pub tls: Option<Tls>,
     /// The addresses and host names that the caller has given.
     given: Vec<Place>,
     reported: ReportedNodes,
     /// The number of nodes that have each group, if that is known to be fewer than all.
-    pub(crate) copies: Option<u8>,
+    pub copies: Option<u8>,
     /// True if the number of groups is a caller's claim, which no node has confirmed.
-    pub(crate) is_assumed: bool,
+    pub is_assumed: bool,
 }
 
 /// The error for a cluster of which no node answers.
@@ -50,7 +53,7 @@ pub struct Undiscovered {
 
 /// A core's description of its cluster.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct ClusterAnswer {
+pub struct ClusterAnswer {
     nodes: Vec<u32>,
     /// The address of core 0 of each node.
     #[serde(default)]
@@ -59,7 +62,8 @@ pub(crate) struct ClusterAnswer {
     #[serde(default)]
     places: Vec<String>,
     cores: u16,
-    pub(crate) groups_total: u64,
+    /// The present number of groups.
+    pub groups_total: u64,
     copies: Option<u8>,
     #[serde(default)]
     pub(super) encrypted: bool,
@@ -107,7 +111,8 @@ impl Discovery {
         let mut best_answer: Option<ClusterAnswer> = None;
         let (mut found, mut failures) = (Vec::new(), Vec::new());
         let mut deadline = SystemClock.now().plus(nanos(timeout.saturating_mul(2)));
-        while let Some(reply) = search.next(Duration::from_nanos(deadline.since(SystemClock.now())))
+        while let Some(reply) =
+            search.next_reply(Duration::from_nanos(deadline.since(SystemClock.now())))
         {
             match reply {
                 Reply::Found(node, answer) => {
@@ -152,7 +157,7 @@ impl Discovery {
     }
 
     /// Creates a discovery from a known layout, without contacting any node.
-    pub(crate) fn known(layout: Layout, tls: Option<Tls>) -> Self {
+    pub fn known(layout: Layout, tls: Option<Tls>) -> Self {
         Self {
             given: layout
                 .nodes
@@ -169,12 +174,12 @@ impl Discovery {
     }
 
     /// Makes the clients accept only nodes of this founding.
-    pub(crate) fn expecting(self, founding: ExpectedFounding) -> Self {
+    pub fn expecting(self, founding: ExpectedFounding) -> Self {
         Self { founding, ..self }
     }
 
     /// Discovers the same cluster as it is now, at all addresses that are known for it.
-    pub(crate) fn again(&self) -> Result<Self, Undiscovered> {
+    pub fn again(&self) -> Result<Self, Undiscovered> {
         let endpoints = [self.given.clone(), self.reported.endpoints()].concat();
         let (cluster, founding) = (self.layout.cluster, self.founding.clone());
         let found = Self::of_founding(cluster, founding, &endpoints, self.tls.clone(), TIMEOUT)?;
@@ -192,7 +197,7 @@ impl Discovery {
     }
 
     /// Returns the search with which a client finds these nodes again.
-    pub(crate) fn search(&self) -> Search {
+    pub fn search(&self) -> Search {
         let (given, tls) = (self.given.clone(), self.tls.clone());
         Search::new(
             self.layout.cluster,
@@ -208,7 +213,7 @@ impl Discovery {
 impl Undiscovered {
     /// Returns the most specific cause. A refusal is more specific than a failed connection, which
     /// is more specific than a timeout.
-    pub(crate) fn into_cause(self) -> Option<ClientError> {
+    pub fn into_cause(self) -> Option<ClientError> {
         let causes = self.causes.into_iter().map(|(_, cause)| cause);
         causes.max_by_key(|cause| match cause {
             ClientError::TimedOut => 0,

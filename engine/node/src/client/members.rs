@@ -82,7 +82,7 @@ pub fn send_change(
 }
 
 /// Returns the header of a request that is addressed to a core itself and not to a group.
-pub(crate) fn head(operation: u8) -> RequestHead {
+pub fn head(operation: u8) -> RequestHead {
     RequestHead {
         group: CORE,
         operation,
@@ -96,7 +96,7 @@ pub(crate) fn head(operation: u8) -> RequestHead {
 /// in [`Progress::founding`].
 ///
 /// # Errors
-/// Returns the errors of [`crate::log::format`].
+/// Returns the errors of [`crate::format`].
 pub fn format_joining(
     dir: &Path,
     mut options: FormatOptions,

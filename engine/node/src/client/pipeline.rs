@@ -6,13 +6,13 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use machine::Ask;
 use machine::ids::{GroupId, NodeId};
 use net::checksum::crc;
 use net::client::ClientConnection;
 use net::inspect::{InspectHead, Topic};
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use serde_json::Value;
-use transaction::Ask;
 
 use super::discovery::ClusterAnswer;
 use super::leaders::{Attempts, Outcome};
@@ -28,7 +28,7 @@ const LATE_WAIT: Duration = Duration::from_millis(1);
 impl Client {
     /// Sends idempotent requests to their groups' leaders without waiting for one another, and
     /// returns the replies in the same order. A request that fails or times out has `None`.
-    pub(crate) fn request_all(&mut self, requests: &[Ask]) -> Vec<Option<Bytes>> {
+    pub fn request_all(&mut self, requests: &[Ask]) -> Vec<Option<Bytes>> {
         let (mut results, began) = (vec![None; requests.len()], SystemClock.now());
         let mut open =
             Vec::from_iter((0..requests.len()).map(|index| (index, Attempts::default())));
@@ -77,7 +77,7 @@ impl Client {
 
     /// Reads one node's replica, or the leader's if that node has none. Returns the reply, and the
     /// group's leader as the answering node knows it.
-    pub(crate) fn read_with_leader(
+    pub fn read_with_leader(
         &mut self,
         node: NodeId,
         request: &Ask,
@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// Returns whether a node answers a read by saying that the group lives on other nodes.
-    pub(crate) fn lacks_copy(&mut self, node: NodeId, request: &Ask) -> bool {
+    pub fn lacks_copy(&mut self, node: NodeId, request: &Ask) -> bool {
         self.read_at(node, request)
             .is_some_and(|(head, _)| head.status == Status::UnknownGroup)
     }
@@ -165,12 +165,12 @@ impl Client {
     }
 
     /// Returns the node's site, address, keys and object store, as its core 0 reports them.
-    pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
+    pub fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
         Some(self.report_of(node)?.placement)
     }
 
     /// Returns the cluster's members, as the node's core 0 knows them.
-    pub(crate) fn members_at(&mut self, node: NodeId) -> Option<Vec<NodeId>> {
+    pub fn members_at(&mut self, node: NodeId) -> Option<Vec<NodeId>> {
         let members = self.report_of(node)?.progress.nodes.nodes;
         Some(members.iter().map(|member| NodeId(member.id)).collect())
     }
@@ -183,17 +183,17 @@ impl Client {
     }
 
     /// Returns the status of a node's core 0, without its groups.
-    pub(crate) fn status_of(&mut self, node: NodeId) -> Option<Value> {
+    pub fn status_of(&mut self, node: NodeId) -> Option<Value> {
         self.status_page((node, 0), u64::MAX)
     }
 
     /// Returns the status of a core, with a page of its groups from the number `from` on.
-    pub(crate) fn status_page(&mut self, core: (NodeId, u16), from: u64) -> Option<Value> {
+    pub fn status_page(&mut self, core: (NodeId, u16), from: u64) -> Option<Value> {
         serde_json::from_slice(&self.inspect(core, from)?).ok()
     }
 
     /// Returns a core's answer to a request for its status with this argument.
-    pub(crate) fn inspect(&mut self, core: (NodeId, u16), argument: u64) -> Option<Bytes> {
+    pub fn inspect(&mut self, core: (NodeId, u16), argument: u64) -> Option<Bytes> {
         self.follow_nodes();
         let head = InspectHead {
             id: 0,

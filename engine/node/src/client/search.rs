@@ -27,9 +27,9 @@ use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 
 /// The timeout for connecting to one node, and again for its answer.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// The time without a result after which a request makes its client search.
-pub(crate) const OVERDUE_NS: u64 = 1_000_000_000;
+pub const OVERDUE_NS: u64 = 1_000_000_000;
 /// The pause between two rounds. It doubles up to the maximum, so that waiting clients add little
 /// load to a slow cluster.
 const PAUSE_MIN_NS: u64 = 500_000_000;
@@ -39,9 +39,10 @@ const NODES_MAX: usize = 256;
 
 /// The result of querying one address.
 #[derive(Debug)]
-pub(crate) enum Reply {
+pub enum Reply {
     /// A node has answered. The address is that of its core 0.
     Found(NodeAddress, ClusterAnswer),
+    /// No node answers at this address.
     Failed(Place, ClientError),
 }
 
@@ -78,7 +79,7 @@ impl ReportedNodes {
 
 /// The addresses at which one client looks for nodes, and the state of its current round.
 #[derive(Debug)]
-pub(crate) struct Search {
+pub struct Search {
     cluster: u64,
     pub(super) founding: ExpectedFounding,
     pub(super) tls: Option<Tls>,
@@ -135,7 +136,7 @@ impl Search {
     }
 
     /// Begins a round, unless the last one was too recent.
-    pub(crate) fn begin(&mut self, now: Time) {
+    pub fn begin(&mut self, now: Time) {
         if now < self.next_round {
             return;
         }
@@ -152,7 +153,7 @@ impl Search {
     }
 
     /// Records a node that the client has learned of in another way. A known node keeps its host name.
-    pub(crate) fn note(&self, id: u32, address: SocketAddr) {
+    pub fn note(&self, id: u32, address: SocketAddr) {
         if !self.reported.lock().contains_key(&id) {
             self.reported.set(id, address.into());
         }
@@ -168,16 +169,16 @@ impl Search {
     }
 
     /// Returns the next node that has answered, without waiting for one.
-    pub(crate) fn found(&mut self) -> Option<NodeAddress> {
+    pub fn found(&mut self) -> Option<NodeAddress> {
         loop {
-            if let Reply::Found(node, _) = self.next(Duration::ZERO)? {
+            if let Reply::Found(node, _) = self.next_reply(Duration::ZERO)? {
                 return Some(node);
             }
         }
     }
 
     /// Returns the next reply, or `None` if all addresses have replied or none does within `wait`.
-    pub(crate) fn next(&mut self, wait: Duration) -> Option<Reply> {
+    pub fn next_reply(&mut self, wait: Duration) -> Option<Reply> {
         while !self.waiting.is_empty() {
             let outcomes = self
                 .outcomes

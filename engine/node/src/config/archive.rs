@@ -9,6 +9,7 @@ use std::time::Duration;
 use cold::offload::Policy;
 use shard::group::sealed_segments::History;
 
+use crate::config::miniature;
 use crate::config::size::ByteSize;
 
 /// The default size of the in-memory cache of files from the object store.
@@ -41,7 +42,8 @@ pub enum Retention {
 }
 
 impl Retention {
-    pub(crate) const fn policy(self) -> Policy {
+    /// Returns the policy by which the store's objects expire.
+    pub const fn policy(self) -> Policy {
         match self {
             Self::Keep => Policy::Keep,
             Self::Expire(stay) => Policy::Expire(stay.as_secs()),
@@ -110,9 +112,31 @@ impl ColdOptions {
 /// The options for a node's old history (past transfers that are not in memory): the disk space that it
 /// may use, and a previous object store from which it can be read.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OldHistoryOptions {
-    pub(crate) disk_bytes_max: Option<u64>,
-    pub(crate) previous_store: Option<String>,
+pub struct OldHistoryOptions {
+    /// The most bytes that stay on the disk once the object store has them.
+    pub disk_bytes_max: Option<u64>,
+    /// The address of the previous object store.
+    pub previous_store: Option<String>,
+}
+
+/// The nanoseconds between two restore points while the state changes.
+#[derive(Clone, Copy, Debug)]
+pub struct Periods {
+    /// The period under most loads.
+    pub usual: u64,
+    /// The period under a sustained light load, when the fees for requests make up all of the object
+    /// store's cost. The value 0 means that the usual period holds for every load.
+    pub light: u64,
+}
+
+impl Default for Periods {
+    fn default() -> Self {
+        let (usual, light) = match miniature::is_on() {
+            true => (250_000_000, 0),
+            false => (2_000_000_000, 10_000_000_000),
+        };
+        Self { usual, light }
+    }
 }
 
 impl ArchiveOptions {

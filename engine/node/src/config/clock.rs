@@ -48,19 +48,21 @@ impl shard::clock::Clock for SystemClock {
     }
 }
 
-/// The clocks from which a node's ledgers take their time. They are the system's clocks, unless a [`crate::TestLedger`]
+/// The clocks from which a node's ledgers take their time. They are the system's clocks, unless a test
 /// has advanced the wall clock.
 #[derive(Clone, Debug, Default)]
 pub struct NodeClock {
-    pub(crate) of_test: Option<Arc<TestClock>>,
+    /// The clock of a test, if the node runs in one.
+    pub of_test: Option<Arc<TestClock>>,
 }
 
 /// The clock that a test ledger shares with its only core.
 #[derive(Debug, Default)]
-pub(crate) struct TestClock {
-    pub(crate) lead_ns: AtomicU64,
+pub struct TestClock {
+    /// The nanoseconds by which the wall clock has been advanced.
+    pub lead_ns: AtomicU64,
     /// The next time at which a ledger has something to do, such as an expiry.
-    pub(crate) next_due: AtomicU64,
+    pub next_due: AtomicU64,
 }
 
 impl NodeClock {

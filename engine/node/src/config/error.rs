@@ -2,7 +2,7 @@
 //!
 //! Every variant has the values that show its cause.
 
-pub(crate) mod region;
+pub mod region;
 
 use std::io;
 use std::net::SocketAddr;
@@ -297,7 +297,7 @@ pub enum EngineError {
 impl EngineError {
     /// Returns whether the node ended because a state in memory was damaged, or one of its state files
     /// became unreadable. A restart rebuilds the state, or fetches the file. Valid only for errors that
-    /// [`crate::node::Node::wait`] returned.
+    /// [`crate::Node::wait`] returned.
     #[must_use]
     pub fn is_repaired_by_restart(&self) -> bool {
         matches!(
@@ -343,10 +343,7 @@ impl EngineError {
     }
 
     /// Returns a function for `map_err` that wraps an I/O error in `EngineError::File`.
-    pub(crate) fn file(
-        action: &'static str,
-        path: impl Into<PathBuf>,
-    ) -> impl FnOnce(io::Error) -> Self {
+    pub fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File {
             action,

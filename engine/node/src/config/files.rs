@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::config::error::EngineError;
 
 /// Writes a file of the folder durably. A crash leaves either the old content or the new one.
-pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), EngineError> {
+pub fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), EngineError> {
     let aside = dir.join(format!("{name}.partial"));
     let mut file = wal::private::create(&aside).map_err(EngineError::file("create", &aside))?;
     file.write_all(text.as_bytes())
@@ -18,7 +18,8 @@ pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> Result<(), Eng
     sync_dir(dir)
 }
 
-pub(crate) fn sync_dir(dir: &Path) -> Result<(), EngineError> {
+/// Makes the entries of a folder durable.
+pub fn sync_dir(dir: &Path) -> Result<(), EngineError> {
     File::open(dir)
         .and_then(|file| file.sync_all())
         .map_err(EngineError::file("sync", dir))

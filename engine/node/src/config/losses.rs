@@ -7,7 +7,7 @@
 use shard::setup::AcceptanceEnd;
 pub use shard::setup::Accepted;
 
-/// The losses that the operator declares for one start. A [`Server`](crate::Server) ignores an acceptance or a take-over
+/// The losses that the operator declares for one start. A [`Supervisor`](crate::Supervisor) ignores an acceptance or a take-over
 /// that an earlier start has used up, until it has been started without it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]

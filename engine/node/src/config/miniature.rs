@@ -3,19 +3,16 @@
 //! It exists only in builds with the feature `testing`. There the variable `QUORATE_MINIATURE` turns it
 //! on, and gives the rows of a chapter. Every process that opens a cluster's files needs the same value.
 
-/// Returns the number of rows in a chapter.
-#[must_use]
-pub fn chapter_rows() -> usize {
-    miniature_rows().unwrap_or(ledger::limits::Limits::default().chapter_rows)
-}
-
 /// Returns whether this process has the miniature configuration.
-pub(crate) fn is_on() -> bool {
-    miniature_rows().is_some()
+#[must_use]
+pub fn is_on() -> bool {
+    chapter_rows().is_some()
 }
 
+/// Returns the number of rows in a chapter, if this process has the miniature configuration.
 #[cfg(feature = "testing")]
-fn miniature_rows() -> Option<usize> {
+#[must_use]
+pub fn chapter_rows() -> Option<usize> {
     static ROWS: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
     *ROWS.get_or_init(|| {
         let rows = std::env::var("QUORATE_MINIATURE").ok()?;
@@ -23,7 +20,9 @@ fn miniature_rows() -> Option<usize> {
     })
 }
 
+/// Returns `None`, because this build has no miniature configuration.
 #[cfg(not(feature = "testing"))]
-const fn miniature_rows() -> Option<usize> {
+#[must_use]
+pub const fn chapter_rows() -> Option<usize> {
     None
 }

@@ -9,7 +9,6 @@ const LINE: &str = "# restored ";
 /// The backup and the time from which a cluster was restored. Nodes with different origins refuse
 /// each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Origin {
     /// The number of the cluster that made the backup.
     pub cluster: u64,

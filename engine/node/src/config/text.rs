@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-pub use transaction::syntax::{duration, invisible_character};
+pub use foundation::text::invisible_character;
 
 /// Reads a text file of at most `bytes_max` bytes in UTF-8 or UTF-16, and normalizes its line ends.
 ///

@@ -1,69 +1,37 @@
 //! Role-based access control: the operations that each role in a certificate's name may send.
 
-use ledger::operations::{OPERATIONS, Operation, Role};
 pub use machine::caller::NAMED;
 use net::tls::name::Holder;
 pub use shard::operations as core_operations;
 
-/// Returns true if a connection with this certificate may send this operation to a core.
-///
-/// The ledger's table of operations and that of the shard list the roles which may send each operation.
+/// Returns true if a connection with this certificate may send this operation to a core, for a state
+/// machine that only nodes and clients may use.
 #[must_use]
 pub fn allows(holder: &Holder, operation: u8) -> bool {
-    if let Some(is_allowed) = core_operations::allows(holder, operation) {
-        return is_allowed;
-    }
-    let role = match holder {
-        // The sending node's gateway has already checked the rights of its clients.
-        Holder::Node(_) => return true,
-        Holder::Region(_) => return false,
-        Holder::Client(_) => Role::Client,
-        Holder::Auditor(_) => Role::Auditor,
-        Holder::Operator(_) => Role::Operator,
-    };
-    let in_session = |row: &&Operation| {
-        row.session_numbers()
-            .is_some_and(|both| both.contains(&operation))
-    };
-    let row = Operation::find(operation).or_else(|| OPERATIONS.iter().find(in_session));
-    // An operation that the ledger does not know belongs to another state machine, and needs the role
-    // `Client`.
-    row.map_or(role == Role::Client, |row| row.is_allowed_for(role))
+    allows_with(holder, operation, |holder| {
+        matches!(holder, Holder::Client(_))
+    })
+}
+
+/// Acts as [`allows`], but lets `table` decide whether a client, an auditor or an operator may send an
+/// operation of the state machine. A core refuses an auditor's write whatever the table says.
+#[must_use]
+pub fn allows_with(holder: &Holder, operation: u8, table: impl FnOnce(&Holder) -> bool) -> bool {
+    core_operations::allows(holder, operation).unwrap_or_else(|| match holder {
+        // The sending node has already checked the rights of its clients.
+        Holder::Node(_) => true,
+        Holder::Region(_) => false,
+        Holder::Client(_) | Holder::Auditor(_) | Holder::Operator(_) => table(holder),
+    })
 }
 
 #[test]
-fn nobody_but_clients_and_nodes_moves_money() {
-    use ledger::instruction::operation;
-    use shard::operations::{ENTRIES, ORDER};
-
+fn a_table_decides_neither_on_the_operations_of_cores_nor_on_nodes_and_regions() {
     let label = net::tls::name::Label::new("x").expect("a name");
-    let once = crate::service::gateway::once::once(operation::CREATE_TRANSFERS).expect("a row");
-    for moves in [
-        operation::CREATE_ACCOUNTS,
-        operation::CREATE_TRANSFERS,
-        once.operation,
-        once.told,
-    ] {
-        assert!(allows(&Holder::Node(1), moves));
-        assert!(allows(&Holder::Client(label), moves));
-        assert!(!allows(&Holder::Auditor(label), moves));
-        assert!(!allows(&Holder::Operator(label), moves));
-        assert!(!allows(&Holder::Region(label), moves));
-    }
-    assert!(allows(&Holder::Auditor(label), operation::LOOKUP_ACCOUNTS));
-    assert!(!allows(&Holder::Client(label), ENTRIES));
-    assert!(!allows(&Holder::Client(label), operation::RAISE_LIMITS));
-    assert!(allows(&Holder::Operator(label), operation::RAISE_LIMITS));
-    assert!(allows(
-        &Holder::Operator(label),
-        operation::MARK_PARTNER_PAYMENTS
-    ));
-    assert!(!allows(
-        &Holder::Client(label),
-        operation::MARK_PARTNER_PAYMENTS
-    ));
-    for holder in [Holder::Client, Holder::Auditor, Holder::Region] {
-        assert!(!allows(&holder(label), ORDER));
-    }
-    assert!(allows(&Holder::Operator(label), ORDER));
+    let (client, auditor) = (Holder::Client(label), Holder::Auditor(label));
+    assert!(allows(&client, 1) && !allows(&auditor, 1));
+    assert!(allows_with(&auditor, 1, |_| true));
+    assert!(!allows_with(&client, core_operations::ORDER, |_| true));
+    assert!(!allows_with(&Holder::Region(label), 1, |_| true));
+    assert!(allows_with(&Holder::Node(1), 1, |_| false));
 }

@@ -12,7 +12,7 @@
 //! - Names are resolved when a node starts, and repeatedly while their node is unreachable.
 
 pub mod host_name;
-pub(crate) mod lookup;
+pub mod lookup;
 pub(crate) mod name_resolver;
 pub mod place;
 

@@ -14,14 +14,15 @@ const CERTAIN_NS: u64 = 200_000_000;
 
 /// Tracks how many cores a remote node has, so that a client can send each request to the right port.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct KnownCores {
+pub struct KnownCores {
     named: u16,
     certain_until: Time,
     is_doubted: bool,
 }
 
 impl KnownCores {
-    pub(crate) const fn of_layout(cores: u16) -> Self {
+    /// Assumes that the node has the layout's number of cores.
+    pub const fn of_layout(cores: u16) -> Self {
         Self {
             named: cores,
             certain_until: Time(0),
@@ -30,19 +31,19 @@ impl KnownCores {
     }
 
     /// Returns the number of cores that the caller must assume when it routes a request.
-    pub(crate) const fn count(self) -> u16 {
+    pub const fn count(self) -> u16 {
         if self.is_doubted { 1 } else { self.named }
     }
 
     /// Records that a connection to the node works, and that its handshake reported `cores` cores.
-    pub(crate) fn confirm(&mut self, cores: u16, now: Time) {
+    pub fn confirm(&mut self, cores: u16, now: Time) {
         (self.named, self.is_doubted) = (cores.clamp(1, CORES_MAX), false);
         self.certain_until = now.plus(CERTAIN_NS);
     }
 
     /// Records that a core cannot be reached. If it is core 0, requests are routed by the last reported
     /// number of cores again.
-    pub(crate) fn miss(&mut self, core: u16, now: Time) {
+    pub fn miss(&mut self, core: u16, now: Time) {
         self.is_doubted = core > 0 && now >= self.certain_until;
     }
 }

@@ -77,7 +77,7 @@ pub struct Tls {
     watched: Arc<Watched>,
     /// True while the node that owns these certificates also speaks without TLS. Its own clients then do so too,
     /// because they must reach the nodes that have no certificates yet.
-    pub(crate) takes_plain: bool,
+    pub takes_plain: bool,
 }
 
 #[derive(Debug)]
@@ -126,7 +126,7 @@ impl Tls {
     }
 
     /// Returns the TLS configuration of connections to and from the cluster's cores.
-    pub(crate) fn reception(&self) -> Reception {
+    pub fn reception(&self) -> Reception {
         Reception {
             credentials: Arc::clone(self.credentials()),
             takes_plain: self.takes_plain,

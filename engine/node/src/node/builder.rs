@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cold::key::FileKeeper;
 use machine::ids::GroupId;
 use machine::state_machine::StateMachine;
+use shard::founding::NodeFounding;
 use shard::shard::NodeSplits;
 use wal::archive::folder::ArchiveThread;
 
@@ -15,48 +16,57 @@ use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::{Limits, Options};
 use crate::network::addresses::Addresses;
+use crate::node::application::Application;
 use crate::node::host::{Host, MakeMachine};
 use crate::node::monitor::Monitor;
 use crate::node::security::Security;
 use crate::node::{Node, Start};
 use crate::runtime::driver::slice;
 use crate::runtime::local_cores::LocalCores;
-use crate::service::gateway::counters::Counters;
+use crate::runtime::{descriptors, memory};
 use crate::storage::folder::Folder;
 use crate::storage::founding;
 use crate::storage::keys::{NodeEncryption, forbid_core_dumps, read_cold_keys};
 use crate::storage::offload_thread::{OffloadThread, Owner};
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::front_ends::FrontEnds;
+use crate::telemetry::gateway::Counters;
 use crate::telemetry::notices::NoticeWriter;
 
 /// The settings with which a [`Node`] is started. [`Node::builder`] creates it.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct NodeBuilder {
-    pub(crate) dir: PathBuf,
-    pub(crate) options: Options,
+    /// The data folder.
+    pub dir: PathBuf,
+    /// The node's options.
+    pub options: Options,
     pub(super) addresses: Addresses,
     pub(crate) losses: Losses,
-    pub(crate) security: Security,
+    /// The settings for TLS, encryption at rest and the node's region.
+    pub security: Security,
+    pub(super) application: Application,
     /// The number of cores that the node is to use, or `None` to keep its present number.
     pub(super) cores: Option<u16>,
     pub(super) monitor: Option<Monitor>,
     /// The keys of the object store, once they have been read.
-    pub(crate) cold_keys: Option<FileKeeper>,
+    pub cold_keys: Option<FileKeeper>,
     /// The folder into which accounts are paged out, if it is not on an encrypted volume.
-    pub(crate) clear_accounts: Option<PathBuf>,
+    pub clear_accounts: Option<PathBuf>,
     /// The age of the backup, which the node's status shows.
-    pub(crate) backup: Option<BackupAge>,
-    pub(crate) old_history: OldHistoryOptions,
+    pub backup: Option<BackupAge>,
+    /// The options for old history.
+    pub old_history: OldHistoryOptions,
     pub(super) location: String,
-    pub(crate) stale_reads_ms: Option<u32>,
+    /// The bound on the staleness of reads, if the gateway may answer them from this node.
+    pub stale_reads_ms: Option<u32>,
     /// The request latencies at the gateway and the HTTP API. Like the HTTP API itself, they outlast a
     /// restart of the node.
     pub(crate) front_ends: FrontEnds,
     /// The place at which a server's node offers channels to its cores.
-    pub(crate) local_cores: Option<LocalCores>,
-    pub(crate) clock: NodeClock,
+    pub local_cores: Option<LocalCores>,
+    /// The clocks from which the groups take their time.
+    pub clock: NodeClock,
 }
 
 fn failed(source: std::io::Error) -> EngineError {
@@ -69,6 +79,14 @@ impl NodeBuilder {
         Self { options, ..self }
     }
 
+    /// Gives the node the access table, the names of operations and the counters of its state machine.
+    pub fn application(self, application: Application) -> Self {
+        Self {
+            application,
+            ..self
+        }
+    }
+
     /// Names the site at which the node is. The cluster's rules say which sites are permitted, and
     /// how many of them must store a payment before it is answered.
     pub fn location(self, site: &str) -> Self {
@@ -76,7 +94,7 @@ impl NodeBuilder {
         Self { location, ..self }
     }
 
-    /// Sets the node's number of cores; see [`crate::ServerBuilder::cores`].
+    /// Sets the node's number of cores; see [`crate::SupervisorBuilder::cores`].
     pub fn cores(self, cores: impl Into<Option<u16>>) -> Self {
         let cores = cores.into();
         Self { cores, ..self }
@@ -121,6 +139,17 @@ impl NodeBuilder {
         Err(EngineError::file("keep accounts in", folder)(cause))
     }
 
+    /// Makes the first checks, sets up the process and the monitor, and reads whose data the folder has.
+    fn prepare(&self, machine: &'static str) -> Result<NodeFounding, EngineError> {
+        self.check_accounts()?;
+        self.check_gateway()?;
+        protect_private_keys(&self.security);
+        (self.monitor.as_ref()).inspect(|monitor| monitor.shows(&self.front_ends));
+        descriptors::raise_limit();
+        memory::limit_chapters();
+        founding::open(&self.dir, machine, self.losses.takes_over)
+    }
+
     /// Opens the folder and starts its cores. `machine` creates a group's empty state machine, into
     /// which the snapshot and the log are then restored. Returns when all cores are running.
     ///
@@ -140,8 +169,7 @@ impl NodeBuilder {
         self,
         machine: &dyn Fn() -> MakeMachine<M>,
     ) -> Result<Node, EngineError> {
-        self.check_accounts()?;
-        let node_founding = founding::open(&self.dir, M::name(), self.losses.takes_over)?;
+        let node_founding = self.prepare(M::name())?;
         let all = self.with_cold_keys()?.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
@@ -150,7 +178,6 @@ impl NodeBuilder {
         let (layout, newest_time) = (Folder::peek(dir, options.cluster)?, Arc::default());
         let archive_threads = archive_threads(layout.cores)?;
         let (keys, reception) = (security.keys().cloned(), security.reception());
-        protect_private_keys(&security);
         let (own, is_optional) = (keys.as_ref(), security.stores_clear);
         let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
         let owner = Owner::new(dir, &layout, &node_founding);
@@ -160,12 +187,13 @@ impl NodeBuilder {
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
         let counters = Counters::of_node(&all.front_ends, node_founding.expected());
-        monitor.inspect(|monitor| monitor.shows(&all.front_ends));
         let start = Start {
             dir,
             options,
             addresses: all.addresses,
             security,
+            machine: M::name(),
+            application: all.application.clone(),
             counters: Arc::clone(&counters),
             backup: all.backup.clone(),
             stale_reads_ms: all.stale_reads_ms,
@@ -192,6 +220,7 @@ impl NodeBuilder {
             path: folder.core_dir(core),
             machine: machine(),
             reception: reception.clone(),
+            application: all.application.clone(),
             report: (core == 0).then(|| report.clone()),
             reporter: monitor.map(|monitor| monitor.of_core(core, folder, addresses, report)),
             notices: notices.clone(),

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ledger::instruction::operation::{CLOSE_TIME, MARK_MOMENT};
 use machine::ids::{GroupId, NodeId, Time};
 use machine::state_machine::StateMachine;
+use net::tls::pass::Allows;
 use net::tls::stream::Reception;
 use net::transport::Transport;
 use shard::founding::NodeFounding;
@@ -24,13 +24,13 @@ use crate::config::origin::Origin;
 use crate::config::{Io, Layout, Limits, Options};
 use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
+use crate::node::application::Application;
 use crate::node::erased::{ErasedDevice, ErasedTransport};
 use crate::node::monitor::{self, Reporter};
 use crate::node::security::SecurityReport;
 use crate::runtime::core::patiently;
 use crate::runtime::driver::wake::Wake;
 use crate::runtime::driver::{Build, CoreIo, Turn};
-use crate::service::gateway::counters::Counters;
 use crate::storage::folder::{ARCHIVE, POOL_FILE};
 use crate::storage::keys::{FolderKeys, KeysError, NodeEncryption};
 use crate::storage::last_start;
@@ -39,6 +39,7 @@ use crate::storage::offload_thread::OffloadThread;
 use crate::storage::set_aside::set_aside;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::front_ends::Members;
+use crate::telemetry::gateway::Counters;
 use crate::telemetry::notices::{Notices, Severity};
 
 /// Makes the empty state machine of a group.
@@ -79,6 +80,7 @@ pub(crate) struct Host<M> {
     /// store has them.
     pub(crate) old_bytes_max: Option<u64>,
     pub(crate) machine: MakeMachine<M>,
+    pub(crate) application: Application,
     /// The TLS configuration, or `None` for plain TCP.
     pub(crate) reception: Option<Reception>,
     /// The gateway's and network's part of this core's status.
@@ -111,6 +113,7 @@ struct Hosted<M> {
     lookup: Lookup,
     gateway: Arc<Counters>,
     backup: Option<BackupAge>,
+    operations_of_backup: &'static [u8],
 }
 
 impl<M: StateMachine> Turn for Hosted<M> {
@@ -157,13 +160,10 @@ impl<M: StateMachine> Turn for Hosted<M> {
     }
 
     fn leave(&mut self, clock: SystemClock) -> Option<Time> {
-        // A stopping core still accepts these operations, because they change no account and the
-        // backup's final restore point needs them.
-        const OF_BACKUP: &[u8] = &[CLOSE_TIME, MARK_MOMENT];
         let (now, backup) = (clock.now(), self.backup.as_ref());
         let is_awaited = backup.is_some_and(|it| it.awaited_until(now).is_some());
         if is_awaited {
-            return Some(self.shard.linger(now, OF_BACKUP));
+            return Some(self.shard.linger(now, self.operations_of_backup));
         }
         self.shard.leave(now)
     }
@@ -265,8 +265,8 @@ impl<M: StateMachine + 'static> Build for Host<M> {
         self.options.cpus.is_none()
     }
 
-    fn reception(&self) -> Option<Reception> {
-        self.reception.clone()
+    fn reception(&self) -> Option<(Reception, Allows)> {
+        Some((self.reception.clone()?, self.application.allows))
     }
 
     fn build<T: Transport + 'static>(self, io: CoreIo<T>) -> Result<impl Turn, EngineError> {
@@ -280,6 +280,7 @@ impl<M: StateMachine + 'static> Build for Host<M> {
         let reporter = self.reporter.clone();
         let (node, gateway) = (self.node, Arc::clone(&self.gateway));
         let backup = self.backup.clone();
+        let operations_of_backup = self.application.operations_of_backup;
         let device = match self.options.io {
             Io::Glommio => patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
                 .map(|device| ErasedDevice(Box::new(device.with_keys(keys)))),
@@ -314,6 +315,7 @@ impl<M: StateMachine + 'static> Build for Host<M> {
             lookup,
             gateway,
             backup,
+            operations_of_backup,
         })
     }
 }
@@ -445,11 +447,15 @@ impl<M: StateMachine + 'static> Host<M> {
         let (metrics, report) = (shard.metrics(), self.report.as_ref());
         if let Some(region) = report.and_then(SecurityReport::region).cloned() {
             metrics.set_status_annex(Box::new(move || {
-                let bank = region.findings().bank.clone();
-                bank.map(|bank| bank.to_reply()).unwrap_or_default()
+                region
+                    .bank()
+                    .map(|bank| bank.to_reply())
+                    .unwrap_or_default()
             }));
         }
-        metrics.find_events_with(super::monitor::operations::find_events);
+        if let Some(ledger) = self.application.ledger {
+            metrics.find_events_with(ledger.find_events);
+        }
         if core == 0 {
             metrics.set_other_histograms(Box::new(move || self.gateway.histograms()));
         }

@@ -5,7 +5,6 @@
 //! - A [`Monitor`] changes nothing in the node. Only the [`Reloader`] does.
 
 pub mod histograms;
-pub(super) mod operations;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,15 +28,15 @@ pub use shard::status_document;
 use wal::Device;
 pub use wal::mapping::cache::memory_bytes as chapter_memory_bytes;
 
-use self::histograms::{Histograms, Readers};
-pub use self::operations::operation_name;
+use self::histograms::{Histograms, Readers, tagged};
 use crate::config::Options;
 use crate::config::clock::SystemClock;
 use crate::network::addresses::Addresses;
 use crate::network::addresses::place::Place;
+use crate::node::application::Application;
 use crate::node::security::SecurityReport;
-use crate::service::region::bank::{Bank, NodeReport};
 use crate::storage::folder::Folder;
+use crate::telemetry::bank::{Bank, NodeReport};
 pub use crate::telemetry::front_ends;
 use crate::telemetry::front_ends::FrontEnds;
 use crate::telemetry::notices::event::Event;
@@ -106,6 +105,12 @@ impl Monitor {
         Some(&self.0.opened.get()?.identity)
     }
 
+    /// Returns the description of the node's application, or `None` until the node has opened its folder.
+    #[must_use]
+    pub fn application(&self) -> Option<&Application> {
+        Some(&self.0.opened.get()?.network.application)
+    }
+
     /// Calls `read` with the report of each core, in order.
     pub fn read(&self, mut read: impl FnMut(&CoreReport)) {
         for core in self
@@ -141,7 +146,10 @@ impl Monitor {
     /// heartbeat, and returns `None` if some core does not run.
     #[must_use]
     pub fn histograms(&self) -> Option<Histograms> {
-        Readers::collect(&self.0.opened.get()?.histogram_readers)
+        let opened = self.0.opened.get()?;
+        let of_cores = Readers::collect(&opened.histogram_readers)?;
+        let application = &opened.network.application;
+        Some(tagged(&of_cores, |number| application.name_of(number)))
     }
 
     /// Returns the latencies of the requests at the gateway and at the HTTP API.
@@ -176,26 +184,19 @@ impl Monitor {
     /// Returns the node's view of all regions, or `None` if it is in no region or is still starting.
     #[must_use]
     pub fn bank(&self) -> Option<Arc<Bank>> {
-        self.0
-            .opened
-            .get()?
-            .network
-            .region()?
-            .findings()
-            .bank
-            .clone()
+        self.0.opened.get()?.network.region()?.bank()
     }
 
     /// Lets `describe` fill in the node's site and health in the report that other regions get. It is
     /// not called if the node is in no region.
-    pub fn describe(&self, describe: impl FnOnce(&mut NodeReport)) {
+    pub fn describe(&self, mut describe: impl FnMut(&mut NodeReport)) {
         if let Some(region) = self
             .0
             .opened
             .get()
             .and_then(|opened| opened.network.region())
         {
-            describe(&mut region.findings().own);
+            region.describe(&mut describe);
         }
     }
 

@@ -16,10 +16,8 @@ use crate::config::{Layout, Options};
 use crate::network::addresses::Addresses;
 use crate::node::NodeBuilder;
 use crate::node::protections;
-use crate::node::security::Security;
+use crate::node::security::{GatewaySecurity, Security};
 use crate::runtime::{cpus, driver};
-use crate::service::gateway::GatewaySecurity;
-use crate::service::region::remote::RemoteRegions;
 use crate::storage::folder::{self, Folder};
 use crate::storage::keys::{self, FolderKeys, KeysError, Provider};
 use crate::storage::{core_change, offload_thread};
@@ -33,7 +31,6 @@ pub(super) struct Plan {
     pub(super) layout: Layout,
     pub(super) listen: SocketAddr,
     pub(super) of_gateway: GatewaySecurity,
-    pub(super) remote: Option<RemoteRegions>,
 }
 
 impl Plan {
@@ -61,9 +58,11 @@ impl Plan {
         let listen = addresses.listen(&layout, node)?;
         security.check_port(listen, &layout)?;
         security.check_authorities(listen)?;
+        if let Some(region) = security.region() {
+            region.check(&layout)?;
+        }
         Ok(Self {
             listen,
-            remote: security.remote_regions(&layout)?,
             of_gateway,
             addresses,
             layout,
@@ -87,13 +86,28 @@ impl NodeBuilder {
         Ok(self)
     }
 
+    /// Fails if the options ask for a gateway that the application does not have.
+    pub(super) fn check_gateway(&self) -> Result<(), EngineError> {
+        match (self.options.tigerbeetle, self.application.ledger) {
+            (Some(gateway), None) => {
+                let cause = "only the built-in ledger serves TigerBeetle's clients; leave the option `tigerbeetle` unset";
+                Err(EngineError::Door {
+                    address: gateway.address,
+                    source: io::Error::new(io::ErrorKind::Unsupported, cause),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the error with which a start would refuse these settings. See
-    /// [`crate::ServerBuilder::check`].
+    /// [`crate::SupervisorBuilder::check`].
     pub(crate) fn check(
         &self,
         provider: Option<Provider>,
         more_ports: &[SocketAddr],
     ) -> Result<Layout, KeysError> {
+        self.check_gateway()?;
         let (dir, options, security) = (&*self.dir, &self.options, &self.security);
         let (mut formatted, founding_cores) =
             Folder::peek_with_founding_cores(dir, options.cluster)?;
@@ -144,7 +158,7 @@ impl NodeBuilder {
             tried.map_err(|source| EngineError::Door { address, source })?;
         }
         if let Some(region) = security.region() {
-            ports.try_for_core(0, region.address_of(&layout, node)?)?;
+            ports.try_for_core(0, region.peering_address(&layout, node)?)?;
         }
         for (named, _) in plan.addresses.endpoints() {
             if layout.address_of(named, 0).is_none() {

@@ -11,11 +11,12 @@ use crate::config::archive::Retention;
 use crate::config::error::EngineError;
 use crate::config::files::sync_dir;
 use crate::node::security::Security;
-use crate::service::region::map_file;
 use crate::storage::{founding, known_store};
 
 /// The action of the [`EngineError::File`] with which a start that lacks a protection is refused.
 pub const START: &str = "start the node of";
+/// The file in the data folder that has the last map of regions which has passed the checks. It is empty until there is one.
+pub const MAP_FILE: &str = "map-used";
 const COLD_MARKER: &str = "cold-used";
 
 /// A protective setting, and the part that it has in one start.
@@ -62,7 +63,7 @@ pub fn of_node(options: &Options, security: &Security, has_keys: bool) -> [Prote
         },
         Protection {
             flag: "--map",
-            marker: map_file::REMEMBERED,
+            marker: MAP_FILE,
             consequence: "run outside its region",
             is_given: security.region().is_some(),
             is_needed: true,

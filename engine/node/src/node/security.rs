@@ -6,7 +6,9 @@
 //!   trusted.
 
 mod admission;
+mod region;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -24,15 +26,15 @@ use shard::metrics::trouble::Trouble;
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
+use crate::config::gateway::GatewayOptions;
 use crate::network::local_users::LocalUsers;
 use crate::network::revocations::Revocations;
 use crate::network::tls::Tls;
-use crate::service::gateway::counters::Counters;
-use crate::service::gateway::{GatewayOptions, GatewaySecurity};
-use crate::service::region::Region;
-use crate::service::region::remote::RemoteRegions;
+use crate::node::application::Application;
+pub use crate::node::security::region::NodeRegion;
 use crate::storage::keys::FolderKeys;
 use crate::telemetry::backup::BackupAge;
+use crate::telemetry::gateway::Counters;
 use crate::telemetry::notices::{Notices, Severity};
 
 /// The name of the marker file in the data folder that records that the node has used TLS.
@@ -46,7 +48,7 @@ pub struct Security {
     tls: Option<Tls>,
     takes_plain: bool,
     trusts_network: bool,
-    region: Option<Region>,
+    region: Option<Arc<dyn NodeRegion>>,
     keys: Option<FolderKeys>,
     pub(super) stores_clear: bool,
     pub(super) gateway_users: Option<LocalUsers>,
@@ -100,8 +102,8 @@ impl Security {
 
     /// Makes the node part of a region, so that payments of its clients may reach other regions.
     #[must_use]
-    pub fn in_region(mut self, region: Region) -> Self {
-        self.region = Some(region);
+    pub fn in_region(mut self, region: impl NodeRegion) -> Self {
+        self.region = Some(Arc::new(region));
         self
     }
 
@@ -120,32 +122,24 @@ impl Security {
         self
     }
 
-    pub(crate) fn keys(&self) -> Option<&FolderKeys> {
+    /// Returns the keys of the data folder, if it is encrypted.
+    #[must_use]
+    pub fn keys(&self) -> Option<&FolderKeys> {
         self.keys.as_ref()
     }
 
     pub(crate) fn revocations(&self) -> Revocations {
-        (self.revocations).with_certificates(self.tls(), self.region().map(Region::tls))
+        (self.revocations).with_certificates(self.tls(), self.tls_of_region())
     }
 
-    /// The map of regions, if there is one.
+    /// Returns the region to which the node belongs, if any.
     #[must_use]
-    pub fn region(&self) -> Option<&Region> {
+    pub fn region(&self) -> Option<&Arc<dyn NodeRegion>> {
         self.region.as_ref()
     }
 
-    /// Returns the gateway's routing state for remote regions, if the node belongs to a region.
-    ///
-    /// # Errors
-    /// Returns `Region` if the map of regions does not list this cluster.
-    pub(crate) fn remote_regions(
-        &self,
-        layout: &Layout,
-    ) -> Result<Option<RemoteRegions>, EngineError> {
-        let region = self.region.as_ref();
-        region
-            .map(|region| RemoteRegions::new(region, layout))
-            .transpose()
+    fn tls_of_region(&self) -> Option<&Tls> {
+        Some(self.region.as_ref()?.certificates())
     }
 
     /// The certificates, if there are any.
@@ -261,7 +255,19 @@ impl Security {
     }
 }
 
-/// The network's part of the status of core 0.
+/// The TLS configuration of a gateway's connections, and the users that need no certificate.
+#[derive(Clone, Debug, Default)]
+pub struct GatewaySecurity {
+    /// The configuration for connections from clients.
+    pub clients: Option<Reception>,
+    /// The configuration for connections to the cores of other nodes. It may allow plain TCP to
+    /// nodes that do not support TLS.
+    pub cores: Option<Reception>,
+    /// The users that may connect without a certificate, or `None` if users are not checked.
+    pub users: Option<LocalUsers>,
+}
+
+/// The network's and the application's part of the status of core 0.
 #[derive(Clone, Debug)]
 pub(crate) struct SecurityReport {
     security: Security,
@@ -269,6 +275,9 @@ pub(crate) struct SecurityReport {
     open: Option<SocketAddr>,
     gateway: Option<Arc<Counters>>,
     pub(super) backup: Option<BackupAge>,
+    /// The name of the state machine.
+    pub(super) machine: &'static str,
+    pub(super) application: Application,
 }
 
 impl SecurityReport {
@@ -284,6 +293,8 @@ impl SecurityReport {
             open: (open.map(|gateway| gateway.address)).filter(|open| !open.ip().is_loopback()),
             gateway: gateway.map(|_| Arc::clone(counters)),
             backup: None,
+            machine: "",
+            application: Application::default(),
         }
     }
 
@@ -304,17 +315,18 @@ impl SecurityReport {
         }
     }
 
-    /// Returns whether this report has any content. It has none without a gateway, a backup or
+    /// Returns whether this report has any content. A ledger's has none without a gateway, a backup or
     /// security settings.
     pub(crate) fn has_news(&self) -> bool {
         let has_security = self.security.tls.is_some() || self.security.region.is_some();
-        self.gateway.is_some()
+        self.application.ledger.is_none()
+            || self.gateway.is_some()
             || self.backup.is_some()
             || has_security
             || self.security.keys.is_some()
     }
 
-    pub(crate) fn region(&self) -> Option<&Region> {
+    pub(crate) fn region(&self) -> Option<&Arc<dyn NodeRegion>> {
         self.security.region()
     }
 
@@ -345,17 +357,28 @@ impl SecurityReport {
         if let Some(backup) = &self.backup {
             status["backup"] = backup.to_json(SystemClock.now());
         }
-        if let Some(region) = self.region().map(Region::refreshed) {
-            status["map"] = json!(format!("{:016x}", region.map().digest()));
-            status["map_parts"] = region.parts().collect();
-            status["map_clusters"] =
-                json!(crate::service::region::reconcile::lineage(region.map()));
+        if let Some(region) = self.region() {
+            region.add_to_status(&mut status);
+        }
+        if self.application.ledger.is_none() {
+            status["application"] = self.of_application();
         }
         let troubles = self.troubles();
         if !troubles.is_empty() {
             status["troubles"] = json!(troubles);
         }
         status
+    }
+
+    /// Returns what a monitor needs to show an application that it does not know.
+    fn of_application(&self) -> Value {
+        let name_of = |number| Some((number, (self.application.operation_name)(number)?));
+        let counters = self.application.counters.iter().flat_map(|all| all.read());
+        json!({
+            "name": self.machine,
+            "operations": BTreeMap::from_iter((0..=u8::MAX).filter_map(name_of)),
+            "counters": BTreeMap::from_iter(counters),
+        })
     }
 
     fn troubles(&self) -> Vec<Trouble> {
@@ -371,7 +394,11 @@ impl SecurityReport {
         found.extend(self.security.keys.iter().flat_map(FolderKeys::troubles));
         found.extend(self.backup.iter().flat_map(BackupAge::store_troubles));
         if let Some(region) = &self.security.region {
-            of_certificate(region.tls(), "its region's certificate", &mut found);
+            of_certificate(
+                region.certificates(),
+                "its region's certificate",
+                &mut found,
+            );
             found.extend(region.troubles());
         }
         let Some(tls) = &self.security.tls else {

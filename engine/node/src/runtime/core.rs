@@ -67,7 +67,7 @@ const GHOST_PAUSE: Duration = Duration::from_millis(10);
     clippy::disallowed_methods,
     reason = "the kernel tells nobody when it has taken a dead ring apart"
 )]
-pub(crate) fn patiently<T, E>(
+pub fn patiently<T, E>(
     mut attempt: impl FnMut() -> Result<T, E>,
     may_pass: impl Fn(&E) -> bool,
 ) -> Result<T, E> {

@@ -8,13 +8,13 @@
 //! - A core that is stopping may run some more turns, to transfer leadership ([`Turn::leave`]).
 //! - A core without work busy-polls briefly, then sleeps ([`CoreConfig::awake_ns`]).
 
-pub(crate) mod busy_poll;
+pub mod busy_poll;
 mod contention;
 pub mod gateway_channel;
 #[cfg(feature = "glommio")]
 pub(crate) mod glommio;
 pub mod ring;
-pub(crate) mod slice;
+pub mod slice;
 mod sockets;
 pub(crate) mod threads;
 pub mod wake;
@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use machine::ids::{GroupId, Time};
 use net::config::TransportConfig;
+use net::tls::pass::Allows;
 use net::tls::stream::Reception;
 use net::transport::Transport;
 pub use shard::shard::{LostState, NextTurn};
@@ -155,8 +156,9 @@ pub trait Build: Send + 'static {
         false
     }
 
-    /// Returns the TLS configuration for the core's connections, or `None` for plain TCP.
-    fn reception(&self) -> Option<Reception> {
+    /// Returns the TLS configuration for the core's connections with the rights of their certificates,
+    /// or `None` for plain TCP.
+    fn reception(&self) -> Option<(Reception, Allows)> {
         None
     }
 }
@@ -191,7 +193,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Binds a socket without listening. Other sockets can still bind the address until this one
 /// listens.
-pub(crate) fn bind(address: SocketAddr) -> io::Result<Socket> {
+pub fn bind(address: SocketAddr) -> io::Result<Socket> {
     let (socket, address) = socket_for(address)?;
     // A restart may listen while connections of the former process linger.
     socket.set_reuse_address(true)?;

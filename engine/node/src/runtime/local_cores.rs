@@ -16,14 +16,15 @@ pub const CORES_PER_CLIENT: u16 = 4;
 
 /// The unused channels of the running node. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LocalCores(Arc<Mutex<Vec<NodeChannels>>>);
+pub struct LocalCores(Arc<Mutex<Vec<NodeChannels>>>);
 
 /// One client's channels to a node.
 #[derive(Debug)]
-pub(crate) struct NodeChannels {
-    pub(crate) node: NodeId,
+pub struct NodeChannels {
+    /// The node that has the cores.
+    pub node: NodeId,
     /// The channel to each core, in order.
-    pub(crate) channels: Vec<GatewayChannel>,
+    pub channels: Vec<GatewayChannel>,
 }
 
 impl LocalCores {
@@ -45,7 +46,7 @@ impl LocalCores {
     }
 
     /// Takes a channel to each core, unless none is left or a core has ended.
-    pub(crate) fn take(&self) -> Option<NodeChannels> {
+    pub fn take(&self) -> Option<NodeChannels> {
         let are_open = |one: &NodeChannels| !one.channels.iter().any(GatewayChannel::is_closed);
         self.unused().pop().filter(are_open)
     }

@@ -21,7 +21,7 @@ pub(crate) fn limit_chapters() {
 }
 
 /// Returns the bytes of memory that this process may use.
-pub(crate) fn bytes() -> u64 {
+pub fn bytes() -> u64 {
     let machine = rustix::system::sysinfo();
     let all = machine.totalram.saturating_mul(u64::from(machine.mem_unit));
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();

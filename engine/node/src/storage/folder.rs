@@ -62,8 +62,9 @@ const DESCRIPTION: &str = "quorate.toml";
 /// The name of the description until `format` has finished.
 const FORMATTING: &str = "quorate.toml.formatting";
 /// Folder of snapshots and chapters in a core's folder.
-pub(crate) const ARCHIVE: &str = "archive";
-pub(crate) const LOCK: &str = "LOCK";
+pub const ARCHIVE: &str = "archive";
+/// The name of the lock file.
+pub const LOCK: &str = "LOCK";
 const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
 /// Only 0.1.3 reads this line, in a folder that returns to it before the cluster's level has risen.
@@ -164,7 +165,7 @@ pub(crate) fn format_with<E: From<EngineError>>(
 }
 
 /// Checks that the first `founders` nodes of the layout can found a cluster that has this node.
-pub(crate) fn check_founding(options: &FormatOptions, founders: usize) -> Result<(), ConfigError> {
+pub fn check_founding(options: &FormatOptions, founders: usize) -> Result<(), ConfigError> {
     options.layout.check()?;
     let voters_max = raft::quorum::VOTERS_MAX as u64;
     within("number of founding nodes", founders as u64, 1, voters_max)?;
@@ -174,7 +175,7 @@ pub(crate) fn check_founding(options: &FormatOptions, founders: usize) -> Result
 }
 
 /// Writes `quorate.toml` of a restored node, after which the folder can be started.
-pub(crate) fn describe_restored(
+pub fn describe_restored(
     dir: &Path,
     FormatOptions { layout, node, .. }: &FormatOptions,
     origin: Origin,
@@ -186,12 +187,12 @@ pub(crate) fn describe_restored(
 }
 
 /// Returns whether a folder has `quorate.toml`, valid or not.
-pub(crate) fn is_described(dir: &Path) -> bool {
+pub fn is_described(dir: &Path) -> bool {
     dir.join(DESCRIPTION).exists()
 }
 
 /// Returns the backup from which a folder was restored, without locking the folder.
-pub(crate) fn origin_of(dir: &Path) -> Option<Origin> {
+pub fn origin_of(dir: &Path) -> Option<Origin> {
     Origin::noted_in(&read_description(&dir.join(DESCRIPTION)).ok()?)
 }
 
@@ -373,7 +374,7 @@ impl Folder {
 
     /// Returns the backup from which the cluster was restored, or `None` if it began empty.
     #[must_use]
-    pub(crate) const fn origin(&self) -> Option<Origin> {
+    pub const fn origin(&self) -> Option<Origin> {
         self.origin
     }
 
@@ -467,7 +468,7 @@ pub(crate) fn is_marked_encrypted(dir: &Path) -> bool {
 }
 
 /// The name of the file that describes an unfinished restore.
-pub(crate) const RESTORE_RECORD: &str = "restore.json";
+pub const RESTORE_RECORD: &str = "restore.json";
 
 /// Returns the cluster number and the node id of a folder or a standby, without locking it.
 pub(crate) fn owner(dir: &Path) -> Result<(u64, u32), EngineError> {
@@ -488,7 +489,8 @@ pub(crate) fn owner(dir: &Path) -> Result<(u64, u32), EngineError> {
     Ok((layout.cluster, node.0))
 }
 
-pub(crate) fn core_dir(dir: &Path, core: u16) -> PathBuf {
+/// Returns the folder of a core's log.
+pub fn core_dir(dir: &Path, core: u16) -> PathBuf {
     dir.join(format!("core-{core:03}"))
 }
 
@@ -520,8 +522,9 @@ pub fn is_of_file_system(name: &OsStr) -> bool {
         || name.strip_prefix(".Trash-").is_some_and(is_trash)
 }
 
+/// The lock of a data folder, which is released when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Lock(File);
+pub struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
@@ -532,7 +535,7 @@ impl Drop for Lock {
 }
 
 /// Takes the folder's lock, records this process's id in the lock file, and closes the folder to other users.
-pub(crate) fn lock(dir: &Path) -> Result<Lock, EngineError> {
+pub fn lock(dir: &Path) -> Result<Lock, EngineError> {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     let path = dir.join(LOCK);
     // A read-only folder can still be locked for inspection, without recording the process id. A

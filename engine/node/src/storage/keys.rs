@@ -36,8 +36,8 @@ pub use self::error::KeysError;
 use self::keyring_files::KeyringFiles;
 pub use self::keyring_files::damaged_keyrings;
 pub use self::provider::Provider;
-pub(crate) use self::provider::read_cold_keys;
-pub(crate) use self::store_record::StoreRecord;
+pub use self::provider::read_cold_keys;
+pub use self::store_record::StoreRecord;
 use crate::config::error::EngineError;
 use crate::storage::core_change::{SET_ASIDE, entries};
 use crate::storage::folder::{self, Folder};
@@ -126,16 +126,18 @@ impl FolderKeys {
         Err(EngineError::file("decrypt", dir)(io::Error::other(why)))
     }
 
-    pub(crate) fn provider(&self) -> Provider {
+    /// Returns the provider with which the keys were opened.
+    pub fn provider(&self) -> Provider {
         self.provider.clone()
     }
 
-    pub(crate) fn of_files(&self) -> DataKeys {
+    /// Returns the keys of snapshots and chapters.
+    pub fn of_files(&self) -> DataKeys {
         self.keyring.keys()
     }
 
     /// Returns the keys for opening one log, with a fresh random salt.
-    pub(crate) fn of_log(&self) -> Result<LogKeys, EngineError> {
+    pub fn of_log(&self) -> Result<LogKeys, EngineError> {
         let salt = wal::cipher::random().map_err(EngineError::file("encrypt", &self.dir))?;
         let keys = LogKeys::new(self.keyring.keys(), salt);
         Ok(match self.keyring.stage() {

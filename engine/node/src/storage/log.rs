@@ -72,12 +72,12 @@ fn prewritten_segments(options: &FormatOptions) -> u32 {
 }
 
 /// Fails if the new logs of all cores would not fit on the disk.
-pub(crate) fn check_space(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
+pub fn check_space(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
     super::space::check(dir, &options.layout, prewritten_segments(options))
 }
 
 /// Creates a core's log in the folder `path`. `restored` has the snapshots with which its groups begin.
-pub(crate) fn create(
+pub fn create(
     path: &Path,
     options: &FormatOptions,
     core: u16,

@@ -17,7 +17,7 @@ use crate::storage::set_aside::copies_in;
 const KEPT_SECONDS: u64 = 7 * 86_400;
 
 /// Returns the copies and snapshots that have been kept long enough at the Unix time `now`, in seconds.
-pub(crate) fn expired(data_dir: &Path, cores: u16, now: u64) -> io::Result<Vec<PathBuf>> {
+pub fn expired(data_dir: &Path, cores: u16, now: u64) -> io::Result<Vec<PathBuf>> {
     let is_old = |since: u64| since.saturating_add(KEPT_SECONDS) <= now;
     let mut found = copies_in(data_dir)?;
     found.retain(|copy| name_before(copy, '-').is_some_and(|time| time.parse().is_ok_and(is_old)));
@@ -40,7 +40,7 @@ fn name_before(path: &Path, separator: char) -> Option<&str> {
 }
 
 /// Deletes one of the paths that [`expired`] has returned.
-pub(crate) fn delete(path: &Path) -> io::Result<()> {
+pub fn delete(path: &Path) -> io::Result<()> {
     match path.is_dir() {
         true => fs::remove_dir_all(path),
         false => fs::remove_file(path),

@@ -40,7 +40,7 @@ const GRANT_RIGHT: &str =
 
 /// A handle to a node's knowledge of the backup. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct BackupAge(Arc<Mutex<Known>>);
+pub struct BackupAge(Arc<Mutex<Known>>);
 
 #[derive(Debug)]
 struct Known {
@@ -113,7 +113,7 @@ impl BackupAge {
     }
 
     /// Records a report from the procedure that creates restore points on this node.
-    pub(crate) fn made(&self, report: &Report, now: Time) {
+    pub fn made(&self, report: &Report, now: Time) {
         let mut known = self.known();
         if let Some(age) = report.age(now.0) {
             let complete_at = i128::from(now.0) - i128::from(age);
@@ -134,13 +134,13 @@ impl BackupAge {
     }
 
     /// Records why this node cannot begin to create restore points.
-    pub(crate) fn hindered(&self, obstacle: &Obstacle) {
+    pub fn hindered(&self, obstacle: &Obstacle) {
         let mut known = self.known();
         (known.is_maker, known.cause) = (false, Some(cause_of(obstacle)));
     }
 
     /// Records the status of the other node that leads group 0, or `None` if it has not answered.
-    pub(crate) fn record_leader_status(&self, leader: NodeId, status: Option<&Value>, now: Time) {
+    pub fn record_leader_status(&self, leader: NodeId, status: Option<&Value>, now: Time) {
         let (mut known, reported) = (
             self.known(),
             status.map(|status| &status["beside"]["backup"]),
@@ -171,13 +171,13 @@ impl BackupAge {
     }
 
     /// Returns the time of the newest restore point that the node knows.
-    pub(crate) fn newest(&self) -> Option<u64> {
+    pub fn newest(&self) -> Option<u64> {
         self.known().newest
     }
 
     /// Returns the time of the newest restore point, but only if the backup is up to date, so that this
     /// restore point surely exists.
-    pub(crate) fn current(&self, now: Time) -> Option<u64> {
+    pub fn current(&self, now: Time) -> Option<u64> {
         let known = self.known();
         let age = i128::from(now.0) - known.complete_at;
         known
@@ -185,7 +185,8 @@ impl BackupAge {
             .filter(|_| age < i128::from(OLD_NS_MIN) && known.cause.is_none())
     }
 
-    pub(crate) fn set_lacks_restore_point(&self, lacks_restore_point: bool) {
+    /// Records whether this node's store lacks the leader's newest restore point.
+    pub fn set_lacks_restore_point(&self, lacks_restore_point: bool) {
         self.known().lacks_restore_point = lacks_restore_point;
     }
 
@@ -204,34 +205,37 @@ impl BackupAge {
         troubles
     }
 
-    pub(crate) fn set_clear_objects(&self, trouble: Option<Trouble>) {
+    /// Sets the trouble about objects in clear in the store.
+    pub fn set_clear_objects(&self, trouble: Option<Trouble>) {
         self.known().clear_objects = trouble;
     }
 
-    pub(crate) fn set_clear_previous(&self, trouble: Option<Trouble>) {
+    /// Sets the trouble about objects in clear in the previous store.
+    pub fn set_clear_previous(&self, trouble: Option<Trouble>) {
         self.known().clear_previous = trouble;
     }
 
-    pub(crate) fn set_missing_locks(&self, trouble: Option<Trouble>) {
+    /// Sets the trouble about objects that lack their lock.
+    pub fn set_missing_locks(&self, trouble: Option<Trouble>) {
         self.known().missing_locks = trouble;
     }
 
     /// Records why a chapter was not rebuilt. `has_looked` is false if the previous object store was
     /// empty, and so could not be searched.
-    pub(crate) fn not_rebuilt(&self, group: u64, chapter: u64, cause: &str, has_looked: bool) {
+    pub fn not_rebuilt(&self, group: u64, chapter: u64, cause: &str, has_looked: bool) {
         let failure =
             json!({ "group": group, "chapter": chapter, "cause": cause, "has_looked": has_looked });
         self.known().unrebuilt.insert(group, failure);
     }
 
     /// Records the newest restore point that a stopping node has found in the store.
-    pub(crate) fn found(&self, newest: Option<u64>) {
+    pub fn found(&self, newest: Option<u64>) {
         let mut known = self.known();
         known.newest = known.newest.max(newest);
     }
 
     /// Records that the node stops, and waits for its final restore point at most until this time.
-    pub(crate) fn begin_stop(&self, until: Time) {
+    pub fn begin_stop(&self, until: Time) {
         let mut known = self.known();
         if known.stop == Stop::NotRequested {
             known.stop = Stop::Until(until);
@@ -239,12 +243,12 @@ impl BackupAge {
     }
 
     /// Records that the store has the final restore point.
-    pub(crate) fn end_stop(&self) {
+    pub fn end_stop(&self) {
         self.known().stop = Stop::Met;
     }
 
     /// Returns the end of the wait for the final restore point, while that wait lasts.
-    pub(crate) fn awaited_until(&self, now: Time) -> Option<Time> {
+    pub fn awaited_until(&self, now: Time) -> Option<Time> {
         match self.known().stop {
             Stop::Until(until) if now < until => Some(until),
             _ => None,
@@ -253,7 +257,7 @@ impl BackupAge {
 
     /// Returns the reason why the final restore point is missing, if the node has waited for it in vain or it
     /// cannot be restored.
-    pub(crate) fn cause_of_lack(&self) -> Option<String> {
+    pub fn cause_of_lack(&self) -> Option<String> {
         let known = self.known();
         if known.is_broken && known.stop != Stop::NotRequested {
             return Some(known.breakage().to_owned());

@@ -82,11 +82,13 @@ impl Stages {
         Self { calls, ..stages }
     }
 
-    pub(crate) const fn began(&self) -> Time {
+    /// Returns the start of the first stage.
+    pub const fn began(&self) -> Time {
         self.starts[0].1
     }
 
-    pub(crate) const fn calls(&self) -> u16 {
+    /// Returns the number of calls that the request joins.
+    pub const fn calls(&self) -> u16 {
         self.calls
     }
 

@@ -35,7 +35,7 @@ pub(crate) use crate::telemetry::notices::progress::keep_read_count_open;
 /// The maximum number of events that may wait to be written.
 const QUEUE_MAX: usize = 1024;
 /// The `log` target of the lines.
-pub(crate) const TARGET: &str = "quorate";
+pub const TARGET: &str = "quorate";
 
 /// A handle for reporting events to the node's log. Clones share the log, and the default handle
 /// discards all events.
@@ -137,7 +137,7 @@ impl NoticeWriter {
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
-    pub(crate) fn start() -> io::Result<Self> {
+    fn start() -> io::Result<Self> {
         Self::start_with(|line| {
             let level = match line.severity {
                 Severity::Info => log::Level::Info,

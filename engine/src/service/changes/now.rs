@@ -12,7 +12,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::position::{AccountCursor, InGroup};
 use super::{ChangesError, Cursor, Position, Source};
-use node::client::Client;
+use crate::service::client::Client;
 
 /// The first step of the backward search for the last change. The search ends when its range is this short.
 const FIRST_STEP_NS: u64 = 1_000_000;

@@ -10,8 +10,8 @@ use transaction::address;
 use super::Coordinator;
 use super::plan::PlannedRequest;
 use super::sub_requests::SubRequest;
-use crate::service::gateway::counters::Counters;
 use node::config::Layout;
+use node::telemetry::gateway::Counters;
 
 #[test]
 fn a_region_answers_for_its_own_groups_only() {

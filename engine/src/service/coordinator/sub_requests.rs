@@ -22,9 +22,9 @@ use crate::service::coordinator::Effect;
 use crate::service::coordinator::joining::Joining;
 use crate::service::coordinator::plan::{self, PlannedRequest};
 use crate::service::coordinator::routing::{NO_ROUTE, Routing};
-use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
 use crate::service::region::remote::RemoteRegions;
+use node::telemetry::gateway::Counters;
 
 /// The client request id of a sub-request whose answer no client waits for, such as a keep-alive.
 pub(super) const UNAWAITED: u64 = u64::MAX;

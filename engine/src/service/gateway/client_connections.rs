@@ -31,11 +31,11 @@ use net::write_queue::{WriteQueue, write_some};
 use rustc_hash::FxHashMap;
 
 use crate::service::coordinator::ClientConnectionId;
-use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
 use crate::service::gateway::origins::{Origin, origin_of, origin_of_name};
 use node::config::clock::SystemClock;
 use node::network::local_users::Stranger;
+use node::telemetry::gateway::Counters;
 use node::telemetry::notices::Severity;
 
 #[derive(Debug)]

@@ -16,7 +16,6 @@ use crate::service::coordinator::notes::Note;
 use crate::service::coordinator::{Coordinator, Effect};
 use crate::service::gateway::acceptor::{Acceptor, Inlet, LISTENER};
 use crate::service::gateway::client_connections::ClientConnections;
-use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::gateway::{GatewaySetup, delegates, limits};
@@ -26,6 +25,7 @@ use node::config::clock::SystemClock;
 use node::network::addresses::lookup::Lookup;
 use node::runtime::driver::busy_poll::BusyPoll;
 use node::runtime::driver::gateway_channel::GatewayChannel;
+use node::telemetry::gateway::Counters;
 use node::telemetry::notices::Severity;
 
 /// The token of the waker by which other threads wake the gateway.

@@ -41,7 +41,7 @@ impl LayoutCheck {
         now: Time,
     ) -> Result<Option<Layout>, SessionError> {
         search.begin(now);
-        while let Some(reply) = search.next(Duration::ZERO) {
+        while let Some(reply) = search.next_reply(Duration::ZERO) {
             match reply {
                 Reply::Found(_, answer) => {
                     self.layout.groups = answer.groups_total;

@@ -22,7 +22,6 @@ use net::tigerbeetle::message::{Announced, Envelope, Message};
 use shard::shard::reads::{CANCEL, PROBE};
 
 use crate::service::coordinator::{ClientConnectionId, Coordinator, Effect};
-use crate::service::gateway::counters::Counters;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::ledger_client::call::{Charge, QueuedCall};
 use crate::service::ledger_client::demands::Demands;
@@ -34,6 +33,7 @@ use node::client::discovery::Discovery;
 use node::client::search::{OVERDUE_NS, Search};
 use node::config::clock::SystemClock;
 use node::runtime::driver::wake::Wake;
+use node::telemetry::gateway::Counters;
 
 const WAKER: Token = Token(usize::MAX);
 pub(super) const EVENTS: usize = 256;

@@ -19,10 +19,10 @@ use ledger::instruction::operation::{GET_DIRECTORY, GET_ERASURES};
 use ledger::redaction::MovedErasures;
 use transaction::Ask;
 
-use crate::service::background::thread::ServiceThread;
-use node::client::Client;
+use crate::service::client::Client;
 use node::config::clock::SystemClock;
 use node::config::miniature;
+use node::runtime::service_thread::ServiceThread;
 use node::storage::set_aside_expiry::{delete, expired};
 use node::telemetry::notices::TARGET;
 

@@ -12,7 +12,7 @@ use net::request::Status;
 use transaction::regions::Regions;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use node::client::{Client, ClientError};
+use crate::service::client::{Client, ClientError};
 
 /// The number of accounts that one request reads.
 const PAGE: u32 = 2_000;

@@ -18,15 +18,13 @@ use shard::metrics::trouble::Trouble;
 use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 
+use crate::service::client::Client;
 use crate::service::region::local_ledgers::{LocalLedgers, gives_away};
 use crate::service::region::{Region, Source, read_map};
-use node::client::Client;
 use node::config::Layout;
 use node::config::files::replace_file;
+use node::protections::MAP_FILE;
 use node::telemetry::notices::TARGET;
-
-/// The file in the data folder that has the last map which has passed the checks. It is empty until there is one.
-pub(crate) const REMEMBERED: &str = "map-used";
 
 impl Region {
     /// Begins with the map that the data folder `dir` remembers, if the given one differs from it in a way that needs
@@ -40,7 +38,7 @@ impl Region {
             let own = map.all.iter().find(|region| region.cluster == cluster)?;
             Some((own.name.clone(), own.groups, own.decides))
         };
-        let (given, remembered) = (&self.given, read_map(&dir.join(REMEMBERED)).ok());
+        let (given, remembered) = (&self.given, read_map(&dir.join(MAP_FILE)).ok());
         let Some(old) = remembered.filter(|old| role(old) == role(given)) else {
             let mut findings = self.findings();
             findings.is_map_unchecked = true;
@@ -149,7 +147,7 @@ impl MapFile {
 
     /// Keeps a map in the data folder. A failure must not stop the node, whose disk may be full.
     fn remember(&self, text: &str) {
-        if let Err(error) = replace_file(&self.dir, REMEMBERED, text) {
+        if let Err(error) = replace_file(&self.dir, MAP_FILE, text) {
             log::warn!(target: TARGET, "{error}");
         }
     }
@@ -164,7 +162,7 @@ impl MapFile {
                     format!("{path} is not in force, and the node keeps its map: {cause}"),
                     &format!(
                         "{what_to_do}; if the map in force is the wrong one, delete {} and restart the node",
-                        self.dir.join(REMEMBERED).display()
+                        self.dir.join(MAP_FILE).display()
                     ),
                 );
                 self.region.report(Source::MapFile, &[trouble]);

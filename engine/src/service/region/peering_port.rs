@@ -44,7 +44,6 @@ use net::transport::{ConnectionId, Event, Frame, Outgoing, Transport};
 
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};
-use crate::service::background::thread::ServiceThread;
 use crate::service::region::Region;
 use crate::service::region::peering_port::service::{Output, PeeringService};
 use crate::service::region::peering_port::vote_senders::VoteSenders;
@@ -53,6 +52,7 @@ use node::config::clock::SystemClock;
 use node::config::error::EngineError;
 use node::network::tls::Tls;
 use node::runtime::driver::listen;
+use node::runtime::service_thread::ServiceThread;
 
 /// The maximum number of connections, which allows a few for each node of each region.
 const CONNECTIONS_MAX: usize = 4096;

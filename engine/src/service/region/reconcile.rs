@@ -20,10 +20,11 @@ use transaction::reconcile::{Interrupted, Reconciler};
 pub use transaction::regions::Regions;
 use transaction::{Ask, address};
 
+use crate::service::client::{Client, ClientError};
 use ledger::instruction::operation;
 use ledger::lost_rows::LossReport;
+use node::client::connect;
 use node::client::discovery::Discovery;
-use node::client::{Client, ClientError, connect};
 use node::config::NodeAddress;
 use node::config::clock::SystemClock;
 use node::network::tls::Tls;

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::service::client::{Client, ClientError};
 use ledger::detail_lookup::{DetailKey, DetailLookup};
 use ledger::details::LedgerDefinition;
 use ledger::instruction::operation::LOOKUP_DETAILS;
 use ledger::pieces::Subject;
 use machine::ids::GroupId;
 use net::request::Status;
-use node::client::{Client, ClientError};
 use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, IntoBytes};
 

@@ -20,11 +20,12 @@ use transaction::regions::peering::Peering;
 use transaction::regions::{self, Regions};
 
 use self::probe::{Probe, ProbeResult};
-use crate::service::region::bank::{Bank, Health, Link, NodeReport, RegionReport, RegionView};
+use crate::service::region::report::RegionReport;
 use crate::service::region::scales::Scales;
 use crate::service::region::{Findings, Region, Source};
 use node::config::Layout;
 use node::config::clock::SystemClock;
+use node::telemetry::bank::{Bank, Health, Link, NodeReport, RegionView};
 
 /// The number of rounds over which payments are counted.
 const TRAFFIC_ROUNDS: usize = 10;

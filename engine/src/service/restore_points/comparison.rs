@@ -11,7 +11,7 @@ use cold::store::{StoreError, Task};
 use machine::ids::Time;
 
 use super::{RestorePoints, block_on};
-use node::client::Client;
+use crate::service::client::Client;
 use node::config::clock::SystemClock;
 
 /// The nanoseconds between two checks, and between those after a restore point was missed.

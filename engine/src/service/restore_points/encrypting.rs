@@ -26,9 +26,9 @@ use shard::metrics::kinds::{CLEAR_DATA, KEYS_DIFFER, KEYS_MISSING};
 use shard::metrics::trouble::Trouble;
 
 use super::{LOOK_EVERY, NodeStore, PAUSE_FIRST, PAUSE_MAX, RestorePoints, on_store, pause};
-use crate::service::background::thread::ServiceThread;
-use node::client::Client;
+use crate::service::client::Client;
 use node::config::clock::SystemClock;
+use node::runtime::service_thread::ServiceThread;
 use node::storage::keys::StoreRecord;
 use node::telemetry::notices::TARGET;
 

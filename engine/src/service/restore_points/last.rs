@@ -21,9 +21,10 @@ use transaction::Ask;
 use zerocopy::FromBytes;
 
 use super::{NodeStore, RestorePoints, block_on};
-use node::client::Client;
+use crate::service::client::Client;
 use node::config::clock::SystemClock;
 use node::runtime::core::Stopper;
+use node::supervisor::AwaitedAtStop;
 use node::telemetry::backup::BackupAge;
 use node::telemetry::notices::TARGET;
 
@@ -54,9 +55,10 @@ impl FinalRestorePoint {
         let thread = thread::Builder::new().name("last-moment".to_owned());
         thread.spawn(run).map(|_| Self { begin, age })
     }
+}
 
-    /// Stops the cores, and makes them wait for the final restore point.
-    pub(crate) fn stop(&self, cores: &Stopper) {
+impl AwaitedAtStop for FinalRestorePoint {
+    fn stop(&self, cores: &Stopper) {
         let until = SystemClock.now().plus(STOP_TIMEOUT.as_nanos() as u64);
         self.age.begin_stop(until);
         cores.stop();
@@ -64,8 +66,7 @@ impl FinalRestorePoint {
         let _ = self.begin.send(());
     }
 
-    /// Warns if the node has stopped before the backup had everything.
-    pub(crate) fn report(&self) {
+    fn report(&self) {
         let Some(cause) = self.age.cause_of_lack() else {
             return;
         };

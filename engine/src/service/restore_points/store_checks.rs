@@ -14,8 +14,8 @@ use shard::metrics::kinds::STORE_FAILS;
 use shard::metrics::trouble::Trouble;
 
 use super::{LOOK_EVERY, PAUSE_FIRST, PAUSE_MAX, RestorePoints, on_store, pause};
-use crate::service::background::thread::ServiceThread;
 use node::config::archive::Retention;
+use node::runtime::service_thread::ServiceThread;
 
 const TURN_LOCKS_ON: &str =
     "turn on the bucket's object lock, or start the nodes with --cold-retention expire:TIME";

@@ -253,7 +253,7 @@ impl Backup {
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
         let progress = |objects| bar.set_position(objects);
         let mut done = Verification::new(store, depth == Depth::Hashes, &progress)
-            .with_chapter_rows(engine::config::miniature::chapter_rows());
+            .with_chapter_rows(engine::restore::chapter_rows());
         if has_restore_points && depth != Depth::Listed {
             done.check_moments().await?;
         }

@@ -28,7 +28,7 @@ pub(super) struct Lost {
 impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (group, first, last) = (self.group, self.first_chapter, self.last_chapter);
-        let rows = (last + 1 - first) * engine::config::miniature::chapter_rows() as u64;
+        let rows = (last + 1 - first) * engine::restore::chapter_rows() as u64;
         write!(
             f,
             "the chapters {first} to {last} of group {group}, with up to {rows} old transfers"

@@ -2,8 +2,6 @@
 
 use std::io;
 
-use transaction::regions::fault::MapError;
-
 /// The reasons why a node cannot start as part of a region.
 #[derive(Debug, thiserror::Error)]
 pub enum RegionError {
@@ -11,8 +9,13 @@ pub enum RegionError {
     #[error("cannot be read: {0}")]
     File(#[source] io::Error),
     /// The map has an error.
-    #[error(transparent)]
-    Map(#[from] MapError),
+    #[error("{cause}")]
+    Map {
+        /// The error, with its line number.
+        cause: String,
+        /// Advice on how to fix it.
+        remedy: String,
+    },
     /// The map has no region with the node's cluster.
     #[error("no region has cluster = {cluster}, which is this node's cluster")]
     NotThere {
@@ -64,7 +67,7 @@ impl RegionError {
     pub fn remedy(&self) -> String {
         match self {
             Self::File(_) => "check the path given with --map".to_owned(),
-            Self::Map(error) => error.fault.remedy(),
+            Self::Map { remedy, .. } => remedy.clone(),
             Self::NotThere { cluster } => {
                 format!("add a [[region]] with  cluster = {cluster} , or start without --map")
             }

@@ -26,7 +26,8 @@ pub struct HostName {
 }
 
 impl HostName {
-    pub(crate) fn new(endpoint: Place) -> Self {
+    /// Creates a name that has not been looked up yet.
+    pub fn new(endpoint: Place) -> Self {
         Self {
             addresses: endpoint.fixed().into_iter().collect(),
             endpoint,
@@ -37,7 +38,7 @@ impl HostName {
     }
 
     /// Creates a name, and waits for its first lookup.
-    pub(crate) fn resolved(endpoint: Place) -> Self {
+    pub fn resolved(endpoint: Place) -> Self {
         Self {
             addresses: endpoint.resolve().unwrap_or_default(),
             ..Self::new(endpoint)
@@ -97,11 +98,7 @@ impl HostName {
 
     /// Returns the next address in round-robin order for a new connection, and looks the name up again,
     /// because the host may have moved. `warn` gets only the first error of a series of failed lookups.
-    pub(crate) fn next_address(
-        &mut self,
-        now: Time,
-        warn: impl FnOnce(io::Error),
-    ) -> Option<SocketAddr> {
+    pub fn next_address(&mut self, now: Time, warn: impl FnOnce(io::Error)) -> Option<SocketAddr> {
         let had_failed = self.has_failed;
         if let Some(Err(error)) = self.update().filter(|_| !had_failed) {
             warn(error);

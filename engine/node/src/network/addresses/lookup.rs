@@ -26,7 +26,7 @@ const PAUSE_CONNECTED: Duration = Duration::from_secs(10);
 
 /// A core's view of the peers' addresses. Each core has its own clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Lookup {
+pub struct Lookup {
     core: u16,
     events: Sender<PeerEvent>,
     shared: Arc<PeerAddresses>,
@@ -135,7 +135,7 @@ impl Lookup {
 
     /// Calls `notify` with the resolved core 0 address of every named node, if any address has
     /// changed since the last call.
-    pub(crate) fn moved(&mut self, mut notify: impl FnMut(NodeId, SocketAddr)) {
+    pub fn moved(&mut self, mut notify: impl FnMut(NodeId, SocketAddr)) {
         let version = self.shared.version.load(Ordering::Acquire);
         // A core must not block on the lock. The next turn tries again.
         if version != self.seen

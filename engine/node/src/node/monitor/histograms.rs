@@ -16,7 +16,7 @@ pub use shard::metrics::histograms::{
     Histogram, Histograms, Interval, LATENCY_MAX_NS, compress, decode, write_log,
 };
 
-use super::{lock, operation_name};
+use super::lock;
 
 /// The time for which a reader waits for a core, and the most readers that may wait.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -25,12 +25,12 @@ const READERS_MAX: usize = 64;
 /// Returns the histograms of cores under the tags of this module. A core knows an operation only by its number,
 /// and has no sums by operation or by group.
 #[must_use]
-pub fn tagged(of_cores: &Histograms) -> Histograms {
+pub fn tagged(of_cores: &Histograms, name_of: impl Fn(u8) -> Option<String>) -> Histograms {
     let mut all = Histograms::default();
     for (tag, histogram) in of_cores.iter() {
         let labels = tag.split_once("/operation=").and_then(|(stage, rest)| {
             let (number, group) = rest.split_once('/')?;
-            let name = number.parse().ok().and_then(operation_name);
+            let name = number.parse().ok().and_then(&name_of);
             Some((stage, name.unwrap_or_else(|| number.to_owned()), group))
         });
         let Some((stage, name, group)) = labels else {
@@ -63,7 +63,7 @@ impl Readers {
         for reply in replies {
             all.merge(&Histograms::parse(&reply.recv_timeout(PATIENCE).ok()?)?);
         }
-        Some(tagged(&all))
+        Some(all)
     }
 
     /// Answers the waiting threads, unless that would block.
@@ -87,7 +87,9 @@ fn operations_get_their_names_and_both_labels_their_sums() {
         of_cores.add(&format!("read{labels}"), &one);
     }
     of_cores.add("read/operation=3/group=1", &one);
-    let all = tagged(&of_cores);
+    let all = tagged(&of_cores, |number| {
+        (number == 140).then(|| "lookup_accounts".to_owned())
+    });
     let count = |tag| all.get(tag).map(Histogram::len);
     assert_eq!(count("read/operation=lookup_accounts/group=0"), Some(1));
     assert_eq!(count("read/operation=lookup_accounts"), Some(2));

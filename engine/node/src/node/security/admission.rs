@@ -6,10 +6,9 @@ use std::path::Path;
 
 use super::Security;
 use crate::config::error::EngineError;
+use crate::config::gateway::GatewayOptions;
 use crate::network::local_users::{LocalUsers, UserChecker};
 use crate::network::tls::Tls;
-use crate::service::gateway::GatewayOptions;
-use crate::service::region::Region;
 
 /// The folders, relative to a holder's, in which its authority may have been copied with it.
 const AUTHORITY_FOLDERS: [&str; 3] = ["", "authority", "../authority"];
@@ -62,7 +61,7 @@ impl Security {
 
     /// Fails if a node that other machines can reach could read the key of its certificates' authority.
     pub(crate) fn check_authorities(&self, address: SocketAddr) -> Result<(), EngineError> {
-        let all = self.tls.iter().chain(self.region().map(Region::tls));
+        let all = self.tls.iter().chain(self.tls_of_region());
         let folders = all.flat_map(|tls| AUTHORITY_FOLDERS.map(|folder| tls.dir().join(folder)));
         let mut keys = folders.flat_map(|folder| AUTHORITY_KEYS.map(|key| folder.join(key)));
         match keys.find(|key| !address.ip().is_loopback() && File::open(key).is_ok()) {
@@ -78,6 +77,6 @@ impl Security {
             None => Ok(()),
         };
         remember(self.tls(), "revoked-certificates")?;
-        remember(self.region().map(Region::tls), "revoked-regions")
+        remember(self.tls_of_region(), "revoked-regions")
     }
 }

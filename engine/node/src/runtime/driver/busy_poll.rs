@@ -26,7 +26,7 @@ const WEIGHT: u32 = 8;
 
 /// The busy-polling state of one thread. Each core and the gateway have their own.
 #[derive(Debug)]
-pub(crate) struct BusyPoll {
+pub struct BusyPoll {
     most: u64,
     until: Time,
     /// The time of the last event.
@@ -38,7 +38,7 @@ pub(crate) struct BusyPoll {
 impl BusyPoll {
     /// Creates a state that polls for at most `most` nanoseconds after each event. 0 disables
     /// polling.
-    pub(crate) fn new(most: u64) -> Self {
+    pub fn new(most: u64) -> Self {
         Self {
             most,
             until: Time(0),
@@ -48,7 +48,7 @@ impl BusyPoll {
     }
 
     /// Records an event. The wait before it counts the same whether the thread slept or polled.
-    pub(crate) fn stirred(&mut self, now: Time) {
+    pub fn stirred(&mut self, now: Time) {
         let is_short = now.since(self.last) <= self.most;
         self.short -= self.short / WEIGHT;
         if is_short {
@@ -69,12 +69,12 @@ impl BusyPoll {
 
     /// Yields the CPU between two turns of a busy event loop, because other threads may produce the
     /// events that the loop waits for.
-    pub(crate) fn give_way() {
+    pub fn give_way() {
         thread::yield_now();
     }
 
     /// Yields, then returns whether to poll again before sleeping until `due`.
-    pub(crate) fn looks_again(&mut self, due: Option<Time>) -> bool {
+    pub fn looks_again(&mut self, due: Option<Time>) -> bool {
         let now = SystemClock.now();
         let until = due.map_or(self.until, |due| due.min(self.until));
         if now >= until {

@@ -146,7 +146,7 @@ impl GatewayChannel {
     }
 
     /// Returns the handle for the gateway's thread with this number.
-    pub(crate) fn of_thread(&self, own: usize) -> Self {
+    pub fn of_thread(&self, own: usize) -> Self {
         Self {
             own,
             ..self.clone()
@@ -158,28 +158,28 @@ impl GatewayChannel {
     }
 
     /// Registers the handle that wakes the gateway when answers arrive.
-    pub(crate) fn wakes_gateway(&self, wake: Wake) {
+    pub fn wakes_gateway(&self, wake: Wake) {
         // Each thread has a queue pair of its own, so this is set once.
         let _ = self.pair().answers.wake.set(wake);
     }
 
     /// Queues requests for the core.
-    pub(crate) fn send_requests(&self, requests: impl Iterator<Item = Frame>) {
+    pub fn send_requests(&self, requests: impl Iterator<Item = Frame>) {
         self.pair().requests.put(requests);
     }
 
     /// Passes all queued answers to `to`.
-    pub(crate) fn hear(&self, to: impl FnMut(Outgoing)) {
+    pub fn hear(&self, to: impl FnMut(Outgoing)) {
         self.pair().answers.take(|_| true, to);
     }
 
     /// Returns true if the core has ended. All its answers are queued by then.
-    pub(crate) fn is_closed(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.pair().is_closed.load(Ordering::Acquire)
     }
 
     /// Returns true if no answer is queued. The next answer then wakes the gateway.
-    pub(crate) fn gateway_may_sleep(&self) -> bool {
+    pub fn gateway_may_sleep(&self) -> bool {
         self.pair().answers.may_sleep()
     }
 }

@@ -13,7 +13,7 @@ use std::mem::{size_of, zeroed};
 const SLICE_NS: u64 = 10_000_000;
 
 /// Sets the slice of the calling thread, if it has the default scheduling policy.
-pub(crate) fn request() {
+pub fn request() {
     if let Some(mut now) = attributes()
         && now.sched_policy == libc::SCHED_OTHER.cast_unsigned()
     {

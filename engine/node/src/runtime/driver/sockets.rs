@@ -15,6 +15,7 @@ use net::counters::Counters;
 use net::ended::Ended;
 use net::placement::NodeCore;
 use net::tls::name::Holder;
+use net::tls::pass::Allows;
 use net::tls::stream::Reception;
 use net::transport::tcp::{TcpError, TcpTransport};
 use net::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, SendError, Transport};
@@ -23,7 +24,6 @@ use rustix::io::Errno;
 
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
-use crate::network::access::allows;
 use crate::runtime::driver::CoreConfig;
 use crate::runtime::driver::gateway_channel::{CoreEnd, GatewayChannel};
 use crate::runtime::driver::wake::Wake;
@@ -45,7 +45,7 @@ impl Sockets {
     pub(super) fn open(
         listener: TcpListener,
         config: &CoreConfig,
-        reception: Option<Reception>,
+        reception: Option<(Reception, Allows)>,
     ) -> Result<Self, EngineError> {
         let core = config.core;
         let tcp = TcpTransport::on(listener, config.network.clone(), || SystemClock.now().0);
@@ -59,7 +59,7 @@ impl Sockets {
             TcpError::Poll(source) => EngineError::Start { core, source },
         })?;
         let mut tcp = match reception {
-            Some(reception) => tcp.secured(reception, allows),
+            Some((reception, allows)) => tcp.secured(reception, allows),
             None => tcp,
         };
         if let Some(users) = &config.users {

@@ -18,7 +18,7 @@ pub struct Wake {
 
 impl Wake {
     /// Creates a handle that wakes a thread by calling `pull`, and cannot watch descriptors.
-    pub(crate) fn new(pull: Arc<dyn Fn() + Send + Sync>) -> Self {
+    pub fn new(pull: Arc<dyn Fn() + Send + Sync>) -> Self {
         Self {
             pull,
             watcher: None,
@@ -37,7 +37,7 @@ impl Wake {
     }
 
     /// Wakes the core. At least one turn begins after this call.
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         (self.pull)();
     }
 

@@ -86,7 +86,8 @@ impl Provider {
         }
     }
 
-    pub(crate) fn new_key(&mut self) -> Result<(DataKey, WrappedKey), KeysError> {
+    /// Returns a new data key, in clear and wrapped.
+    pub fn new_key(&mut self) -> Result<(DataKey, WrappedKey), KeysError> {
         self.refresh();
         let path = self.path.clone();
         match &mut self.source {
@@ -120,7 +121,7 @@ impl Provider {
 }
 
 /// Reads the key file of the object store, if it has one.
-pub(crate) fn read_cold_keys(options: &ColdOptions) -> Result<Option<FileKeeper>, EngineError> {
+pub fn read_cold_keys(options: &ColdOptions) -> Result<Option<FileKeeper>, EngineError> {
     let Some(path) = options.keys.clone() else {
         return Ok(None);
     };

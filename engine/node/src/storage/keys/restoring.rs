@@ -10,7 +10,7 @@ use crate::storage::folder::{self, ARCHIVE, FormatOptions};
 
 impl FolderKeys {
     /// Opens or creates the keys of a locked folder that has neither a description nor logs yet.
-    pub(crate) fn open_restoring(
+    pub fn open_restoring(
         dir: &Path,
         FormatOptions { layout, node, .. }: &FormatOptions,
         mut provider: Provider,

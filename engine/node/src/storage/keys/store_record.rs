@@ -17,45 +17,47 @@ const CLEAR: &str = "clear\n";
 
 /// The record about one store.
 #[derive(Clone, Debug)]
-pub(crate) struct StoreRecord {
+pub struct StoreRecord {
     dir: PathBuf,
     name: &'static str,
 }
 
 impl StoreRecord {
     /// Returns the record about the store in `--cold`.
-    pub(crate) fn of(dir: &Path) -> Self {
+    pub fn of(dir: &Path) -> Self {
         let (dir, name) = (dir.to_owned(), "cold-encryption");
         Self { dir, name }
     }
 
     /// Returns the record about the store in `--cold-previous`.
-    pub(crate) fn of_previous(dir: &Path) -> Self {
+    pub fn of_previous(dir: &Path) -> Self {
         let (dir, name) = (dir.to_owned(), "cold-previous-encryption");
         Self { dir, name }
     }
 
     /// Returns whether the node has stored objects in clear or has found some, and has not yet seen them
     /// encrypted.
-    pub(crate) fn is_clear(&self) -> bool {
+    pub fn is_clear(&self) -> bool {
         self.read() == CLEAR
     }
 
     /// Returns whether the node has checked all objects at this address, and found none in clear.
-    pub(crate) fn is_encrypted(&self, address: &str) -> bool {
+    pub fn is_encrypted(&self, address: &str) -> bool {
         self.read() == encrypted(address)
     }
 
-    pub(crate) fn set_clear(&self) {
+    /// Records that the store may have objects in clear.
+    pub fn set_clear(&self) {
         self.write(CLEAR);
     }
 
-    pub(crate) fn set_encrypted(&self, address: &str) {
+    /// Records that all objects of the store at this address are encrypted.
+    pub fn set_encrypted(&self, address: &str) {
         self.write(&encrypted(address));
     }
 
     /// Returns the trouble with which a node starts if it has keys for its store.
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
+    pub fn trouble(&self) -> Option<Trouble> {
         let text =
             "the object store has objects from before the encryption, which this node encrypts";
         let wait = "wait; the time grows with the size of the store";

@@ -16,7 +16,7 @@ use transaction::reconcile::{Outcome, Report};
 use transaction::regions::{Region, Regions};
 use zerocopy::FromBytes;
 
-use node::client::{Client, ClientError};
+use crate::service::client::{Client, ClientError};
 
 /// Returns the key of the note which says that another region has booked this transfer of a partial payment.
 #[must_use]

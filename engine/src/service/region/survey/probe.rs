@@ -16,9 +16,10 @@ use transaction::regions;
 use transaction::regions::peering::Peering;
 
 use crate::service::region::Region;
-use crate::service::region::bank::{Health, RegionReport};
 use crate::service::region::foreign::{connect, exchange};
+use crate::service::region::report::RegionReport;
 use node::config::clock::SystemClock;
+use node::telemetry::bank::Health;
 
 const PAUSE: Duration = Duration::from_millis(1_500);
 /// The time without an answer after which a region is silent. It covers a pause, a request that times

@@ -7,7 +7,8 @@ use transaction::regions::{Region, Regions};
 use transaction::routes::{Route, Routes, Visit};
 
 use super::probe::ProbeResult;
-use crate::service::region::bank::{RegionReport, RouteView};
+use crate::service::region::report::RegionReport;
+use node::telemetry::bank::RouteView;
 
 /// Returns the routes from the region `own` over these decision clusters. Only clusters that have
 /// just sent a report are considered, because a payment whose payee votes directly cannot fail over

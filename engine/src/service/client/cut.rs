@@ -8,8 +8,8 @@ use machine::ids::GroupId;
 use net::request::Status;
 use transaction::cut::CutSearch;
 
-use crate::client::{Client, ClientError};
-use crate::config::clock::SystemClock;
+use crate::service::client::{Client, ClientError};
+use node::config::clock::SystemClock;
 
 impl Client {
     /// Returns for each group the rows that belong to the present instant. Together they have every chain whole or not
@@ -24,7 +24,7 @@ impl Client {
             return Ok(Vec::new());
         }
         let mut search = CutSearch::default();
-        while Duration::from_nanos(SystemClock.now().since(began)) < self.timeout {
+        while Duration::from_nanos(SystemClock.now().since(began)) < self.patience() {
             std::thread::park_timeout(Duration::from_nanos(search.pause_ns()));
             let ask = |group| self.request(GroupId(group), GET_CUT, search.request());
             let answers = match (0..groups).map(ask).collect::<Result<Vec<_>, _>>() {

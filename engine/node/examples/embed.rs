@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 
-use engine::{
+use node::{
     Admission, Asker, Client, Command, GroupId, Layout, Node, Options, Refusal, StateMachine,
 };
 
@@ -58,7 +58,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let layout = Layout::parse(
         "cluster = 1\ncores = 1\ngroups = 1\nnode = [{ id = 1, address = \"127.0.0.1:7700\" }]",
     )?;
-    engine::format(dir.path(), &engine::FormatOptions::new(layout.clone(), 1))?;
+    node::format(dir.path(), &node::FormatOptions::new(layout.clone(), 1))?;
     for start in 1..=2 {
         let node = Node::start(dir.path(), &Options::default(), |_, _| Counter::default())?;
         let mut client = Client::new(layout.clone(), start);

@@ -10,7 +10,7 @@ use mio::Waker;
 
 /// The handle of one service's thread.
 #[derive(Debug)]
-pub(crate) struct ServiceThread {
+pub struct ServiceThread {
     stop: Arc<AtomicBool>,
     thread: thread::Thread,
     waker: Option<Arc<Waker>>,
@@ -22,7 +22,7 @@ pub(crate) struct ServiceThread {
 impl ServiceThread {
     /// Starts a thread whose body must return soon after its flag is set. Dropping the handle sets the
     /// flag, unparks the thread, and waits up to `stop_timeout` for its end.
-    pub(crate) fn start(
+    pub fn start(
         name: &str,
         stop_timeout: Duration,
         body: impl FnOnce(&AtomicBool) + Send + 'static,
@@ -43,7 +43,7 @@ impl ServiceThread {
     }
 
     /// Makes a stop also end the thread's wait for its sockets.
-    pub(crate) fn woken_by(mut self, waker: Arc<Waker>) -> Self {
+    pub fn woken_by(mut self, waker: Arc<Waker>) -> Self {
         self.waker = Some(waker);
         self
     }

@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::service::region::scales::Scales;
-
 /// The state of a region, or of a decision cluster (which records whether payments between regions
 /// commit). Later variants are worse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -53,7 +51,6 @@ impl Health {
 /// A node's statement about itself.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct NodeReport {
     /// The node's id.
     pub node: u32,
@@ -91,7 +88,6 @@ pub struct NodeReport {
 /// A region's link to another one.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Link {
     /// The shortest recent round trip to the other region's peering port.
     pub round_trip_ns: Option<u64>,
@@ -99,25 +95,9 @@ pub struct Link {
     pub incoming_per_second: f64,
 }
 
-/// The answer of a peering port to a request for its region's report.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub(crate) struct RegionReport {
-    /// The answering node, followed by the other nodes that have reported to it.
-    pub(crate) nodes: Vec<NodeReport>,
-    /// The links by the other region's name, with the payments that all nodes have received.
-    pub(crate) links: BTreeMap<String, Link>,
-    /// The part of the incoming payments in `links` that the answering node has received itself.
-    pub(crate) incoming_here: BTreeMap<String, f64>,
-    pub(crate) decider: Option<String>,
-    /// The scales of the region's ledgers, unless its version reports none.
-    pub(crate) scales: Option<Scales>,
-}
-
 /// A region or a decision cluster, as one node sees it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RegionView {
     /// Its name in the map of regions.
     pub name: String,
@@ -155,7 +135,6 @@ impl RegionView {
 
 /// The whole bank, as one node sees it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Bank {
     /// The name of the node's own region.
     pub seen_from: String,
@@ -171,7 +150,6 @@ pub struct Bank {
 /// The route by which a node's payments to one region are decided.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RouteView {
     /// The name of the decision cluster.
     pub decider: String,

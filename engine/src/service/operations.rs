@@ -1,4 +1,4 @@
-//! What the measurements know about operations: their names, and where their events name accounts and ledgers.
+//! What the measurements know about the ledger's operations: their names, and where their events name accounts and ledgers.
 
 use std::mem::offset_of;
 
@@ -13,34 +13,24 @@ use ledger::operations::records::{
     Account, AccountFilter, Moment, QueryFilter, SumsFilter, Transfer,
 };
 use ledger::transaction::reserves;
-use machine::caller::NAMED;
 use net::tigerbeetle::batches::trailer_bytes;
 use shard::metrics::busiest::Events;
 use zerocopy::IntoBytes;
 
-use crate::network::access::core_operations;
 use crate::service::gateway::upstreams::waits::unwrap_once;
 
-/// Returns the name of the operation with this number, such as `create_transfers`, or `None` if neither the ledger
-/// nor a core knows it. A write has the same name with and without a session.
-#[must_use]
-pub fn operation_name(number: u8) -> Option<String> {
-    let of_core = match number {
-        core_operations::REGISTER => "register",
-        core_operations::SESSION_OF => "session_of",
-        core_operations::NODES => "nodes",
-        core_operations::ORDER => "order",
-        core_operations::UNFINISHED => "unfinished",
-        core_operations::ENTRIES => "entries",
-        NAMED => "named",
+/// Returns the name of the ledger's operation with this number, such as `create_transfers`. A write has the same
+/// name with and without a session.
+pub(crate) fn operation_name(number: u8) -> Option<String> {
+    let name = match number {
         CLAIM_IDS | CLAIM_IDS_TOLD => "claim_ids",
         REVOKE_CLAIMS => "revoke_claims",
         _ => {
             let inner = unwrap_once(number, &[]).map_or(number, |(once, _)| once.inner);
-            return Some(Operation::find(inner)?.name.to_lowercase());
+            Operation::find(inner)?.name
         }
     };
-    Some(of_core.to_owned())
+    Some(name.to_lowercase())
 }
 
 /// Passes the events of a request to a ledger to `each`, without reading any of them.
@@ -98,13 +88,6 @@ mod tests {
 
     use super::*;
     use crate::service::gateway::once::CREATE_ACCOUNTS_TOLD;
-
-    #[test]
-    fn every_operation_of_a_core_has_a_name() {
-        for number in core_operations::RESERVED {
-            assert!(operation_name(*number).is_some(), "{number}");
-        }
-    }
 
     #[test]
     fn the_trailer_of_a_sessions_write_is_no_event() {

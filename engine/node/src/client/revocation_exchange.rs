@@ -12,10 +12,10 @@ use bytes::Bytes;
 use machine::ids::NodeId;
 use shard::metrics::REVOCATIONS;
 
-use crate::service::background::thread::ServiceThread;
-use node::client::Client;
-use node::config::clock::SystemClock;
-use node::network::revocations::Revocations;
+use crate::client::Client;
+use crate::config::clock::SystemClock;
+use crate::network::revocations::Revocations;
+use crate::runtime::service_thread::ServiceThread;
 
 /// The pause between the requests to two peers.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use machine::ids::GroupId;
 use net::request::Status;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::client::{Client, ClientError};
+use crate::service::client::{Client, ClientError};
 
 impl Client {
     /// Sets or removes marks (labels such as `frozen`) of accounts and owners, or adds to their running

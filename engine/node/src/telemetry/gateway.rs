@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 use net::founding::ExpectedFounding;
 use serde_json::{Value, json};
 
-use node::telemetry::front_ends::{FrontEnds, Members, TimedRequest};
-use node::telemetry::notices::{Notices, Severity};
+use crate::telemetry::front_ends::{FrontEnds, Members, TimedRequest};
+use crate::telemetry::notices::{Notices, Severity};
 
 /// A number that some threads change and others read.
 #[derive(Debug, Default)]
@@ -18,18 +18,18 @@ pub struct Count(AtomicU64);
 
 impl Count {
     /// Adds `more` to the value.
-    pub(crate) fn add(&self, more: u64) {
+    pub fn add(&self, more: u64) {
         self.0.fetch_add(more, Ordering::Relaxed);
     }
 
     /// Changes one thread's `part` of a gauge to `value`. The gauge is the sum of all parts.
-    pub(crate) fn set_part(&self, part: &mut u64, value: u64) {
+    pub fn set_part(&self, part: &mut u64, value: u64) {
         self.add(value.wrapping_sub(std::mem::replace(part, value)));
     }
 
     /// Returns the value.
     #[must_use]
-    pub(crate) fn get(&self) -> u64 {
+    pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -44,7 +44,7 @@ macro_rules! counters {
             front_ends: Option<FrontEnds>,
             is_withheld: AtomicBool,
             /// The founding id of the gateway's node.
-            pub(crate) founding: ExpectedFounding,
+            pub founding: ExpectedFounding,
         }
 
         impl Counters {
@@ -75,7 +75,7 @@ impl Counters {
     }
 
     /// Counts a reply, and records the request's latency if the request is a ledger operation.
-    pub(crate) fn replied(&self, timed: impl FnOnce() -> Option<TimedRequest>) {
+    pub fn replied(&self, timed: impl FnOnce() -> Option<TimedRequest>) {
         self.replies.add(1);
         if let Some(front_ends) = &self.front_ends
             && let Some(request) = timed()
@@ -95,7 +95,8 @@ impl Counters {
         self.is_withheld.store(is_withheld, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_withheld(&self) -> bool {
+    /// Returns whether the gateway must accept no clients yet.
+    pub fn is_withheld(&self) -> bool {
         self.is_withheld.load(Ordering::Relaxed)
     }
 
@@ -106,7 +107,7 @@ impl Counters {
     }
 
     /// Logs details that counters cannot show: see [`Notices::say`].
-    pub(crate) fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
+    pub fn say(&self, severity: Severity, kind: &'static str, subject: u64, text: String) {
         if let Some(notices) = self.notices.get() {
             notices.say(severity, kind, subject, text);
         }

@@ -1,0 +1,138 @@
+//! What a node must know about the requests of its state machine, and what it runs beside the cores.
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use machine::caller::NAMED;
+use machine::ids::NodeId;
+use net::tls::pass::Allows;
+use shard::metrics::busiest::FindEvents;
+
+use crate::config::Layout;
+use crate::config::error::EngineError;
+use crate::config::gateway::GatewayOptions;
+use crate::network::access::{self, core_operations};
+use crate::network::addresses::lookup::Lookup;
+use crate::node::security::{GatewaySecurity, Security};
+use crate::runtime::core::Stopper;
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::telemetry::gateway::Counters;
+
+/// The description of the application that a node serves. The default suits any state machine.
+#[derive(Clone, Debug)]
+pub struct Application {
+    /// The access table, which [`access::allows_with`] helps to write.
+    pub allows: Allows,
+    /// Names an operation in histograms, in slow requests and in the list of the busiest operations.
+    pub operation_name: fn(u8) -> Option<String>,
+    /// The numbers that the status, the metrics and the console show.
+    pub counters: Option<Arc<dyn ApplicationCounters>>,
+    /// The operations that a stopping core still accepts, because the backup's final restore point needs
+    /// them. They must change no data of the application.
+    pub operations_of_backup: &'static [u8],
+    /// The parts that only the built-in ledger has.
+    pub ledger: Option<LedgerParts>,
+}
+
+impl Default for Application {
+    fn default() -> Self {
+        Self {
+            allows: access::allows,
+            operation_name: |_| None,
+            counters: None,
+            operations_of_backup: &[],
+            ledger: None,
+        }
+    }
+}
+
+impl Application {
+    /// Returns the name of an operation of the application or of a core.
+    #[must_use]
+    pub fn name_of(&self, operation: u8) -> Option<String> {
+        let of_core = core_operation_name(operation).map(str::to_owned);
+        of_core.or_else(|| (self.operation_name)(operation))
+    }
+}
+
+const fn core_operation_name(operation: u8) -> Option<&'static str> {
+    Some(match operation {
+        core_operations::REGISTER => "register",
+        core_operations::SESSION_OF => "session_of",
+        core_operations::NODES => "nodes",
+        core_operations::ORDER => "order",
+        core_operations::UNFINISHED => "unfinished",
+        core_operations::ENTRIES => "entries",
+        NAMED => "named",
+        _ => return None,
+    })
+}
+
+/// The source of an application's own counters.
+pub trait ApplicationCounters: Debug + Send + Sync {
+    /// Returns each counter's name and value. Core 0 calls this too, so it must not block.
+    fn read(&self) -> Vec<(&'static str, u64)>;
+}
+
+/// The built-in ledger's code that a node calls. Monitors show accounts and transfers only for a node that has it.
+#[derive(Clone, Copy, Debug)]
+pub struct LedgerParts {
+    /// Finds the accounts and ledgers that a request names.
+    pub find_events: FindEvents,
+    /// Starts the gateway for TigerBeetle's clients, if the node's options ask for one.
+    pub open_gateway: OpenGateway,
+}
+
+/// Starts a gateway, once the node has checked that it may listen at its address.
+pub type OpenGateway = fn(GatewayStart<'_>) -> Result<Box<dyn RunningGateway>, EngineError>;
+
+/// Everything that a gateway gets from its node.
+#[derive(Debug)]
+pub struct GatewayStart<'a> {
+    /// The gateway's address.
+    pub options: &'a GatewayOptions,
+    /// The node's security settings.
+    pub security: &'a Security,
+    /// The rules by which the gateway admits clients and reaches other nodes.
+    pub admission: GatewaySecurity,
+    /// The bound on the staleness of reads, if the local node may answer them.
+    pub stale_reads_ms: Option<u32>,
+    /// The source of the other nodes' new addresses.
+    pub lookup: Lookup,
+    /// The time for which a thread busy-polls, in nanoseconds.
+    pub awake_ns: u64,
+    /// The cluster's layout, with the addresses of this start.
+    pub layout: &'a Layout,
+    /// The node's id.
+    pub node: NodeId,
+    /// The counters that the node's status shows.
+    pub counters: Arc<Counters>,
+    /// The channel to each core.
+    pub channels: &'a [GatewayChannel],
+    /// Stops the node, if a thread of the gateway ends unexpectedly.
+    pub stopper: Stopper,
+}
+
+/// A gateway that runs until it is closed or dropped.
+pub trait RunningGateway: Any + Debug + Send + Sync {
+    /// Returns the address on which the gateway listens.
+    fn address(&self) -> SocketAddr;
+
+    /// Stops the gateway and joins its threads.
+    ///
+    /// # Errors
+    /// Returns `Door` if a thread had already ended with an error.
+    fn close(self: Box<Self>) -> Result<(), EngineError>;
+}
+
+#[test]
+fn every_operation_of_a_core_has_a_name() {
+    for number in core_operations::RESERVED {
+        assert!(
+            Application::default().name_of(*number).is_some(),
+            "{number}"
+        );
+    }
+}
