@@ -28,6 +28,7 @@ pub use ledger;
 pub use ledger::account::{Account, AccountFlags};
 pub use ledger::change::{Change, ChangeKind};
 pub use ledger::details::{Details, HoldState, LedgerDefinition, StoredDetails, id_of_name};
+pub use ledger::ledger_state::ClosedPeriod;
 pub use ledger::status::{
     CreateAccountStatus, CreateResult, CreateTransferStatus, DetailStatus, PutStatus,
 };

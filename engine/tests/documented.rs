@@ -34,12 +34,12 @@ use engine::tls::Tls;
 // These are all the items at the root, of which the manual promises every one.
 use engine::{
     Account, AccountFlags, Admission, Asker, ByteSize, Caller, Change, ChangeKind, ChapterBytes,
-    Client, ClientError, Command, CreateAccountStatus, CreateResult, CreateTransferStatus,
-    DetailStatus, Details, Durability, EngineError, FormatOptions, Freshness, GroupId, HoldState,
-    Holder, Index, Io, Layout, LedgerClient, LedgerClientError, LedgerDefinition, Limits, Node,
-    NodeAddress, NodeBuilder, NodeId, Options, Pending, PutStatus, QueryCost, QuerySlice, Refusal,
-    RestoreError, Server, ServerBuilder, ServerStopper, StateMachine, StoredDetails, TestLedger,
-    Transfer, TransferFlags, format, id_of_name,
+    Client, ClientError, ClosedPeriod, Command, CreateAccountStatus, CreateResult,
+    CreateTransferStatus, DetailStatus, Details, Durability, EngineError, FormatOptions, Freshness,
+    GroupId, HoldState, Holder, Index, Io, Layout, LedgerClient, LedgerClientError,
+    LedgerDefinition, Limits, Node, NodeAddress, NodeBuilder, NodeId, Options, Pending, PutStatus,
+    QueryCost, QuerySlice, Refusal, RestoreError, Server, ServerBuilder, ServerStopper,
+    StateMachine, StoredDetails, TestLedger, Transfer, TransferFlags, format, id_of_name,
 };
 
 use crate::counter::Counter;
@@ -154,6 +154,12 @@ fn with_details(
     let _: PendingDetails<StoredDetails> = client.transfer_details(&[transfer]);
     let _: PendingDetails<Vec<u8>> = client.account_attachments(&[1]);
     let _: PendingDetails<LedgerDefinition> = client.ledger_definitions(&[1]);
+    let _: PendingDetails<ClosedPeriod> = client.closed_periods(&[1]);
+    client.close_period(1, 2)?.wait()?;
+    client
+        .reopen_period(1, 2, &ClosedPeriod::default())?
+        .wait()?;
+    drop(client.redefine_ledger(ledger));
     Ok(())
 }
 

@@ -161,6 +161,7 @@
 #define QUORATE_DETAIL_DEBIT_ACCOUNT_CHANGED 1012u
 #define QUORATE_DETAIL_CREDIT_ACCOUNT_CHANGED 1013u
 #define QUORATE_DETAIL_ATTACHMENT_MUST_NOT_LEAVE_REGION 1014u
+#define QUORATE_DETAIL_PERIOD_CLOSED 1020u
 
 // The values of `status` in the result for a replaced attachment or a defined ledger; see docs/statuses.md.
 #define QUORATE_PUT_CREATED 4294967295u
@@ -172,6 +173,8 @@
 #define QUORATE_PUT_SCALE_MUST_NOT_CHANGE 1018u
 #define QUORATE_PUT_CURRENCY_MUST_NOT_CHANGE 1019u
 #define QUORATE_PUT_FULL 1002u
+#define QUORATE_PUT_PERIOD_NOT_OVER 1021u
+#define QUORATE_PUT_TRY_AGAIN 1022u
 
 // The outcome of a call.
 typedef enum {

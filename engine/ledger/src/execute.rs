@@ -13,6 +13,7 @@ pub(crate) mod expiry;
 pub mod imported;
 mod intents;
 mod last_agent;
+mod ledger_states;
 pub(crate) mod new_transfer;
 mod reassignment;
 pub(crate) mod resolution;

@@ -46,7 +46,7 @@ pub use crate::records::{
     account, amendment, change, credit_limit, details, filter, limits, payment, period, regime,
     selection, status, transaction, transfer,
 };
-pub use crate::records::{cut, erasure, id_check, mark, trial};
+pub use crate::records::{cut, erasure, id_check, ledger_state, mark, trial};
 pub use crate::records::{detail_lookup, directory, lost_rows, pieces, value_dates};
 pub use crate::tables::partners;
 pub use crate::volumes::PageCache;

@@ -15,6 +15,7 @@ pub(crate) mod encryption;
 pub mod erasure;
 pub mod filter;
 pub mod id_check;
+pub mod ledger_state;
 pub mod limits;
 pub mod lost_rows;
 pub mod mark;

@@ -15,6 +15,7 @@ pub(crate) mod former_accounts;
 pub(crate) mod horizon;
 pub(crate) mod intents;
 pub(crate) mod lane;
+pub(crate) mod ledger_states;
 pub(crate) mod limit_table;
 pub(crate) mod open_transactions;
 pub(crate) mod outcomes;

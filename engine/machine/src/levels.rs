@@ -104,8 +104,10 @@ pub struct Features {
     pub ordered_restarts: bool,
     /// Transfers and accounts can have details, such as attachments, and ledgers can be defined.
     pub details: bool,
-    /// The currency of a ledger cannot change once the ledger has accounts.
-    pub fixed_currencies: bool,
+    /// A ledger's period can be closed, and its currency cannot change once the ledger has accounts.
+    pub ledger_states: bool,
+    /// A transfer can demand that a note is stored.
+    pub note_conditions: bool,
     /// A request can claim the ids of its transfers, so that they are used once in the whole cluster.
     pub unique_transfer_ids: bool,
     /// No pending transfer expires within a request if that could make one of its later batches wait.
@@ -160,7 +162,8 @@ impl Features {
             last_agent: level >= ORIGINS_LEVEL,
             ordered_restarts: level >= ORIGINS_LEVEL,
             details: level >= ORIGINS_LEVEL,
-            fixed_currencies: level >= DIGESTS_LEVEL,
+            ledger_states: level >= DIGESTS_LEVEL,
+            note_conditions: level >= DIGESTS_LEVEL,
             unique_transfer_ids: level >= DIGESTS_LEVEL,
             steady_requests: level >= DIGESTS_LEVEL,
             settled_losses: level >= DIGESTS_LEVEL,

@@ -133,7 +133,7 @@ pub struct Change {
     /// that held the transfer.
     pub name: String,
     /// Depending on `subject`: the new credit limit, the amount added to a rule's sum, the case number
-    /// given with a mark, or the id of the released transfer.
+    /// given with a mark, the id of the released transfer, the last closed time, or the first reopened one.
     pub value: u128,
 }
 
@@ -189,6 +189,10 @@ pub enum Subject {
     Attachment,
     /// The definition of a ledger's name, currency and scale.
     Definition,
+    /// The closing of a ledger's period.
+    Closing,
+    /// The reopening of a ledger's period.
+    Reopening,
 }
 
 /// The explanation of a refusal.

@@ -297,6 +297,20 @@ fn changed(client: &str, change: &Change) -> (&'static str, String) {
                 grouped(*value)
             ),
         ),
+        Subject::Closing => {
+            let time = moment(*value as u64);
+            (
+                "closing",
+                format!("{client} closed ledger {ledger} through {time}"),
+            )
+        }
+        Subject::Reopening => {
+            let time = moment(*value as u64);
+            (
+                "reopening",
+                format!("{client} reopened ledger {ledger} from {time}"),
+            )
+        }
         _ => (
             "credit_limit",
             format!(

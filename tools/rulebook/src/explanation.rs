@@ -177,6 +177,8 @@ fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
         ),
         Subject::Attachment => ("attachment of account", of_details),
         Subject::Definition => ("definition of ledger", of_details),
+        Subject::Closing => ("closing of ledger", of_details),
+        Subject::Reopening => ("reopening of ledger", of_details),
         Subject::CreditLimit => ("credit limit", of_change),
         Subject::Mark => ("mark", of_change),
         Subject::Unmark => ("removal of a mark", of_change),

@@ -1,5 +1,6 @@
-//! Executes `put_attachments`, which replaces the attachments of accounts, defines ledgers and writes *notes*, which
-//! are write-once values under a key. An event's data arrives in *pieces*, which are extra events directly before it.
+//! Executes `put_attachments`, which replaces the attachments of accounts, defines ledgers, changes their states, and
+//! writes *notes*, which are write-once values under a key. An event's data arrives in *pieces*, which are extra events
+//! directly before it.
 
 use rules::facts::Facts;
 use rules::rights::Right;
@@ -14,6 +15,7 @@ use crate::records::change::AttachmentChange;
 use crate::records::details::LedgerDefinition;
 use crate::records::encryption::{Key, Seal, apply_keystream, fingerprint, key_for};
 use crate::records::erasure::Erasure;
+use crate::records::ledger_state::StateChange;
 use crate::records::pieces::{self, AttachmentEvent, Content, PIECE_BYTES, Subject};
 use crate::records::status::{CreateResult, CreateTransferStatus, PutStatus as S};
 use crate::records::transfer::Transfer;
@@ -56,6 +58,9 @@ impl Books {
                 (Some(Subject::Note), 0) if !own.is_empty() => {
                     self.write_note(digest, owner, own, at)
                 }
+                (Some(Subject::LedgerState), _) if own.is_empty() => {
+                    self.put_state(digest, owner, at)
+                }
                 _ => S::MalformedDetails,
             };
             reply.extend(
@@ -72,15 +77,13 @@ impl Books {
         &mut self,
         digest: &mut Digest,
         subject: trail::Subject,
+        right: Right,
         facts: &Facts,
         at: u64,
     ) -> S {
-        let (right, status) = match subject {
-            trail::Subject::Transfer => (
-                Right::Pay,
-                CreateTransferStatus::DebitAccountNotFound.number(),
-            ),
-            _ => (Right::Open, S::Forbidden.number()),
+        let status = match subject {
+            trail::Subject::Transfer => CreateTransferStatus::DebitAccountNotFound.number(),
+            _ => S::Forbidden.number(),
         };
         self.rules.deny(subject, facts, right, facts.ledger, status);
         self.record_refusal(digest, at);
@@ -96,7 +99,7 @@ impl Books {
             entry.position != 0 && self.transfers.is_lost(entry.position.get() as usize - 1);
         if !self.rules.allows(Right::Open, ledger) {
             let facts = account_facts(id, id, ledger, 0);
-            self.forbid(digest, trail::Subject::Attachment, &facts, at)
+            self.forbid(digest, trail::Subject::Attachment, Right::Open, &facts, at)
         } else if account.is_none_or(|account| account.ledger != ledger) {
             S::AccountNotFound
         } else if !is_lost && self.has_attachment(id, own) {
@@ -229,13 +232,37 @@ impl Books {
             None => S::MalformedDetails,
             Some(new) if !self.rules.allows(Right::Open, new.ledger) => {
                 let facts = account_facts(owner.id.get(), 0, new.ledger, 0);
-                self.forbid(digest, trail::Subject::Definition, &facts, at)
+                self.forbid(digest, trail::Subject::Definition, Right::Open, &facts, at)
             }
             Some(new) => {
-                let keeps_currency = self.features.fixed_currencies && owner.user_data_64 == 0;
+                // Only the ledger's own group can correct a currency. This copies its correction.
+                let is_corrected = owner.user_data_64 != 0
+                    && (self.ledger_states.of(new.ledger).currency() == new.currency
+                        || !self.has_accounts(new.ledger));
+                let keeps_currency = self.features.ledger_states && !is_corrected;
                 self.definitions.put(new, keeps_currency)
             }
         }
+    }
+
+    fn put_state(&mut self, digest: &mut Digest, event: &Transfer, at: u64) -> S {
+        let Some(change) = StateChange::of(event).filter(|_| self.features.ledger_states) else {
+            return S::MalformedDetails;
+        };
+        let (ledger, (right, subject)) = (event.ledger.get(), change.right());
+        if !self.rules.allows(right, ledger) {
+            let facts = account_facts(event.id.get(), 0, ledger, 0);
+            return self.forbid(digest, subject, right, &facts, at);
+        }
+        self.change_state(digest, ledger, change, at)
+    }
+
+    /// Returns whether the group has the note with this key and fingerprint, and has never lost a row. What the note
+    /// announces might otherwise have been booked and lost.
+    pub(super) fn has_note(&self, key: u128, fingerprint: u128) -> bool {
+        let row = self.transfers.event_of(note_id(key));
+        let known = row.and_then(|row| row.as_trail_key());
+        known.is_some_and(|known| known.0 == fingerprint) && self.transfers.last_loss().is_none()
     }
 
     fn write_note(
@@ -257,7 +284,7 @@ impl Books {
             Some(Some((known, _))) if known == fingerprint => S::Exists,
             _ if !is_allowed => {
                 let facts = own_facts(&pieces::noted_transfer(owner));
-                self.forbid(digest, trail::Subject::Transfer, &facts, at)
+                self.forbid(digest, trail::Subject::Transfer, Right::Pay, &facts, at)
             }
             Some(_) => S::ExistsWithDifferentAttachment,
             None if self.transfers.full() || self.transactions.has_promised(id) => S::Full,

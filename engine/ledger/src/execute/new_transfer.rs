@@ -50,7 +50,7 @@ pub(crate) fn judge(
         return Err(S::TransferMustHaveTheSameLedgerAsAccounts);
     }
     let timestamp = if flags.has(TransferFlags::IMPORTED) {
-        imported_timestamp(books, event, Some((debit, credit)))?
+        imported_timestamp(books, event, debit.ledger, Some((debit, credit)))?
     } else {
         at
     };
@@ -142,17 +142,19 @@ fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransfe
 }
 
 /// Validates and returns the timestamp of an imported transfer, which must be later than the
-/// creation of both accounts in `sides`. A post or a void passes `None`, because its pending
-/// transfer has met that condition already.
+/// closed period of its ledger, and than the creation of both accounts in `sides`. A post or a void
+/// passes `None`, because its pending transfer has met that condition already.
 #[cold]
 pub(crate) fn imported_timestamp(
     books: &Books,
     event: &Transfer,
+    ledger: u32,
     sides: Option<(&AccountState, &AccountState)>,
 ) -> Result<u64, CreateTransferStatus> {
     use CreateTransferStatus as S;
     let timestamp = event.timestamp.get();
-    let regresses = timestamp <= books.transfers.last_timestamp();
+    let regresses = timestamp <= books.transfers.last_timestamp()
+        || books.ledger_states.is_closed(ledger, timestamp);
     if regresses || books.accounts.has_timestamp(timestamp) {
         return Err(S::ImportedEventTimestampMustNotRegress);
     }

@@ -331,6 +331,7 @@ impl Books {
         let is_own = |row| own.contains(self.accounts.row(row).ledger);
         self.account_details
             .retain(|id| self.accounts.find(id).is_some_and(is_own));
+        self.ledger_states.retain(|ledger| own.contains(ledger));
         self.ownership.renumberings += 1;
     }
 

@@ -45,7 +45,7 @@ pub(crate) fn judge(
         return Err(S::PendingTransferExpired);
     }
     let timestamp = if flags.has(TransferFlags::IMPORTED) {
-        imported_timestamp(books, event, None)?
+        imported_timestamp(books, event, reservation.transfer.ledger.get(), None)?
     } else {
         at
     };

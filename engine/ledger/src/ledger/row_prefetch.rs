@@ -54,6 +54,9 @@ enum Need {
 #[inline(always)]
 fn of_transfer(event: &Transfer, need: &mut impl FnMut(Need)) {
     if pieces::is_piece(event) {
+        if let Some([key, _]) = pieces::terms_of(event).and_then(pieces::Terms::note) {
+            need(Need::Id(note_id(key)));
+        }
         return;
     }
     need(Need::Id(event.id.get()));

@@ -200,12 +200,7 @@ impl Restore {
             }
             Section::Waiters => return restore_waiters(books, elements).ok_or(malformed),
             Section::End => return self.take_end(elements).ok_or(malformed),
-            Section::Accounts => {
-                for account in each {
-                    let account = Account::read_from_bytes(account).map_err(|_| malformed)?;
-                    books.accounts.restore(&account, malformed)?;
-                }
-            }
+            Section::Accounts => return restore_accounts(books, elements, malformed),
             Section::CreditLimits => {
                 each.try_for_each(|one| books.restore_limit(one, rows, malformed))?
             }
@@ -240,6 +235,7 @@ impl Restore {
             Section::UniqueIds => {
                 books.unique_ids = UniqueIds::decode(elements).ok_or(malformed)?
             }
+            Section::LedgerStates => return books.ledger_states.restore(elements).ok_or(malformed),
             Section::Rows => return self.take_rows(books, each),
         }
         Ok(())
@@ -462,7 +458,15 @@ fn unpack_accounts(
     let block = rows::Block::parse(packed, usize::from(*count)).ok_or(malformed)?;
     let mut unpacked = vec![0; usize::from(*count) * rows::ROW_BYTES];
     block.unpack(&mut unpacked);
-    let accounts = <[Account]>::ref_from_bytes(&unpacked).map_err(|_| malformed)?;
+    restore_accounts(books, &unpacked, malformed)
+}
+
+fn restore_accounts(
+    books: &mut Books,
+    elements: &[u8],
+    malformed: RestoreError,
+) -> Result<(), RestoreError> {
+    let accounts = <[Account]>::ref_from_bytes(elements).map_err(|_| malformed)?;
     accounts
         .iter()
         .try_for_each(|account| books.accounts.restore(account, malformed))

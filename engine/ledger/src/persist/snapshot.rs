@@ -26,6 +26,7 @@
 //! distant dates   256 bytes for each account that has had a distant value date; from version 7 on
 //! erasures        32 bytes for each account whose attachment was erased; from version 8 on
 //! unique ids      1 byte, unless all ids are checked against all groups; from version 8 on
+//! ledger states   64 bytes for each ledger that was closed or corrected; from version 8 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -54,6 +55,7 @@ use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
 use crate::records::erasure::Erasure;
 use crate::records::id_check::UniqueIds;
+use crate::records::ledger_state::LedgerState;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
 use crate::tables::account_details::{AccountEntry, DistantDates};
@@ -142,11 +144,12 @@ pub(crate) enum Section {
     DistantDates = 28,
     Erasures = 29,
     UniqueIds = 30,
+    LedgerStates = 31,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -175,6 +178,7 @@ impl Section {
         Self::DistantDates,
         Self::Erasures,
         Self::UniqueIds,
+        Self::LedgerStates,
         Self::Rows,
         Self::End,
     ];
@@ -199,6 +203,7 @@ impl Section {
             Self::DistantDates => size_of::<DistantDates>(),
             Self::Erasures => size_of::<Erasure>(),
             Self::UniqueIds => size_of::<UniqueIds>(),
+            Self::LedgerStates => size_of::<LedgerState>(),
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
             Self::FormerAccounts => size_of::<FormerAccount>(),
@@ -342,6 +347,7 @@ pub(crate) struct Snapshot {
     ownership: IntoIter<u8>,
     definitions: IntoIter<u8>,
     unique_ids: core::option::IntoIter<u8>,
+    ledger_states: IntoIter<LedgerState>,
     /// The accounts that splits have moved to other groups, and the positions of those that are still
     /// to be written.
     former_accounts: (Arc<Vec<FormerAccount>>, core::ops::RangeFrom<usize>),
@@ -411,6 +417,7 @@ impl Snapshot {
             unique_ids: Some(books.unique_ids as u8)
                 .filter(|setting| *setting != 0)
                 .into_iter(),
+            ledger_states: books.ledger_states.all().into_iter(),
             former_accounts: (Arc::clone(books.former_accounts.rows()), 0..),
             digest,
             chain,
@@ -466,14 +473,8 @@ impl Snapshot {
         let count = section.in_frame();
         let out = &mut self.out;
         match section {
-            Section::Head => {
-                out.extend_from_slice(self.head.as_bytes());
-                false
-            }
-            Section::Horizon => {
-                out.extend_from_slice(self.horizon.as_slice().as_bytes());
-                false
-            }
+            Section::Head => whole(self.head.as_bytes(), out),
+            Section::Horizon => whole(self.horizon.as_slice().as_bytes(), out),
             Section::Accounts if self.head.version >= SAFE_RETRIES_VERSION => false,
             Section::Accounts => books.accounts.take_frozen(count, |account| {
                 out.extend_from_slice(account.as_bytes());
@@ -490,6 +491,7 @@ impl Snapshot {
             }
             Section::Definitions => take(&mut self.definitions, count, out),
             Section::UniqueIds => take(&mut self.unique_ids, count, out),
+            Section::LedgerStates => take(&mut self.ledger_states, count, out),
             Section::AccountDetails => books.account_details.entries.take_frozen(count, out),
             Section::DistantDates => books.account_details.distant_dates.take_frozen(count, out),
             Section::Erasures => books.account_details.erasures.take_frozen(count, out),
@@ -497,10 +499,7 @@ impl Snapshot {
             Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),
             Section::OwnerMarks => books.rules.owner_marks.take_frozen(count, out),
             Section::CreditLimits => books.credit_limits.take_frozen(count, out),
-            Section::LongBooks => {
-                out.extend_from_slice(self.long_books.as_slice().as_bytes());
-                false
-            }
+            Section::LongBooks => whole(self.long_books.as_slice().as_bytes(), out),
             Section::ReservationOutcomes | Section::NumberedOutcomes | Section::DatedOutcomes => {
                 let (own, form) = match (&self.long_books, &self.horizon) {
                     (None, _) => (Section::ReservationOutcomes, Form::Plain),
@@ -630,6 +629,12 @@ fn intents(books: &Books) -> Vec<Transfer> {
         }
     }
     elements
+}
+
+/// Appends a section that has one frame, and returns false, because no more follows.
+fn whole(bytes: &[u8], out: &mut Vec<u8>) -> bool {
+    out.extend_from_slice(bytes);
+    false
 }
 
 /// Appends up to `count` elements, and returns true if there were any.

@@ -172,6 +172,7 @@ impl Found {
                 found.part.timestamp.set(permit.hash_of_readable());
                 Vec::new()
             }
+            Subject::LedgerState => ledger_state(books, id.try_into().ok()?, permit)?,
             Subject::Change | Subject::Note | Subject::LastReplacement => return None,
         };
         Some(found)
@@ -244,6 +245,13 @@ impl Found {
         apply_keystream(&entry.key, &mut attachment);
         Some(attachment)
     }
+}
+
+/// Returns the state of one of the group's ledgers to a client that has any right in it.
+fn ledger_state(books: &Books, ledger: u32, permit: &Permit) -> Option<Vec<u8>> {
+    let state = (books.ledger_states.find(ledger)).filter(|_| permit.is_own(ledger))?;
+    let has_right = (Right::ALL.iter()).any(|(_, right)| permit.allows(*right, ledger));
+    has_right.then(|| state.as_bytes().to_vec())
 }
 
 fn ledger_of(books: &Books, account: u128) -> Option<u32> {

@@ -21,6 +21,7 @@
 //! concerns details is therefore reported as an ordinary status *of a piece*, which [`fold`] translates into a
 //! [`DetailStatus`].
 
+use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute};
 
@@ -44,6 +45,8 @@ pub(crate) const OTHER_VALUE_DATE: T = T::ExistsWithDifferentUserData64;
 /// The statuses of a piece whose version condition fails on the debit account or on the credit account. After either,
 /// the transfer's id cannot be used again.
 pub(crate) const CHANGED: [T; 2] = [T::DebitAccountAlreadyClosed, T::CreditAccountAlreadyClosed];
+/// The status of a piece whose value date lies in a closed period. The transfer's id cannot be used again.
+pub(crate) const PERIOD_CLOSED: T = T::ExceedsDebits;
 pub(crate) const MUST_NOT_LEAVE: T = T::PendingTransferHasDifferentLedger;
 
 /// The details other than the attachment.
@@ -62,12 +65,21 @@ pub(crate) const MUST_NOT_LEAVE: T = T::PendingTransferHasDifferentLedger;
 )]
 #[repr(C)]
 pub struct Terms {
-    /// The debit account and the credit account, each only if it has a condition.
+    /// The debit account and the credit account, each only if it has a condition. Without any version, these may be
+    /// the key and the fingerprint of a [note](Events::transfer_after_note).
     pub accounts: [U128; 2],
     pub(crate) versions: [U64; 2],
     /// Random bytes, from which the key of an account's attachment is derived.
     pub(crate) secret: [u8; 16],
     pub(crate) value_date: U64,
+}
+
+impl Terms {
+    /// Returns the key and the fingerprint of the note that the transfer demands.
+    pub(crate) fn note(&self) -> Option<[u128; 2]> {
+        let is_note = self.versions == [U64::ZERO; 2] && !self.accounts.contains(&U128::ZERO);
+        is_note.then(|| self.accounts.map(U128::get))
+    }
 }
 
 /// The content of a piece, in the form in which a row stores it.
@@ -169,11 +181,24 @@ pub(crate) fn overwrite(pieces: &mut [Transfer], mut attachment: &[u8]) {
     }
 }
 
-/// Returns whether these are valid pieces of `owner`.
+/// Returns whether these are valid pieces of `owner` that demand no note.
 #[inline]
 pub(crate) fn are_valid(pieces: &[Transfer], owner: &Transfer) -> bool {
+    are_valid_with(pieces, owner, |_, _| false)
+}
+
+/// Returns whether these are valid pieces of `owner`. `has_note` gets the key and the fingerprint of a demanded note.
+#[inline]
+pub(crate) fn are_valid_with(
+    pieces: &[Transfer],
+    owner: &Transfer,
+    has_note: impl Fn(u128, u128) -> bool,
+) -> bool {
     let terms = pieces.first().and_then(terms_of);
-    let names_own_accounts = |terms: &Terms| {
+    let has_valid_conditions = |terms: &Terms| {
+        if let Some([key, fingerprint]) = terms.note() {
+            return has_note(key, fingerprint);
+        }
         let own = [owner.debit_account_id, owner.credit_account_id];
         (0..2).all(|side| match terms.versions[side].get() {
             0 => terms.accounts[side] == 0,
@@ -187,7 +212,8 @@ pub(crate) fn are_valid(pieces: &[Transfer], owner: &Transfer) -> bool {
         && pieces
             .iter()
             .all(|piece| (piece.id, piece.ledger) == (owner.id, owner.ledger))
-        && terms.is_none_or(|terms| terms.value_date <= TIMESTAMP_MAX && names_own_accounts(terms))
+        && terms
+            .is_none_or(|terms| terms.value_date <= TIMESTAMP_MAX && has_valid_conditions(terms))
         && lengths.clone().sum::<usize>() <= ATTACHMENT_BYTES_MAX
         && lengths.all(|length| (1..=PIECE_BYTES).contains(&length))
 }
@@ -224,6 +250,9 @@ pub enum Subject {
     DistantDates,
     /// A hash of the set of ledgers that the caller may read, in place of a timestamp. It is 0 for all ledgers.
     ReadRights,
+    /// The [state](crate::ledger_state) of the ledger with this number, in place of an attachment. The ledger's own group
+    /// has it.
+    LedgerState,
 }
 
 impl Subject {
@@ -240,6 +269,7 @@ impl Subject {
             Self::LastLoss,
             Self::DistantDates,
             Self::ReadRights,
+            Self::LedgerState,
         ];
         all.into_iter().find(|one| *one as u16 == number)
     }
@@ -305,6 +335,28 @@ impl Events {
         );
     }
 
+    /// Adds an event of `create_transfers` that fails as malformed unless its group has this note already. The two can
+    /// then be sent together. The conditions on versions are left out.
+    pub fn transfer_after_note(
+        &mut self,
+        transfer: &Transfer,
+        details: &Details,
+        key: u128,
+        note: &[u8],
+    ) {
+        let terms = Terms {
+            accounts: [key, xxh3_128(note)].map(U128::new),
+            value_date: details.value_date.into(),
+            ..Terms::default()
+        };
+        self.push(
+            transfer,
+            &terms,
+            &details.attachment,
+            TransferFlags::IMPORTED.0,
+        );
+    }
+
     /// Adds an event of `create_accounts`. `secret` must be random.
     pub fn account(&mut self, account: &Account, attachment: &[u8], secret: [u8; 16]) {
         let secret = if attachment.is_empty() {
@@ -349,11 +401,11 @@ impl Events {
         );
     }
 
-    /// Adds the event of `put_attachments` that defines a ledger. It can change the currency only if the ledger
-    /// `is_unused`. The sender finds that out, because the accounts may be in another group than the definition.
-    pub fn definition(&mut self, definition: &LedgerDefinition, is_unused: bool) {
+    /// Adds the event of `put_attachments` that defines a ledger. It can have another currency than the stored one only
+    /// if it `copies_correction` that the ledger's own group has made in its [state](crate::ledger_state).
+    pub fn definition(&mut self, definition: &LedgerDefinition, copies_correction: bool) {
         let mut owner = Transfer::new(definition.ledger.into(), 0, Subject::Ledger as u16);
-        owner.user_data_64.set(is_unused.into());
+        owner.user_data_64.set(copies_correction.into());
         self.push(&owner, &Terms::default(), &definition.encode(), 0);
     }
 
@@ -426,6 +478,7 @@ fn meaning(piece: &CreateResult, has_accounts: bool) -> Option<DetailStatus> {
     match piece.transfer_status()? {
         OTHER_ATTACHMENT => Some(D::ExistsWithDifferentAttachment),
         OTHER_VALUE_DATE => Some(D::ExistsWithDifferentValueDate),
+        PERIOD_CLOSED => Some(D::PeriodClosed),
         MUST_NOT_LEAVE => Some(D::AttachmentMustNotLeaveRegion),
         T::TimestampMustBeZero | T::ImportedEventTimestampOutOfRange => Some(D::DetailsNeedUpgrade),
         T::ReservedFlag => Some(D::MalformedDetails),

@@ -93,6 +93,7 @@ pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
         Subject::Transfer | Subject::Resolution => return id,
         Subject::Outgoing => 1,
         Subject::Account | Subject::Attachment | Subject::Definition => 2,
+        Subject::Closing | Subject::Reopening => 2,
         _ => 3,
     };
     // The lowest bits 01 keep the key apart from the ids of a transaction's rows, which end in four

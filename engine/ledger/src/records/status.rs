@@ -374,11 +374,14 @@ statuses! {
         CreditAccountChanged = 1013, "credit_account_changed";
         /// The transfer is for another region, to which the rules permit no attachments.
         AttachmentMustNotLeaveRegion = 1014, "attachment_must_not_leave_region";
+        /// The value date lies in the ledger's closed period. The transfer's id cannot be used again.
+        PeriodClosed = 1020, "period_closed";
     }
 }
 
 statuses! {
-    /// The answer to the replacement of an account's attachment, or to the definition of a ledger.
+    /// The answer to the replacement of an account's attachment, to the definition of a ledger, or to the closing or the
+    /// reopening of its period.
     #[non_exhaustive]
     PutStatus {
         /// The change is in force from now on.
@@ -399,6 +402,10 @@ statuses! {
         CurrencyMustNotChange = 1019, "currency_must_not_change";
         /// The group has reached its limit of transfers, or of defined ledgers.
         Full = 1002, "full";
+        /// The period that is to be closed has not ended yet.
+        PeriodNotOver = 1021, "period_not_over";
+        /// An open chain over several groups may still book what the change would forbid. Send it again.
+        TryAgain = 1022, "try_again";
     }
 }
 

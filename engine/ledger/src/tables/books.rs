@@ -31,6 +31,7 @@ use crate::tables::cursors::{Parked, Table};
 use crate::tables::definitions::Definitions;
 use crate::tables::former_accounts::FormerAccounts;
 use crate::tables::horizon::Horizon;
+use crate::tables::ledger_states::LedgerStates;
 use crate::tables::limit_table::CreditLimits;
 use crate::tables::open_transactions::OpenTransactions;
 use crate::tables::outcomes::Ended;
@@ -51,6 +52,7 @@ pub(crate) struct Books {
     /// at which a scan entered a run to the furthest row that any scan of that run has reached.
     pub(crate) placeholders: RefCell<BTreeMap<usize, usize>>,
     pub(crate) definitions: Definitions,
+    pub(crate) ledger_states: LedgerStates,
     /// Hashes ids for the indexes of all tables.
     pub(crate) hasher: IdHasher,
     /// The open cross-group transactions.
@@ -77,6 +79,7 @@ impl Books {
             account_details: AccountDetails::new(hasher),
             placeholders: RefCell::default(),
             definitions: Definitions::default(),
+            ledger_states: LedgerStates::default(),
             hasher,
             transactions: OpenTransactions::new(hasher),
             partners: Partners::default(),

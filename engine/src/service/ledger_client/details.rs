@@ -1,4 +1,5 @@
-//! The calls for attachments, value dates, conditions, the states of holds and the definitions of ledgers.
+//! The calls for attachments, value dates, conditions, the states of holds, and the definitions and the closed periods of
+//! ledgers.
 
 use std::pin::Pin;
 use std::sync::LazyLock;
@@ -11,8 +12,9 @@ use ledger::details::{Details, LedgerDefinition, StoredDetails};
 use ledger::instruction::operation::{
     CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_DETAILS, PUT_ATTACHMENTS,
 };
+use ledger::ledger_state::{ClosedPeriod, LedgerState, StateChange};
 use ledger::pieces::{Events, Subject};
-use ledger::status::CreateResult;
+use ledger::status::{CreateResult, PutStatus};
 use ledger::transfer::Transfer;
 use ring::hmac;
 
@@ -112,17 +114,95 @@ impl LedgerClient {
         self.put_definition(definition, false)
     }
 
-    /// Acts as [`Self::define_ledger`], but may also change the currency if the caller has found that the ledger
-    /// `is_unused`, which means that it has no accounts.
-    #[doc(hidden)]
-    pub fn put_definition(
+    /// Acts as [`Self::define_ledger`], but also corrects the currency of a ledger that has no accounts.
+    ///
+    /// The ledger's own group checks that and makes the correction in one step, and reads show it from then on. Group 0
+    /// then gets a copy, with which it compares later definitions. After an error, repeat the call.
+    ///
+    /// # Errors
+    /// Fails if one of its requests does.
+    pub async fn redefine_ledger(
         &self,
         definition: &LedgerDefinition,
-        is_unused: bool,
+    ) -> Result<CreateResult, LedgerClientError> {
+        let stored = self.ledger_definitions(&[definition.ledger]).await?;
+        let is_correction = stored.into_iter().flatten().any(|old| {
+            old.scale == definition.scale
+                && !["", definition.currency.as_str()].contains(&old.currency.as_str())
+        });
+        if !is_correction {
+            // Group 0 may lack the copy of an earlier correction.
+            let result = self.define_ledger(definition)?.await?[0];
+            if result.put_status() != Some(PutStatus::CurrencyMustNotChange) {
+                return Ok(result);
+            }
+        }
+        let correction = StateChange::Currency(&definition.currency);
+        let result = self.change_state(definition.ledger, correction)?.await?[0];
+        let is_corrected = match result.put_status() {
+            Some(PutStatus::Created | PutStatus::Exists) => true,
+            // Below format level 7, group 0 alone decides.
+            Some(PutStatus::MalformedDetails) => false,
+            _ => return Ok(result),
+        };
+        match self.put_definition(definition, is_corrected)?.await {
+            Err(LedgerClientError::Refused(_)) => Err(LedgerClientError::Forgotten),
+            results => Ok(results?[0]),
+        }
+    }
+
+    fn put_definition(
+        &self,
+        definition: &LedgerDefinition,
+        copies_correction: bool,
     ) -> Result<Pending<CreateResult>, LedgerClientError> {
         let mut events = Events::default();
-        events.definition(definition, is_unused);
+        events.definition(definition, copies_correction);
         self.submit_events(PUT_ATTACHMENTS, events)
+    }
+
+    /// Closes a ledger's books up to and including a past time, unless they are closed that far already. The result has
+    /// a [`put_status`](CreateResult::put_status).
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn close_period(
+        &self,
+        ledger: u32,
+        through: u64,
+    ) -> Result<Pending<CreateResult>, LedgerClientError> {
+        self.change_state(ledger, StateChange::Close(through))
+    }
+
+    /// Reopens a ledger's books from a time on, unless the closed period is no longer the one that was `seen`. The
+    /// result has a [`put_status`](CreateResult::put_status).
+    ///
+    /// # Errors
+    /// `Busy`, `TooMuch`, `Closed`.
+    pub fn reopen_period(
+        &self,
+        ledger: u32,
+        from: u64,
+        seen: &ClosedPeriod,
+    ) -> Result<Pending<CreateResult>, LedgerClientError> {
+        let changed_at = seen.changed_at;
+        self.change_state(ledger, StateChange::Reopen { from, changed_at })
+    }
+
+    fn change_state(
+        &self,
+        ledger: u32,
+        change: StateChange<'_>,
+    ) -> Result<Pending<CreateResult>, LedgerClientError> {
+        self.submit(PUT_ATTACHMENTS, &[change.event(ledger)])
+    }
+
+    /// Reads the closed periods of ledgers. A ledger that was never closed may have none.
+    pub fn closed_periods(&self, ledgers: &[u32]) -> PendingDetails<ClosedPeriod> {
+        let key = |ledger: &u32| DetailKey::new(Subject::LedgerState, (*ledger).into(), *ledger);
+        self.details(ledgers.iter().map(key), |found| {
+            Some(LedgerState::decode(&found.attachment)?.closed_period())
+        })
     }
 
     /// Reads the details of transfers, with the balances that each has left and the state of each hold. Only
@@ -154,12 +234,19 @@ impl LedgerClient {
 
     /// Reads the definitions of ledgers.
     pub fn ledger_definitions(&self, ledgers: &[u32]) -> PendingDetails<LedgerDefinition> {
-        let keys = ledgers
-            .iter()
-            .map(|ledger| DetailKey::new(Subject::Ledger, (*ledger).into(), 0));
-        self.details(keys, |found| {
+        let keys = ledgers.iter().flat_map(|ledger| {
+            [Subject::Ledger, Subject::LedgerState]
+                .map(|subject| DetailKey::new(subject, (*ledger).into(), 0))
+        });
+        let mut read = self.details(keys, |found| {
             LedgerDefinition::take(&mut &found.attachment[..])
-        })
+        });
+        read.amend = Some(|definition, found| {
+            if let Some(state) = LedgerState::decode(&found.attachment) {
+                state.correct(definition);
+            }
+        });
+        read
     }
 
     /// Looks up any keys, and converts what is found.
@@ -182,6 +269,7 @@ impl LedgerClient {
             lookup: DetailLookup::new(keys),
             sent: None,
             convert,
+            amend: None,
         }
     }
 }
@@ -195,6 +283,8 @@ pub struct PendingDetails<T> {
     lookup: DetailLookup,
     sent: Option<Pending<DetailPart>>,
     convert: fn(StoredDetails) -> Option<T>,
+    /// If each element has two keys, this changes it by what the second has found.
+    amend: Option<fn(&mut T, StoredDetails)>,
 }
 
 impl<T> PendingDetails<T> {
@@ -230,8 +320,18 @@ impl<T> PendingDetails<T> {
     }
 
     fn finish(&mut self) -> Vec<Option<T>> {
-        let found = std::mem::take(&mut self.lookup).finish().into_iter();
-        found.map(|one| one.and_then(self.convert)).collect()
+        let mut found = std::mem::take(&mut self.lookup).finish().into_iter();
+        let mut all = Vec::with_capacity(found.len());
+        while let Some(first) = found.next() {
+            let mut element = first.and_then(self.convert);
+            if let Some(amend) = self.amend
+                && let (Some(element), Some(second)) = (&mut element, found.next().flatten())
+            {
+                amend(element, second);
+            }
+            all.push(element);
+        }
+        all
     }
 }
 

@@ -6,7 +6,9 @@ use rules::rights::Right;
 
 use super::{TRY_AGAIN, TransferCreation};
 use crate::records::mutants::{Mutant, is_planted};
-use crate::records::pieces::{self, CHANGED, Content, OTHER_ATTACHMENT, OTHER_VALUE_DATE, Terms};
+use crate::records::pieces::{
+    self, CHANGED, Content, OTHER_ATTACHMENT, OTHER_VALUE_DATE, PERIOD_CLOSED, Terms,
+};
 use crate::records::row::TransferRow;
 use crate::records::status::CreateTransferStatus as S;
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -24,9 +26,12 @@ impl TransferCreation<'_> {
         self.pieces += 1;
         let owner = self.events.get(index + 1).ok_or(S::ReservedFlag)?;
         let own = &self.events[index + 1 - self.pieces..=index];
+        let has_note = |key, fingerprint| {
+            self.books.features.note_conditions && self.books.has_note(key, fingerprint)
+        };
         if pieces::is_piece(owner) {
             return Ok(());
-        } else if !pieces::are_valid(own, owner) {
+        } else if !pieces::are_valid_with(own, owner, has_note) {
             return Err(S::ReservedFlag);
         }
         let (id, sifted) = (owner.id.get(), self.sieve.of(index + 1));
@@ -36,7 +41,7 @@ impl TransferCreation<'_> {
             (Some(Known::Transfer(row)), _) if !self.books.transfers.is_lost(row.0 as usize) => {
                 self.compare_details(own, owner, row)
             }
-            (None, Some(terms)) => self.check_versions(owner, terms),
+            (None, Some(terms)) => self.check_terms(owner, terms),
             _ => Ok(()),
         }
     }
@@ -60,28 +65,39 @@ impl TransferCreation<'_> {
         }
     }
 
-    fn check_versions(&self, owner: &Transfer, terms: &Terms) -> Result<(), S> {
+    /// Checks the value date and the conditions of a new transfer.
+    fn check_terms(&self, owner: &Transfer, terms: &Terms) -> Result<(), S> {
         let (books, id) = (&*self.books, owner.id.get());
         let has_changed = |side: &usize| {
             let account = books
                 .accounts
                 .find(terms.accounts[*side].get())
                 .map(|row| books.accounts.row(row));
-            account.is_some_and(|account| {
+            let is_guarded = terms.versions[*side] != 0;
+            account.filter(|_| is_guarded).is_some_and(|account| {
                 [0, account.ledger].contains(&owner.ledger.get())
                     && books.rules.allows(Right::Pay, account.ledger)
                     && terms.versions[*side] != account.to_wire().version()
             })
         };
-        // A failed version condition makes the transfer's id unusable for good. If the id cannot be recorded as used,
-        // the piece passes, and the transfer's own event fails instead.
+        let is_closed = |value_date: u64| {
+            let ledger = match owner.ledger.get() {
+                0 => (books.open_pending(owner.pending_id.get())).map_or(0, |one| one.ledger.get()),
+                named => named,
+            };
+            books.ledger_states.is_closed(ledger, value_date)
+                && books.rules.allows(Right::Pay, ledger)
+        };
+        // Both failures make the transfer's id unusable for good. If the id cannot be recorded as used, the piece
+        // passes, and the transfer's own event fails instead.
         let may_spend = ![0, u128::MAX].contains(&id)
             && !books.transfers.full()
             && !books.transactions.has_promised(id);
-        (0..2)
-            .find(has_changed)
-            .filter(|_| may_spend)
-            .map_or(Ok(()), |side| Err(CHANGED[side]))
+        let failure = match is_closed(terms.value_date.get()) {
+            true => Some(PERIOD_CLOSED),
+            false => (0..2).find(has_changed).map(|side| CHANGED[side]),
+        };
+        failure.filter(|_| may_spend).map_or(Ok(()), Err)
     }
 
     /// Stores the pieces before the event with this index, whose transfer is the newest row.

@@ -1,0 +1,125 @@
+//! Closes and reopens the period of a ledger, and corrects its currency.
+//!
+//! - A closed period lies in the past. A transfer without a value date takes effect when it is booked, so only a
+//!   value date or an imported timestamp can fall into it, and no other transfer is checked.
+//! - An intent is posted without a second validation. So no change is made while an intent could contradict it.
+//! - Only a ledger with accounts can be closed. Such a ledger leaves its group only by a split, which copies the state.
+
+use rules::rights::Right;
+use rules::trail::{Change, Event, Subject};
+use zerocopy::IntoBytes;
+
+use crate::records::ledger_state::{LedgerState, StateChange};
+use crate::records::pieces;
+use crate::records::status::PutStatus as S;
+use crate::records::transaction::Context;
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+
+impl StateChange<'_> {
+    /// Returns the right that the change needs, and its subject in the audit trail. Closing restricts a ledger as a mark
+    /// restricts an account, so it has the same pair of rights.
+    pub(super) const fn right(self) -> (Right, Subject) {
+        match self {
+            Self::Close(_) => (Right::Mark, Subject::Closing),
+            Self::Reopen { .. } => (Right::Unmark, Subject::Reopening),
+            Self::Currency(_) => (Right::Open, Subject::Definition),
+        }
+    }
+}
+
+impl Books {
+    /// Executes a change at the time `at`. The caller has checked its right.
+    pub(super) fn change_state(
+        &mut self,
+        digest: &mut Digest,
+        ledger: u32,
+        change: StateChange<'_>,
+        at: u64,
+    ) -> S {
+        let state = match self.changed_state(self.ledger_states.of(ledger), change, at) {
+            Ok(state) => state,
+            Err(status) => return status,
+        };
+        if !self.ledger_states.put(state) {
+            return S::Full;
+        }
+        digest.answered(state.as_bytes());
+        if let StateChange::Close(time) | StateChange::Reopen { from: time, .. } = change {
+            let recorded = Change::new(change.right().1, 0, (0, ledger), "", time.into());
+            self.record(digest, at, || Event::Change(Box::new(recorded)));
+        }
+        S::Created
+    }
+
+    /// Returns the state after a change, or the status of one that changes nothing.
+    fn changed_state(
+        &self,
+        mut state: LedgerState,
+        change: StateChange<'_>,
+        at: u64,
+    ) -> Result<LedgerState, S> {
+        let (ledger, closed) = (state.ledger.get(), state.closed_through.get());
+        let through = match change {
+            StateChange::Currency(new) if new == state.currency() && !new.is_empty() => {
+                return Err(S::Exists);
+            }
+            StateChange::Currency(_) if self.has_accounts(ledger) => {
+                return Err(S::CurrencyMustNotChange);
+            }
+            StateChange::Currency(_) if self.intends_accounts(ledger) => return Err(S::TryAgain),
+            StateChange::Currency(new) => {
+                state.set_currency(new);
+                return Ok(state);
+            }
+            StateChange::Close(through) if through <= closed => return Err(S::Exists),
+            StateChange::Close(through) if through >= at => return Err(S::PeriodNotOver),
+            StateChange::Close(_) if state.changed_at == 0 && !self.has_accounts(ledger) => {
+                return Err(S::AccountNotFound);
+            }
+            StateChange::Close(through) if self.intends_transfers(ledger, through) => {
+                return Err(S::TryAgain);
+            }
+            StateChange::Close(through) => through,
+            StateChange::Reopen { from, .. } if from.max(1) > closed => return Err(S::Exists),
+            StateChange::Reopen { changed_at, .. } if state.changed_at != changed_at => {
+                return Err(S::ExistsWithDifferentAttachment);
+            }
+            StateChange::Reopen { from, .. } => {
+                state.reopened_at.set(at);
+                from.saturating_sub(1)
+            }
+        };
+        (state.closed_through, state.changed_at) = (through.into(), at.into());
+        Ok(state)
+    }
+
+    pub(super) fn has_accounts(&self, ledger: u32) -> bool {
+        let mut candidates = self.accounts.candidates(0..self.accounts.len(), ledger, 0);
+        candidates.any(|(_, account)| account.ledger == ledger)
+    }
+
+    /// Returns whether an open intent may still create an account in this ledger.
+    fn intends_accounts(&self, ledger: u32) -> bool {
+        let open = self.transactions.intents.all();
+        open.filter(|intent| intent.may_post() && intent.head.context.has(Context::ACCOUNTS))
+            .any(|intent| intent.events.iter().any(|event| event.ledger == ledger))
+    }
+
+    /// Returns whether an open intent may still book a transfer of this ledger that takes effect until `through`.
+    fn intends_transfers(&self, ledger: u32, through: u64) -> bool {
+        let is_inside = |run: &[Transfer]| {
+            let (transfer, own) = run.split_last().expect("no run is empty");
+            let terms = own.first().and_then(pieces::terms_of);
+            let value_date = terms.map_or(0, |terms| terms.value_date.get());
+            let is_imported = transfer.flags().has(TransferFlags::IMPORTED);
+            transfer.ledger == ledger
+                && ((1..=through).contains(&value_date)
+                    || is_imported && transfer.timestamp.get() <= through)
+        };
+        let open = self.transactions.intents.all();
+        open.filter(|intent| intent.may_post())
+            .any(|intent| pieces::runs(intent.transfers()).any(is_inside))
+    }
+}
