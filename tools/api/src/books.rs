@@ -22,7 +22,8 @@ use engine::{
 };
 use ledger::credit_limit::CreditLimitFilter;
 use ledger::detail_lookup::DetailKey;
-use ledger::filter::{AccountFilter, QueryFilter};
+use ledger::filter::AccountFilter;
+use ledger::ledger_state::LedgerState;
 use ledger::limits::TIMESTAMP_MAX;
 use ledger::period::{BalanceAt, Moment};
 use ledger::pieces::Subject;
@@ -118,23 +119,6 @@ pub(crate) async fn may_read(client: &LedgerClient, ledger: u32) -> Result<bool>
     Ok(client.details([key], |_| Some(())).await?[0].is_some())
 }
 
-/// Returns whether the client can see that a ledger has no accounts.
-async fn is_unused(client: &LedgerClient, ledger: u32) -> Result<bool> {
-    let filter = QueryFilter {
-        ledger: ledger.into(),
-        limit: 1.into(),
-        ..QueryFilter::new_zeroed()
-    };
-    Ok(may_read(client, ledger).await? && client.query_accounts(&filter)?.await?.is_empty())
-}
-
-/// Returns whether a definition has another currency than the stored one, in a ledger that has no accounts yet.
-pub async fn corrects_currency(client: &LedgerClient, new: &LedgerDefinition) -> Result<bool> {
-    let stored = client.ledger_definitions(&[new.ledger]).await?.remove(0);
-    Ok(stored.is_some_and(|old| old.currency != new.currency)
-        && is_unused(client, new.ledger).await?)
-}
-
 /// Returns all definitions of ledgers that the client may see, in the order of their numbers.
 pub async fn definitions(client: &LedgerClient) -> Result<Vec<LedgerDefinition>> {
     definitions_within(client, |_| Ok(())).await
@@ -154,8 +138,15 @@ pub(crate) async fn definitions_within<E: From<LedgerClientError>>(
         });
         let page = read.await?;
         let is_last = page.contains(&None);
+        let page = Vec::from_iter(page.into_iter().flatten().flatten());
+        let keys = Vec::from_iter(
+            (page.iter()).map(|one| DetailKey::new(Subject::LedgerState, one.ledger.into(), 0)),
+        );
+        let states = client.details(keys, |found| LedgerState::decode(&found.attachment));
+        let states = states.await?;
         all.reserve_exact(page.len());
-        for one in page.into_iter().flatten().flatten() {
+        for (mut one, state) in page.into_iter().zip(states) {
+            state.iter().for_each(|state| state.correct(&mut one));
             bytes += size_of_val(&one) + one.name.len() + one.currency.len();
             all.push(one);
         }

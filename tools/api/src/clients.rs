@@ -54,6 +54,8 @@ pub(crate) enum Class {
 pub(crate) struct Clients {
     pub(crate) layout: Layout,
     pub(crate) clock: NodeClock,
+    /// True if the clients have a node's certificate, with which they may act for any caller.
+    pub(crate) is_of_node: bool,
     front_ends: FrontEnds,
     tls: Option<Tls>,
     /// The clients of each class, which take turns.
@@ -137,25 +139,43 @@ impl Clients {
         };
         let writers = (runtimes.iter().step_by(CORES_PER_CLIENT.into()))
             .map(|runtime| client_task::spawn(server, runtime));
+        let plain = [
+            writers.collect::<io::Result<_>>()?,
+            clients(server.layout().cores.div_ceil(CORES_PER_CLIENT))?,
+            clients(1)?,
+            clients(1)?,
+            clients(1)?,
+        ];
         Ok(Self {
-            layout: server.layout().clone(),
             clock: server.clock(),
+            is_of_node: true,
             tls: security.tls().cloned(),
-            plain: [
-                writers.collect::<io::Result<_>>()?,
-                clients(server.layout().cores.div_ceil(CORES_PER_CLIENT))?,
-                clients(1)?,
-                clients(1)?,
-                clients(1)?,
-            ],
             front_ends: server.front_ends(),
+            region: region.transpose()?,
+            ..Self::with(plain, server.layout().clone())
+        })
+    }
+
+    /// Uses one client for all calls, outside of any node.
+    pub(crate) fn of(client: &LedgerClient, layout: Layout) -> Self {
+        Self::with(std::array::from_fn(|_| vec![client.clone()]), layout)
+    }
+
+    fn with(plain: [Vec<LedgerClient>; 5], layout: Layout) -> Self {
+        Self {
+            layout,
+            clock: NodeClock::default(),
+            is_of_node: false,
+            tls: None,
+            plain,
+            front_ends: FrontEnds::default(),
             turn: AtomicUsize::new(0),
             demanding: Mutex::default(),
             discovery: tokio::sync::Mutex::default(),
-            region: region.transpose()?,
+            region: None,
             remote: OnceCell::new(),
             idle: Mutex::default(),
-        })
+        }
     }
 
     pub(crate) fn plain(&self, class: Class) -> LedgerClient {

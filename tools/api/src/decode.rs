@@ -528,6 +528,9 @@ fn wide<E: Error>(field: &Field, json: &str) -> Result<(u128, Option<Json>), E> 
 }
 
 fn of_json(field: &Field, json: &str) -> Option<u128> {
+    if matches!(field.kind, FieldKind::Switch(_)) {
+        return of_text(field, json);
+    }
     if let Some(string) = json.strip_prefix('"') {
         let value = match string.contains('\\') {
             true => of_text(field, &serde_json::from_str::<String>(json).ok()?),

@@ -62,12 +62,14 @@ pub(crate) fn add_attachment(object: &mut impl Object, attachment: &Attachment) 
         description,
         metadata,
         transaction_id,
+        hold_id,
         attachment_hex,
     } = attachment;
     let members = [
         ("name", name),
         ("description", description),
         ("transaction_id", transaction_id),
+        ("hold_id", hold_id),
         ("attachment_hex", attachment_hex),
     ];
     for (member, text) in members {

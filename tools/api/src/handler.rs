@@ -4,6 +4,7 @@
 //! steps that most requests skip are therefore boxed.
 
 mod adorning;
+pub(crate) mod direct;
 mod idempotency_key;
 mod sent_write;
 
@@ -327,9 +328,12 @@ impl Handler {
         let client = client.acting_for(caller_of(admitted.holder));
         let client = client.arrived_at(Some(admitted.arrived));
         let pending = send(&client, admitted.route.operation, &events, &details)?;
-        drop(details);
         let mut sent = SentWrite::new(pending, json, admitted.deadline);
-        let (results, json) = sent.results().await?;
+        let (mut results, json) = sent.results().await?;
+        if admitted.route.operation == CREATE_TRANSFERS && adorning::has_outdated(&results) {
+            Box::pin(self.follow_holds(admitted, &client, &events, &details, &mut results)).await?;
+        }
+        drop(details);
         if !options.is_plain() {
             let adorned = self.adorn_results(admitted, event, statuses, events, results, json);
             return Box::pin(adorned).await;

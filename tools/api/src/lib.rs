@@ -12,8 +12,8 @@
 //! plausible  refuses values that are valid, but cannot be meant
 //! timing     records how long each request takes
 //! stopping   lets the requests in flight end before the API stops
-//! resources  ledgers, attachments, statements and trial balances, which take several calls of the ledger
-//! transactions  chains of transfers with one key and one outcome
+//! resources  ledgers, closed periods, attachments, statements and trial balances, which take several calls of the ledger
+//! transactions  chains of transfers with one key and one outcome, their reversals, and the changes of holds
 //! books      the computation of statements and of balances by value date
 //! trial_balance  the pages of a trial balance, also by value date
 //! extras     the fields of a request that need more than a parser: details, decimals and dates
@@ -84,12 +84,14 @@ use tokio::sync::{mpsc, oneshot};
 use crate::budget::Budget;
 use crate::clients::Clients;
 use crate::handler::Handler;
+pub use crate::handler::direct::{Direct, DirectError};
 use crate::limits::CONNECTIONS_MAX;
 use crate::listener::{Port, Service};
 use crate::stopping::{Stop, Stopper};
 pub use crate::testing::TestApi;
 pub use crate::tokens::Tokens;
 pub use crate::tokens::file as token_file;
+pub use crate::transactions::successors::follow_holds;
 
 /// Returns the HTTP status of a write that was sent and has ended with this error, for the simulator's
 /// checks.

@@ -399,7 +399,7 @@ impl Schemas {
                     | Form::Resource(_)
             ),
             problem::CONFLICT => {
-                matches!(route.form, Form::Resource(resource) if route.writes() || resource == Resource::Transaction)
+                matches!(route.form, Form::Resource(resource) if route.writes() || matches!(resource, Resource::Transaction | Resource::Hold))
             }
             problem::IMPOSSIBLE | problem::OUTCOME_UNKNOWN => route.writes(),
             _ => true,

@@ -37,6 +37,9 @@ impl Quantity {
             "amount" | "reversed_amount" | "balance" | "available" | "credit_limit"
             | "opening_balance" | "closing_balance" | "lowest_balance" | "highest_balance"
             | "debit" | "credit" => Some(Self::Amount),
+            "captured_amount" | "reserved_amount" => Some(Self::Amount),
+            "expires_at" | "closed_through" | "changed_at" | "reopened_at" => Some(Self::Time),
+            "captures" => Some(Self::Id),
             "debits_pending" | "debits_posted" | "debits_reserved" | "credits_pending"
             | "credits_posted" | "credits_reserved" => Some(Self::Amount),
             "timestamp" | "timestamp_first" | "timestamp_last" | "changed" | "next"

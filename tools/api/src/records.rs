@@ -159,8 +159,8 @@ impl Record {
     pub(crate) fn extras(&self) -> &'static [Field] {
         match self.name {
             "NewTransfer" => EXTRAS.fields,
-            "NewTransaction" => &EXTRAS.fields[..3],
-            "NewAccount" | "NewAttachment" => &EXTRAS.fields[..2],
+            "NewTransaction" | "NewCapture" => &EXTRAS.fields[..3],
+            "NewAccount" | "NewAttachment" | "NewHoldChange" => &EXTRAS.fields[..2],
             "NewLeg" => &EXTRAS.fields[3..],
             _ => &[],
         }
@@ -279,6 +279,20 @@ record!(NEW_LEG "NewLeg" Transfer {
 record!(NEW_REVERSAL_LEG "NewReversalLeg" Transfer {
     timeout "The position of a leg in the reversed transaction, from 0." .named("leg") .required();
     amount "The amount to pay back, or `max` for all that is left of that leg." .being(FieldKind::Amount) .required();
+});
+
+record!(NEW_HOLD_CHANGE "NewHoldChange" Transfer {
+    id "The idempotency key of this change, which is a transaction." .required();
+    amount "The hold's new total, including what has been captured. If that leaves nothing, the hold ends. Without it, the amount stays."
+        .being(FieldKind::Amount);
+    timeout "The seconds from now after which the hold expires, or 0 for never. Without it, the hold keeps its end.";
+});
+
+// The parser of amounts needs the layout of a transfer, whose user data a capture takes from its hold.
+record!(NEW_CAPTURE "NewCapture" Transfer {
+    id "The idempotency key of this capture, which is a transaction." .required();
+    amount "The amount to post, or `max` for all that is still reserved." .being(FieldKind::Amount) .required();
+    user_data_32 "Release the rest of the hold, which otherwise stays reserved." .named("final") .being(FieldKind::Switch(1));
 });
 
 record!(NEW_TRANSACTION "NewTransaction" Id {
@@ -533,6 +547,14 @@ record!(REVERSAL_OPTIONS "ReversalOptions" Options {
 });
 
 record!(OF_LEDGER "OfLedger" Options { ledger "The ledger's number." .being(FieldKind::Between(1, u32::MAX)) .required(); });
+
+record!(CLOSING_OPTIONS "ClosingOptions" Options {
+    timestamp_max "The last month, day or time to close, in UTC.";
+});
+
+record!(REOPENING_OPTIONS "ReopeningOptions" Options {
+    timestamp_min "The first month, day or time to reopen, in UTC.";
+});
 
 record!(STATEMENT_PERIOD "StatementPeriod" Options {
     timestamp_min "The earliest time to include.";

@@ -1,9 +1,11 @@
 //! The routes whose answers take several calls of the ledger.
 
+mod closing;
 mod reports;
 mod statements;
 pub(crate) mod turns;
 
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::{Account, CreateResult, LedgerClient, LedgerClientError, LedgerDefinition, Pending};
@@ -19,9 +21,9 @@ use crate::problem::{
     CONFLICT, FORBIDDEN, IMPLAUSIBLE, MALFORMED, NOT_FOUND, Problem, UNAVAILABLE,
 };
 use crate::records::{
-    ATTACHMENT_OPTIONS, BY_VALUE_DATE, EXCLUSIVE_END, NEW_ATTACHMENT, OF_ACCOUNT, OF_ID, OF_LEDGER,
-    PRESENTATION, REVERSAL_OPTIONS, Record, STATEMENT_PERIOD, TIME_ZONE, TRANSACTION_FILTER,
-    TRIAL_BALANCE_OPTIONS,
+    ATTACHMENT_OPTIONS, BY_VALUE_DATE, CLOSING_OPTIONS, EXCLUSIVE_END, NEW_ATTACHMENT, OF_ACCOUNT,
+    OF_ID, OF_LEDGER, PRESENTATION, REOPENING_OPTIONS, REVERSAL_OPTIONS, Record, STATEMENT_PERIOD,
+    TIME_ZONE, TRANSACTION_FILTER, TRIAL_BALANCE_OPTIONS,
 };
 use crate::response::{Reply, Response};
 use crate::{books, decode, details, extras};
@@ -42,6 +44,12 @@ pub(crate) enum Resource {
     Transactions,
     ReverseTransaction,
     CreateReversal,
+    Hold,
+    ChangeHold,
+    CaptureHold,
+    ClosedPeriod,
+    ClosePeriod,
+    ReopenPeriod,
 }
 
 impl Resource {
@@ -50,6 +58,7 @@ impl Resource {
             Self::ReplaceAttachment | Self::DefineLedger => "PUT",
             Self::EraseAttachment => "DELETE",
             Self::CreateTransaction | Self::ReverseTransaction | Self::CreateReversal => "POST",
+            Self::ChangeHold | Self::CaptureHold | Self::ClosePeriod | Self::ReopenPeriod => "POST",
             _ => "GET",
         }
     }
@@ -61,6 +70,8 @@ impl Resource {
                 | Self::DefineLedger
                 | Self::CreateTransaction
                 | Self::CreateReversal
+                | Self::ChangeHold
+                | Self::CaptureHold
         )
     }
 
@@ -82,7 +93,10 @@ impl Resource {
                 BY_VALUE_DATE,
                 PRESENTATION,
             ],
-            Self::Ledger | Self::DefineLedger => &[OF_LEDGER, PRESENTATION],
+            Self::Ledger | Self::DefineLedger | Self::ClosedPeriod => &[OF_LEDGER, PRESENTATION],
+            Self::ClosePeriod => &[OF_LEDGER, CLOSING_OPTIONS, EXCLUSIVE_END, PRESENTATION],
+            Self::ReopenPeriod => &[OF_LEDGER, REOPENING_OPTIONS, PRESENTATION],
+            Self::Hold | Self::ChangeHold | Self::CaptureHold => &[OF_ID, PRESENTATION],
             Self::Ledgers | Self::CreateTransaction => &[PRESENTATION],
             Self::ReplaceAttachment | Self::EraseAttachment => {
                 &[OF_ID, ATTACHMENT_OPTIONS, PRESENTATION]
@@ -113,6 +127,9 @@ pub(crate) struct Exchange {
     pub(crate) share: Mutex<Share>,
 }
 
+/// The work of one resource.
+type Step<'a> = Pin<Box<dyn Future<Output = Result<Value, Problem>> + Send + 'a>>;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NewLedger {
@@ -129,12 +146,15 @@ fn ledger_value(one: &LedgerDefinition, scales: &Scales) -> Value {
 
 /// Waits for the status of a write that stores bytes under a key, and turns the refusals that all such writes share into errors.
 pub(crate) async fn stored(sent: Pending<CreateResult>, ledger: u32) -> Result<PutStatus, Problem> {
-    match sent
-        .await
-        .map_err(failed_write)?
-        .first()
-        .and_then(CreateResult::put_status)
-    {
+    let results = sent.await.map_err(failed_write)?;
+    accepted(results.first().and_then(CreateResult::put_status), ledger)
+}
+
+fn accepted(status: Option<PutStatus>, ledger: u32) -> Result<PutStatus, Problem> {
+    match status {
+        Some(PutStatus::TryAgain) => Err(UNAVAILABLE.because(format!(
+            "an account is just being created in ledger {ledger}; repeat the request"
+        ))),
         Some(PutStatus::Forbidden) => Err(FORBIDDEN.because(format!(
             "the rules do not give this client the right in ledger {ledger}"
         ))),
@@ -152,39 +172,12 @@ pub(crate) async fn stored(sent: Pending<CreateResult>, ledger: u32) -> Result<P
 
 impl Exchange {
     pub(crate) async fn answer(self, resource: Resource, body: &[u8]) -> Result<Response, Problem> {
-        let options = &self.admitted.parameters.options;
-        let (id, ledger) = (options.id.get(), options.ledger.get());
         if !resource.has_body() && !matches!(body.trim_ascii(), b"" | b"{}") {
             return Err(MALFORMED.because("this request takes no body; leave it out"));
         }
-        let mut reply = match resource {
-            Resource::Statement => self.statement().await?,
-            Resource::Extremes => self.extremes().await?,
-            Resource::Available => self.available().await?,
-            Resource::TrialBalance => self.trial_balance().await?,
-            Resource::ReplaceAttachment => self.replace_attachment(Some(body)).await?,
-            Resource::EraseAttachment => self.replace_attachment(None).await?,
-            Resource::Ledgers => return self.list_ledgers().await,
-            Resource::Ledger => match self
-                .reader
-                .ledger_definitions(&[ledger])
-                .await?
-                .pop()
-                .flatten()
-            {
-                Some(found) => ledger_value(&found, &self.handler.scales),
-                None => return Err(NOT_FOUND.because(format!("ledger {ledger} is not defined"))),
-            },
-            Resource::DefineLedger => self.define_ledger(ledger, body).await?,
-            Resource::CreateTransaction => self.create_transaction(body).await?,
-            Resource::Transaction => self.transaction(id).await?,
-            Resource::ReverseTransaction => self.reverse_transaction().await?,
-            Resource::CreateReversal => self.create_reversal(body).await?,
-            Resource::Transactions => self.list_transactions().await?,
+        let Some(reply) = self.reply(resource, body).await? else {
+            return self.list_ledgers().await;
         };
-        options
-            .present(&self.reader, &self.handler.scales, &mut reply)
-            .await?;
         // A write has reserved enough for its reply, which must not be refused once the write is executed.
         if self.admitted.route.writes() {
             return Ok(Reply::new(self.into_share()).finish_with(details::to_text(&reply)));
@@ -193,6 +186,51 @@ impl Exchange {
         text.push_value(&reply)?;
         drop(reply);
         text.finish()
+    }
+
+    /// Executes the request, and returns its reply in the chosen forms. The list of ledgers is too long for that, and
+    /// gives `None`. Each step is boxed, so that a request's future is only as large as its own step.
+    pub(crate) async fn reply(
+        &self,
+        resource: Resource,
+        body: &[u8],
+    ) -> Result<Option<Value>, Problem> {
+        let options = &self.admitted.parameters.options;
+        let (id, ledger) = (options.id.get(), options.ledger.get());
+        let step: Step<'_> = match resource {
+            Resource::Statement => Box::pin(self.statement()),
+            Resource::Extremes => Box::pin(self.extremes()),
+            Resource::Available => Box::pin(self.available()),
+            Resource::TrialBalance => Box::pin(self.trial_balance()),
+            Resource::ReplaceAttachment => Box::pin(self.replace_attachment(Some(body))),
+            Resource::EraseAttachment => Box::pin(self.replace_attachment(None)),
+            Resource::Ledgers => return Ok(None),
+            Resource::Ledger => Box::pin(self.ledger(ledger)),
+            Resource::DefineLedger => Box::pin(self.define_ledger(ledger, body)),
+            Resource::ClosedPeriod => Box::pin(self.closed_period(ledger)),
+            Resource::ClosePeriod => Box::pin(self.close_period(ledger)),
+            Resource::ReopenPeriod => Box::pin(self.reopen_period(ledger)),
+            Resource::CreateTransaction => Box::pin(self.create_transaction(body)),
+            Resource::Transaction => Box::pin(self.transaction(id)),
+            Resource::ReverseTransaction => Box::pin(self.reverse_transaction()),
+            Resource::CreateReversal => Box::pin(self.create_reversal(body)),
+            Resource::Transactions => Box::pin(self.list_transactions()),
+            Resource::Hold => Box::pin(self.show_hold()),
+            Resource::ChangeHold => Box::pin(self.change_hold(body)),
+            Resource::CaptureHold => Box::pin(self.capture_hold(body)),
+        };
+        let mut reply = step.await?;
+        options
+            .present(&self.reader, &self.handler.scales, &mut reply)
+            .await?;
+        Ok(Some(reply))
+    }
+
+    async fn ledger(&self, ledger: u32) -> Result<Value, Problem> {
+        match self.reader.ledger_definitions(&[ledger]).await?.remove(0) {
+            Some(found) => Ok(ledger_value(&found)),
+            None => Err(NOT_FOUND.because(format!("ledger {ledger} is not defined"))),
+        }
     }
 
     /// Makes sure that this much memory is charged for the rows that the request is about to read or build.
@@ -327,12 +365,13 @@ impl Exchange {
                 "ledger {ledger} has the scale {in_force} in the region that keeps it; give that scale"
             )));
         }
-        let is_correction = books::corrects_currency(&self.reader, &definition).await?;
-        self.check_deadline()?;
-        let sent = self.writer.put_definition(&definition, is_correction)?;
-        match stored(sent, ledger).await? {
+        // No step begins after the deadline, for the reason that `check_deadline` gives.
+        let steps = self.writer.redefine_ledger(&definition);
+        let result = tokio::time::timeout_at(self.admitted.deadline, steps).await;
+        let result = result.unwrap_or(Err(LedgerClientError::TimedOut));
+        match accepted(result.map_err(failed_write)?.put_status(), ledger)? {
             PutStatus::CurrencyMustNotChange => Err(CONFLICT.because(format!(
-                "ledger {ledger} has another currency, and it has accounts or this client may not read them; keep that currency, or use another ledger"
+                "ledger {ledger} has another currency, and it has accounts; keep that currency, or use another ledger"
             ))),
             PutStatus::ScaleMustNotChange => Err(CONFLICT.because(format!(
                 "ledger {ledger} has another scale than {scale}, on which its amounts depend; keep that scale, or use another ledger"

@@ -140,6 +140,12 @@ pub(crate) const ROUTES: &[Route] = routes! {
         "Returns the name, the currency and the scale of a ledger.";
     define_ledger "/v1/ledgers/{ledger}" PUT_ATTACHMENTS Form::Resource(Resource::DefineLedger),
         "Gives a ledger a name, a currency and a scale. The scale can never change, and the currency not once the ledger has accounts.";
+    get_closed_period "/v1/ledgers/{ledger}/closed-period" LOOKUP_DETAILS Form::Resource(Resource::ClosedPeriod),
+        "Returns how far the books of a ledger are closed.";
+    close_period "/v1/ledgers/{ledger}/close" PUT_ATTACHMENTS Form::Resource(Resource::ClosePeriod),
+        "Closes the books of a ledger up to a past time, after which a value date until then is refused.";
+    reopen_period "/v1/ledgers/{ledger}/reopen" PUT_ATTACHMENTS Form::Resource(Resource::ReopenPeriod),
+        "Reopens the books of a ledger from a time on.";
     get_trial_balance "/v1/ledgers/{ledger}/trial-balance" QUERY_ACCOUNTS Form::Resource(Resource::TrialBalance),
         "Lists the debit and credit balances of a ledger at one instant.";
     create_transaction "/v1/transactions" CREATE_TRANSFERS Form::Resource(Resource::CreateTransaction),
@@ -152,6 +158,12 @@ pub(crate) const ROUTES: &[Route] = routes! {
         "Books the opposite of a part of a transaction, unless its reversals would exceed it. A repetition gets the same outcome.";
     list_transactions "/v1/transactions" FIND_TRANSFERS Form::Resource(Resource::Transactions),
         "Lists the booked transactions that match a filter, in order of time.";
+    get_hold "/v1/holds/{id}" LOOKUP_TRANSFERS Form::Resource(Resource::Hold),
+        "Returns a hold as its changes and captures have left it.";
+    change_hold "/v1/holds/{id}/changes" CREATE_TRANSFERS Form::Resource(Resource::ChangeHold),
+        "Raises, lowers or extends a hold. A repetition gets the same outcome.";
+    capture_hold "/v1/holds/{id}/captures" CREATE_TRANSFERS Form::Resource(Resource::CaptureHold),
+        "Posts a part of a hold, and keeps the rest reserved. A repetition gets the same outcome.";
     list_changes "/v1/changes" GET_CHANGES Form::Changes,
         "Returns the changes of all groups after a cursor, as a page or as an endless stream of events.";
     explain_refusals "/v1/refusals/{id}" GET_REFUSALS Form::Refusals(&ID),

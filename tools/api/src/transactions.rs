@@ -9,15 +9,18 @@
 //! - A *note* is a write-once value under a key, and group 0 stores all notes. The first note has a hash of the
 //!   request, so a repetition with other content is detected whatever ledgers it names. The second note has the reason
 //!   for a refusal, so every repetition gets the same reason.
+//! - If group 0 has the legs too, they are sent together with the first note, on the condition that it is stored.
 //! - After a refusal, the first leg's id is made unusable before the reason is stored, so that no concurrent copy of
 //!   the request can still be booked.
 //! - Every step can be repeated at any node, and nothing is held between two steps.
 
+mod holds;
 mod listing;
 mod outcome;
 mod reading;
 mod refused;
 mod reversal;
+pub(crate) mod successors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -65,7 +68,7 @@ fn leg_id(id: u128, first_ledger: u32, index: usize) -> u128 {
 }
 
 /// The first note of a transaction.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct RequestNote {
     /// A hash of the legs and their details, without the version conditions, which a client may update when it repeats
     /// the request.
@@ -80,6 +83,9 @@ struct RequestNote {
     /// The amount that a reversal has for each leg of the reversed transaction, or nothing for the whole.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     reversed: Vec<u128>,
+    /// The hold that the transaction changes or captures. Such a transaction has two ledgers here, but one or two legs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hold: Option<u128>,
     /// The position, the accounts, the amount and the code of each leg in another region, which cannot be looked up here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     remote: Vec<(usize, u128, u128, u128, u16)>,
@@ -98,6 +104,7 @@ impl RequestNote {
     /// Returns whether these are all of the transaction's legs in this region.
     fn is_complete<T>(&self, legs: &[T]) -> bool {
         legs.len() + self.remote.len() >= self.ledgers.len()
+            || self.hold.is_some() && !legs.is_empty()
     }
 }
 
@@ -116,20 +123,32 @@ struct Chain {
     details: Vec<Details>,
     /// The transaction from which a reversal with a key of its own must claim its amounts.
     original: Option<Original>,
-    /// Set once this very request has created the legs.
-    created: OnceLock<()>,
+    /// True if the first leg ends a pending transfer that was open, and whose hold another request may continue first.
+    may_be_overtaken: bool,
+    /// The reason for which the API itself refuses the transaction, unless it is booked already.
+    obstacle: Option<&'static str>,
+    /// The timestamps of the legs, once this very request has created them.
+    created: OnceLock<Vec<u64>>,
 }
 
 impl Chain {
-    /// Returns whether the legs are known to be stored exactly as they were sent, apart from their timestamps.
-    fn is_stored_as_sent(&self) -> bool {
+    /// Returns the legs with their timestamps, if they are known to be stored exactly as they were sent.
+    fn stored_legs(&self) -> Option<Vec<Transfer>> {
         let plain = TransferFlags::LINKED.0 | TransferFlags::PENDING.0;
         let is_plain = |leg: &Transfer| {
             leg.ledger == self.legs[0].ledger
                 && leg.flags.get() & !plain == 0
                 && leg.pending_id == 0
         };
-        self.created.get().is_some() && self.legs.iter().all(is_plain)
+        let times = self
+            .created
+            .get()
+            .filter(|_| self.legs.iter().all(is_plain))?;
+        let stored = |(leg, time): (&Transfer, &u64)| Transfer {
+            timestamp: (*time).into(),
+            ..*leg
+        };
+        Some(self.legs.iter().zip(times).map(stored).collect())
     }
 
     /// Moves each version condition to the first leg that names its account. On a later leg the condition would fail,
@@ -199,9 +218,11 @@ fn in_legs(problem: Problem) -> Problem {
     }
 }
 
-/// Parses a body as that of a reversal, and then as that of a transaction.
+/// Parses a body as that of a capture, of a change of a hold and of a reversal, and then as that of a transaction.
 #[cfg(any(test, feature = "testing"))]
 pub(crate) fn parse(body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
+    drop(holds::parse(&crate::records::NEW_CAPTURE, body));
+    drop(holds::parse(&crate::records::NEW_HOLD_CHANGE, body));
     drop(parse_with(body, None, &crate::records::NEW_REVERSAL_LEG));
     parse_with(body, None, &NEW_LEG)
 }
@@ -283,8 +304,8 @@ impl Exchange {
                 outcome => return outcome,
             },
         };
-        match self.prepare_as_first_time(body).await {
-            Ok(chain) => self.book_and_show(&chain).await,
+        match Box::pin(self.prepare_as_first_time(body)).await {
+            Ok(chain) => Box::pin(self.book_and_show(&chain)).await,
             Err(problem) if [BUSY, UNAVAILABLE].contains(problem.kind) => Err(problem),
             Err(_) => Err(conflict),
         }
@@ -435,12 +456,8 @@ impl Exchange {
             leg.id.set(leg_id(id, home, index));
             leg.flags = leg.flags & !TransferFlags::LINKED.0 | u16::from(index + 1 < details.len());
             hashed.extend_from_slice(leg.as_bytes());
-            if self
-                .handler
-                .clients
-                .destinations([leg.ledger.get()].into_iter(), || false)
-                .1
-            {
+            let ledger = std::iter::once(leg.ledger.get());
+            if self.handler.clients.destinations(ledger, || false).1 {
                 details[index].attachment.clear();
                 remote.push((
                     index,
@@ -466,8 +483,8 @@ impl Exchange {
             ledgers,
             name,
             reverses,
-            reversed: Vec::new(),
             remote,
+            ..RequestNote::default()
         };
         Ok(Chain {
             id,
@@ -475,6 +492,8 @@ impl Exchange {
             legs,
             details,
             original: None,
+            may_be_overtaken: false,
+            obstacle: None,
             created: OnceLock::new(),
         })
     }
@@ -497,8 +516,11 @@ impl Exchange {
             let legs = if refusal.is_some() {
                 let first = &chain.details[0];
                 refused::described(&chain.legs, &first.attachment, first.value_date)
-            } else if chain.is_stored_as_sent() {
-                self.with_details(chain.id, chain.legs.clone()).await?
+            } else if let Some(legs) = chain.stored_legs() {
+                match self.admitted.parameters.options.details.get() {
+                    0 => reading::as_created(legs, &chain.details),
+                    _ => self.with_details(chain.id, legs).await?,
+                }
             } else {
                 self.legs(chain.id, &chain.note).await?
             };

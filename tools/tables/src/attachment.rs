@@ -38,6 +38,9 @@ pub struct Attachment {
     /// The id of the transaction whose leg the transfer is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transaction_id: Option<String>,
+    /// The id of the hold that this pending transfer continues, after a change or a capture.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold_id: Option<String>,
     /// The bytes of an attachment that is no text.
     #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     pub attachment_hex: Option<String>,
@@ -137,11 +140,8 @@ impl Attachment {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Self {
         let is_sound = |one: &Self| {
-            bytes.starts_with(b"{")
-                && one
-                    .transaction_id
-                    .as_deref()
-                    .is_none_or(crate::numbers::is_digits)
+            let mut ids = one.transaction_id.iter().chain(&one.hold_id);
+            bytes.starts_with(b"{") && ids.all(|id| crate::numbers::is_digits(id))
         };
         serde_json::from_slice(bytes)
             .ok()

@@ -87,10 +87,8 @@ fn a_transaction_has_one_outcome_and_is_reversed_once() {
     assert_eq!(book(&mut http, numeric_id, &exchange), refused);
     assert_eq!(refused["name"], "early");
     let booked = book(&mut http, "@late", &exchange);
-    assert_eq!(
-        booked["legs"][1]["debit_balance"]["balance"], "0.01",
-        "{booked}"
-    );
+    let detailed = http.get("/v1/transactions/@late?amounts=decimal&details=true");
+    assert_eq!(detailed["legs"][1]["debit_balance"]["balance"], "0.01");
     assert_eq!(book(&mut http, "@late", &exchange), booked);
     assert_eq!(http.get("/v1/transactions/@late?amounts=decimal"), booked);
     for key in ["@first", "@early", "@late"] {

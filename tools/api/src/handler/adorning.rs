@@ -31,6 +31,7 @@ use crate::resources::{Exchange, Resource};
 use crate::response::{Reply, Response};
 use crate::routes::{Form, Statuses};
 use crate::timing::Timing;
+use crate::transactions::successors::{follow_holds, may_be_outdated};
 use crate::{decode, extras, plausible};
 
 /// The events or keys of a body.
@@ -77,6 +78,12 @@ pub(super) fn send(
         LedgerClientError::TooMuch => too_many_pieces(),
         error => error.into(),
     })
+}
+
+/// Returns whether one of these results of transfers may be that of a post or a void whose hold has a successor.
+pub(super) fn has_outdated(results: &[u8]) -> bool {
+    let results = <[CreateResult]>::ref_from_bytes(results).unwrap_or_default();
+    results.iter().any(may_be_outdated)
 }
 
 /// Returns whether the first of these rows is a pending transfer.
@@ -316,6 +323,25 @@ impl Handler {
             }
         }
         Ok((parsed, details))
+    }
+
+    /// Sends the chains again whose posts or voids have named a hold that has a successor, and replaces their results.
+    pub(super) async fn follow_holds(
+        &self,
+        admitted: &Admitted,
+        writer: &LedgerClient,
+        events: &[u8],
+        details: &[Details],
+        results: &mut [u8],
+    ) -> Result<(), Problem> {
+        let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+        let results = <[CreateResult]>::mut_from_bytes(results).unwrap_or_default();
+        let followed = async {
+            let (reader, writer) = (self.reader(admitted)?, writer.clone().arrived_at(None));
+            let _share = (self.writes).take(admitted.holder, PART_ROWS_MAX * DETAILED_ROW_BYTES)?;
+            Ok(follow_holds(&reader, &writer, transfers, details, results).await?)
+        };
+        (admitted.in_time(followed).await).map_err(|problem| outcome_unknown(&problem.detail))
     }
 
     /// Returns the reply of a read with these rows, with their details and in the chosen forms.

@@ -5,17 +5,23 @@ use serde_json::{Map, Value, json};
 
 use super::{Schemas, ValueSite, object, quantity};
 use crate::records::{
-    BALANCE, NEW_ATTACHMENT, NEW_LEG, NEW_REVERSAL_LEG, NEW_TRANSACTION, TRANSFER,
+    BALANCE, NEW_ATTACHMENT, NEW_CAPTURE, NEW_HOLD_CHANGE, NEW_LEG, NEW_REVERSAL_LEG,
+    NEW_TRANSACTION, TRANSFER,
 };
 use crate::resources::Resource;
 use crate::transactions::LEGS_MAX;
 
-const ATTACHMENT: &str = "name description metadata transaction_id attachment_hex";
+const ATTACHMENT: &str = "name description metadata transaction_id hold_id attachment_hex";
 const OF_TRANSFER: &str = "value_date state ended_by ended_at";
+const STATEMENT: &str = "ledger opening_balance closing_balance";
+const AVAILABLE: &str = "ledger balance available credit_limit version";
+const HOLD: &str = "id debit_account_id credit_account_id ledger code timestamp state amount captured_amount reserved_amount pending_id captures";
+const OPTIONAL_IN_HOLD: &str = "expires_at name description metadata transaction_id attachment_hex";
+const CLOSED_PERIOD: &str = "ledger closed_through changed_at reopened_at";
 const BALANCES: &str = "debit_balance credit_balance";
 
 /// The members that are numbers of more than 32 bits, with their descriptions.
-const NUMBERS: [(&str, &str); 25] = [
+const NUMBERS: &[(&str, &str)] = &[
     ("id", "The id."),
     ("account_id", "The account."),
     ("counterparty_id", "The transfer's other account."),
@@ -23,6 +29,28 @@ const NUMBERS: [(&str, &str); 25] = [
         "transaction_id",
         "The transaction whose leg the transfer is.",
     ),
+    (
+        "hold_id",
+        "The hold that this transaction changes or captures, or that this pending transfer continues.",
+    ),
+    ("debit_account_id", "The account that is debited."),
+    ("credit_account_id", "The account that is credited."),
+    ("pending_id", "The newest pending transfer of the hold."),
+    ("captured_amount", "The sum of the hold's captures."),
+    (
+        "reserved_amount",
+        "The amount that the hold still reserves.",
+    ),
+    ("expires_at", "The time at which the hold expires."),
+    (
+        "closed_through",
+        "The last time of the closed period, or 0.",
+    ),
+    (
+        "changed_at",
+        "The time of the latest closing or reopening, or 0.",
+    ),
+    ("reopened_at", "The time of the latest reopening, or 0."),
     ("reverses", "The transaction that this one reverses."),
     (
         "reversed_by",
@@ -53,7 +81,10 @@ const NUMBERS: [(&str, &str); 25] = [
         "attachment_version",
         "A number that changes with the account's name, description or metadata. A change can demand it.",
     ),
-    ("amount", "The transfer's amount."),
+    (
+        "amount",
+        "The transfer's amount, or the captured and the reserved amount of a hold together.",
+    ),
     ("balance", "The posted credits minus the posted debits."),
     (
         "opening_balance",
@@ -97,6 +128,60 @@ const NUMBERS: [(&str, &str); 25] = [
     ),
 ];
 
+/// The members that have a plain type, with that type and their descriptions.
+const PLAIN: &[(&str, &str, &str)] = &[
+    ("name", "string", "The name."),
+    ("debit_account_name", "string", STORED_NAME),
+    ("credit_account_name", "string", STORED_NAME),
+    ("counterparty_name", "string", STORED_NAME),
+    ("description", "string", "A text for people."),
+    ("metadata", "object", "The application's own data."),
+    (
+        "attachment_hex",
+        "string",
+        "The bytes of an attachment that is no text.",
+    ),
+    ("currency", "string", "A code such as EUR."),
+    (
+        "region",
+        "string",
+        "The region that keeps a leg, if that is another one. Its accounts are those of that region.",
+    ),
+    (
+        "partial",
+        "boolean",
+        "True if the client may not read all legs. The reply then has only the others, and does not say whether the transaction was reversed.",
+    ),
+    (
+        "reason",
+        "string",
+        "The status with which a leg was refused, or `exceeds_reversible_amount`, `too_many_reversals` or `too_many_hold_changes`.",
+    ),
+    (
+        "cursor",
+        "string",
+        "The value of `after` for the next page. The last page has none.",
+    ),
+    (
+        "refused_leg",
+        "integer",
+        "The position of that leg, from 0.",
+    ),
+    (
+        "may_be_reversed",
+        "boolean",
+        "Its reversal may be among rows that the cluster has lost.",
+    ),
+    (
+        "refused_reversals",
+        "integer",
+        "The number of refused attempts to reverse it.",
+    ),
+    ("ledger", "integer", "The ledger's number."),
+    ("code", "integer", "The code."),
+];
+const STORED_NAME: &str = "The stored name of that account.";
+
 fn list(items: Value) -> Value {
     json!({ "type": "array", "items": items })
 }
@@ -104,46 +189,17 @@ fn list(items: Value) -> Value {
 impl Schemas {
     /// Returns the schema of a member, which means the same in every reply that has it.
     fn member(&mut self, name: &str) -> Value {
-        let typed =
-            |kind: &str, description: &str| json!({ "type": kind, "description": description });
+        if let Some((_, kind, description)) = PLAIN.iter().find(|one| one.0 == name) {
+            return json!({ "type": kind, "description": description });
+        }
         let mut choice =
             |schema, names: &[&str]| self.named(schema, json!({ "type": "string", "enum": names }));
         match name {
-            "name" => typed("string", "The name."),
-            "debit_account_name" | "credit_account_name" | "counterparty_name" => {
-                typed("string", "The stored name of that account.")
-            }
-            "description" => typed("string", "A text for people."),
-            "metadata" => typed("object", "The application's own data."),
-            "attachment_hex" => typed("string", "The bytes of an attachment that is no text."),
-            "currency" => typed("string", "A code such as EUR."),
-            "region" => typed(
-                "string",
-                "The region that keeps a leg, if that is another one. Its accounts are those of that region.",
-            ),
-            "partial" => typed(
-                "boolean",
-                "True if the client may not read all legs. The reply then has only the others, and does not say whether the transaction was reversed.",
-            ),
-            "reason" => typed(
-                "string",
-                "The status with which a leg was refused, or `exceeds_reversible_amount` or `too_many_reversals`.",
-            ),
-            "cursor" => typed(
-                "string",
-                "The value of `after` for the next page. The last page has none.",
-            ),
-            "refused_leg" => typed("integer", "The position of that leg, from 0."),
-            "may_be_reversed" => typed(
-                "boolean",
-                "Its reversal may be among rows that the cluster has lost.",
-            ),
-            "refused_reversals" => {
-                typed("integer", "The number of refused attempts to reverse it.")
-            }
             "refused_leg_id" => quantity(name, "The id of that leg."),
-            "ledger" => typed("integer", "The ledger's number."),
-            "code" => typed("integer", "The code."),
+            "captures" => list(quantity(
+                "id",
+                "A transfer that has posted a part of the hold.",
+            )),
             "scale" => {
                 json!({ "type": "integer", "minimum": 0, "maximum": LedgerDefinition::SCALE_MAX, "description": "The number of decimal places." })
             }
@@ -232,24 +288,15 @@ impl Schemas {
         let (schema, required, optional, line) = match resource {
             Resource::Statement => {
                 let optional = format!("{ATTACHMENT} {OF_TRANSFER} counterparty_name");
-                let line = self.having(
-                    "StatementLine",
-                    "id timestamp type side counterparty_id code amount balance",
-                    &optional,
-                );
-                (
-                    "Statement",
-                    "ledger opening_balance closing_balance",
-                    "cursor",
-                    Some(line),
-                )
+                let required = "id timestamp type side counterparty_id code amount balance";
+                let line = self.having("StatementLine", required, &optional);
+                ("Statement", STATEMENT, "cursor", Some(line))
             }
             Resource::Extremes => {
                 let members =
                     "timestamp_first timestamp_last lowest_balance highest_balance closing_balance";
                 let line = self.having("ExtremesLine", members, "");
-                let required = "ledger opening_balance closing_balance";
-                ("Extremes", required, "cursor", Some(line))
+                ("Extremes", STATEMENT, "cursor", Some(line))
             }
             Resource::TrialBalance => {
                 let line = self.having("TrialBalanceLine", "code debit credit", "account_id name");
@@ -260,12 +307,11 @@ impl Schemas {
                     Some(line),
                 )
             }
-            Resource::Available => (
-                "Available",
-                "ledger balance available credit_limit version",
-                "",
-                None,
-            ),
+            Resource::Available => ("Available", AVAILABLE, "", None),
+            Resource::Hold => ("Hold", HOLD, OPTIONAL_IN_HOLD, None),
+            Resource::ClosedPeriod | Resource::ClosePeriod | Resource::ReopenPeriod => {
+                ("ClosedPeriod", CLOSED_PERIOD, "", None)
+            }
             Resource::ReplaceAttachment | Resource::EraseAttachment => {
                 ("Attachment", "", ATTACHMENT, None)
             }
@@ -277,8 +323,10 @@ impl Schemas {
             Resource::CreateTransaction
             | Resource::Transaction
             | Resource::ReverseTransaction
-            | Resource::CreateReversal => {
-                let optional = "name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by may_be_reversed refused_reversals reversals partial";
+            | Resource::CreateReversal
+            | Resource::ChangeHold
+            | Resource::CaptureHold => {
+                let optional = "hold_id name description metadata value_date timestamp reason refused_leg refused_leg_id reverses reversed_by may_be_reversed refused_reversals reversals partial";
                 ("Transaction", "id status legs", optional, None)
             }
         };
@@ -294,6 +342,8 @@ impl Schemas {
             Resource::ReplaceAttachment => {
                 reference = self.record(&NEW_ATTACHMENT, ValueSite::Request)
             }
+            Resource::ChangeHold => reference = self.record(&NEW_HOLD_CHANGE, ValueSite::Request),
+            Resource::CaptureHold => reference = self.record(&NEW_CAPTURE, ValueSite::Request),
             Resource::DefineLedger => {
                 reference = self.having("NewLedger", "name currency scale", "");
                 self.0["NewLedger"]["additionalProperties"] = false.into();

@@ -1,6 +1,6 @@
-//! Lets the changes of one account's attachment take turns.
+//! Lets the changes of one account's attachment, or of one hold, take turns.
 //!
-//! A change reads the attachment, writes it on the condition that it is unchanged, and otherwise begins again. Without
+//! A change reads its subject, writes it on the condition that it is unchanged, and otherwise begins again. Without
 //! turns, n concurrent changes would take about n² / 2 writes. The result is correct either way.
 
 use std::collections::BTreeMap;

@@ -18,6 +18,8 @@ use crate::limits::ROWS_MAX;
 pub(super) const PAYER: u128 = 10_u128.pow(38);
 /// The id of a transfer that a rule has refused.
 pub(super) const REFUSED: u128 = PAYER - 1;
+/// The id of a hold that has an attachment of the greatest size.
+pub(super) const HOLD: u128 = PAYER + ROWS_MAX as u128;
 pub(super) const MARK: &str = "frozen";
 
 /// Creates this many accounts, payments and holds, and a dozen ledgers for each.

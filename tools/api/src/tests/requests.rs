@@ -3,7 +3,7 @@
 use ledger::instruction::operation::{AMEND_ACCOUNTS, SET_CREDIT_LIMITS};
 use serde_json::{Value, json};
 
-use super::books::{MARK, PAYER, REFUSED};
+use super::books::{HOLD, MARK, PAYER, REFUSED};
 use crate::records::{Field, FieldKind, NEW_LEG, Record};
 use crate::resources::Resource;
 use crate::routes::{Form, Route};
@@ -17,6 +17,7 @@ pub(super) fn targets(route: &Route, rows: usize) -> Vec<String> {
     let value = match (route.variable().unwrap_or_default(), &route.form) {
         (_, Form::Refusals(_)) => REFUSED.to_string(),
         _ if route.path.starts_with("/v1/transactions/") => TRANSACTION.to_string(),
+        _ if route.path.starts_with("/v1/holds/") => HOLD.to_string(),
         _ if route.path.ends_with("/credit-limits") => (PAYER + 1).to_string(),
         ("name", _) => MARK.to_owned(),
         ("ledger", _) => "1".to_owned(),
@@ -29,6 +30,9 @@ pub(super) fn targets(route: &Route, rows: usize) -> Vec<String> {
         match field.name {
             "limit" => plain += &format!("limit={}&", field.bounds().1.min(rows as u128)),
             "timeout_ms" => plain += &format!("{}={}&", field.name, field.bounds().1),
+            "timestamp_min" | "timestamp_max" if route.writes() => {
+                plain += &format!("{}=2000-01&", field.name)
+            }
             "interval" => plain += "interval=1000000000&",
             _ => {}
         }
@@ -93,6 +97,10 @@ pub(super) fn valid_body(route: &Route, rows: usize) -> String {
         Form::Resource(Resource::CreateReversal) => {
             json!({ "id": (TRANSACTION + 1).to_string(), "metadata": metadata })
         }
+        Form::Resource(resource @ (Resource::ChangeHold | Resource::CaptureHold)) => {
+            let id = TRANSACTION + 2 + resource as u128;
+            json!({ "id": id.to_string(), "metadata": metadata, "amount": 9 })
+        }
         Form::Resource(Resource::ReplaceAttachment) => json!({ "metadata": metadata }),
         Form::Resource(Resource::DefineLedger) => {
             json!({ "name": "x".repeat(200), "currency": "EUR", "scale": 0 })
@@ -107,6 +115,10 @@ pub(super) fn valid_body(route: &Route, rows: usize) -> String {
             | Resource::Ledger
             | Resource::Transaction
             | Resource::Transactions
+            | Resource::Hold
+            | Resource::ClosedPeriod
+            | Resource::ClosePeriod
+            | Resource::ReopenPeriod
             | Resource::ReverseTransaction,
         )
         | Form::Get(..)

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use engine::{CreateResult, CreateTransferStatus as S, LedgerClient, Transfer};
+use engine::ledger_client::QUEUE_BYTES_MAX;
+use engine::{CreateResult, CreateTransferStatus as S, LedgerClient, Pending, Transfer};
 use ledger::instruction::operation::{CREATE_TRANSFERS, PUT_ATTACHMENTS};
 use ledger::pieces::Events;
 use ledger::status::{DetailStatus, PutStatus};
 
 use super::reading::lost;
+use super::successors::{follow_holds, may_be_outdated};
 use super::{Chain, REFUSAL_NOTE, REQUEST_NOTE, Refusal, derived};
+use crate::budget::Destination;
 use crate::clients::{caller_of, unavailable};
 use crate::extras;
 use crate::handler::outcome_unknown;
@@ -25,6 +28,9 @@ const CHANGED: &str = "this id belongs to a transaction with other legs or other
 
 pub(super) const TAKEN: &str = "a transfer with this id is booked, but not as this transaction; read it with  GET /v1/transfers/ID,  and use a new id only if it is another payment";
 
+/// The conflict after which a change of a hold is made again, for the successor.
+pub(super) const OVERTAKEN: &str = "another request has changed the hold first";
+
 const UNRECONCILED: &str = "this region was restored, so it does not know whether another region has booked the transaction until an operator runs `quorate payments reconcile`";
 
 impl Refusal {
@@ -32,53 +38,118 @@ impl Refusal {
     fn is_of_stored_leg(&self) -> bool {
         self.reason.starts_with(S::Exists.name())
     }
-}
 
-/// Sends the legs. Returns `None` if they are booked, now or earlier.
-///
-/// If a later leg is stored and the first is not, this region has lost its part of a booked transaction. That is no
-/// refusal, because money has moved. A race with another copy of the request can look the same once, so it is sent twice.
-async fn send(client: &LedgerClient, chain: &Chain) -> Result<Option<Refusal>, Problem> {
-    let is_partial = |refusal: &Refusal| refusal.leg > 0 && refusal.is_of_stored_leg();
-    let mut refusal = send_once(client, chain).await?;
-    if refusal.as_ref().is_some_and(is_partial) {
-        refusal = send_once(client, chain).await?;
-    }
-    match refusal {
-        Some(refusal) if is_partial(&refusal) => Err(CONFLICT.because(format!(
-            "leg {} was booked earlier, but a restore or a loss of rows has removed the first leg; do not book the \
-             transaction under a new id, but let an operator reconcile it",
-            refusal.leg
-        ))),
-        refusal => Ok(refusal),
+    /// Returns whether the leg has failed because another transfer has ended its pending transfer.
+    fn is_of_ended_hold(&self) -> bool {
+        let ended = [
+            S::PendingTransferAlreadyPosted,
+            S::PendingTransferAlreadyVoided,
+        ];
+        ended.map(S::name).contains(&self.reason.as_str())
     }
 }
 
-async fn send_once(client: &LedgerClient, chain: &Chain) -> Result<Option<Refusal>, Problem> {
-    let events = extras::events(&chain.legs, &chain.details);
-    let results: Vec<CreateResult> = client.submit_events(CREATE_TRANSFERS, events)?.await?;
-    let leg = results
-        .iter()
-        .position(|one| one.transfer_status() != Some(S::LinkedEventFailed))
-        .unwrap_or(0);
-    let reason = match results[leg].transfer_status() {
-        Some(S::Created) if leg == 0 => {
-            chain.created.get_or_init(|| ());
-            return Ok(None);
-        }
-        Some(S::Exists) if leg == 0 => return Ok(None),
-        Some(status) => status.name(),
-        None => results[leg]
-            .detail_status()
-            .map_or("unknown_status", DetailStatus::name),
-    };
-    Ok(Some(Refusal {
-        leg,
-        reason: reason.to_owned(),
-    }))
-}
+/// The results of legs that were sent together with their note, if the ledger has judged them.
+type Early = Option<Vec<CreateResult>>;
 
 impl Exchange {
+    /// Sends the legs. Returns `None` if they are booked, now or earlier.
+    ///
+    /// If a later leg is stored and the first is not, this region has lost its part of a booked transaction. That is no
+    /// refusal, because money has moved. A race with another copy of the request can look the same once, so it is sent twice.
+    async fn send(
+        &self,
+        client: &LedgerClient,
+        chain: &Chain,
+        early: Early,
+    ) -> Result<Option<Refusal>, Problem> {
+        let is_partial = |refusal: &Refusal| refusal.leg > 0 && refusal.is_of_stored_leg();
+        let mut refusal = self.send_once(client, chain, early).await?;
+        if refusal.as_ref().is_some_and(is_partial) {
+            refusal = self.send_once(client, chain, None).await?;
+        }
+        match refusal {
+            Some(refusal) if is_partial(&refusal) => Err(CONFLICT.because(format!(
+                "leg {} was booked earlier, but a restore or a loss of rows has removed the first leg; do not book the \
+                 transaction under a new id, but let an operator reconcile it",
+                refusal.leg
+            ))),
+            refusal => Ok(refusal),
+        }
+    }
+
+    async fn send_once(
+        &self,
+        client: &LedgerClient,
+        chain: &Chain,
+        early: Early,
+    ) -> Result<Option<Refusal>, Problem> {
+        let (legs, details) = (&chain.legs, &chain.details);
+        let mut results: Vec<CreateResult> = match early {
+            Some(results) => results,
+            None => {
+                (client.submit_events(CREATE_TRANSFERS, extras::events(legs, details))?).await?
+            }
+        };
+        if chain.note.hold.is_none() && results.iter().any(may_be_outdated) {
+            Box::pin(follow_holds(
+                &self.reader,
+                client,
+                legs,
+                details,
+                &mut results,
+            ))
+            .await?;
+        }
+        let leg = results
+            .iter()
+            .position(|one| one.transfer_status() != Some(S::LinkedEventFailed))
+            .unwrap_or(0);
+        let reason = match results[leg].transfer_status() {
+            Some(S::Created) if leg == 0 => {
+                (chain.created)
+                    .get_or_init(|| results.iter().map(|one| one.timestamp.get()).collect());
+                return Ok(None);
+            }
+            Some(S::Exists) if leg == 0 => return Ok(None),
+            Some(status) => status.name(),
+            None => results[leg]
+                .detail_status()
+                .map_or("unknown_status", DetailStatus::name),
+        };
+        Ok(Some(Refusal {
+            leg,
+            reason: reason.to_owned(),
+        }))
+    }
+
+    /// Sends the first note. If group 0 has all legs, it may send them at once too, so that both share a durable write.
+    /// The ledger books them only if it has that very note.
+    fn announce(
+        &self,
+        chain: &Chain,
+        is_in_group_0: bool,
+    ) -> Result<(Pending<CreateResult>, Option<Pending<CreateResult>>), Problem> {
+        let (first, details) = (&chain.legs[0], &chain.details[0]);
+        // A client joins only consecutive calls of one kind, so waiting calls gain more from their batches.
+        let is_together = is_in_group_0
+            && self.writer.room() == QUEUE_BYTES_MAX
+            && chain.original.is_none()
+            && chain.obstacle.is_none()
+            && details.debit_version | details.credit_version == 0;
+        let (key, note) = (derived(REQUEST_NOTE, chain.id, 0), encoded(&chain.note));
+        let noted = self.send_note(key, first, &note)?;
+        let legs = is_together.then(|| {
+            let mut events = Events::default();
+            events.transfer_after_note(first, details, key, &note);
+            for (leg, details) in chain.legs.iter().zip(&chain.details).skip(1) {
+                events.transfer(leg, details);
+            }
+            self.writer.submit_events(CREATE_TRANSFERS, events)
+        });
+        Ok((noted, legs.and_then(Result::ok)))
+    }
+
     /// Books a transaction unless it has an outcome already. Returns `None` if it is booked.
     pub(super) async fn book(&self, chain: &Chain) -> Result<Option<Refusal>, Problem> {
         let (handler, holder) = (&self.handler, self.admitted.holder);
@@ -86,6 +157,7 @@ impl Exchange {
             .clients
             .destinations(chain.note.ledgers.iter().copied(), || true);
         let memory = memory_for(extras::event_count(&chain.details));
+        let is_in_group_0 = !is_remote && destinations.iter().eq(&[Destination::Group(0)]);
         let _share =
             handler
                 .budget_of_writes(is_remote)
@@ -98,15 +170,22 @@ impl Exchange {
                 .acting_for(caller_of(holder)),
             false => self.writer.clone(),
         };
-        let noted = self
-            .write_note(REQUEST_NOTE, chain.id, &chain.legs[0], &chain.note)
-            .await?;
+        let (noted, legs) = self.announce(chain, is_in_group_0)?;
+        let noted = stored(noted, chain.legs[0].ledger.get()).await?;
         if noted == PutStatus::ExistsWithDifferentAttachment {
             return Err(CONFLICT.because(CHANGED));
         }
         let outcome = async {
+            let mut early = match legs {
+                Some(sent) => Some(sent.await?),
+                None => None,
+            };
+            // The legs have overtaken their note, or the group cannot check it.
+            early.take_if(|results| {
+                results[0].detail_status() == Some(DetailStatus::MalformedDetails)
+            });
             let refusal = self
-                .decide(&client, chain, noted == PutStatus::Exists)
+                .decide(&client, chain, noted == PutStatus::Exists, early)
                 .await?;
             match refusal {
                 Some(_) if !self.is_refusal_certain(chain.id, &chain.note).await? => {
@@ -130,6 +209,7 @@ impl Exchange {
         client: &LedgerClient,
         chain: &Chain,
         is_repeated: bool,
+        early: Early,
     ) -> Result<Option<Refusal>, Problem> {
         if is_repeated {
             match self.refusal(chain.id).await? {
@@ -149,12 +229,22 @@ impl Exchange {
             }
         }
         if let Some(original) = &chain.original
-            && let Some(refusal) = self.claim(chain, original).await?
+            && let Some(refusal) = Box::pin(self.claim(chain, original)).await?
         {
-            return self.refuse(client, chain, refusal).await;
+            return Box::pin(self.refuse(client, chain, refusal)).await;
         }
-        match send(client, chain).await? {
-            Some(refusal) => self.refuse(client, chain, refusal).await,
+        let refusal = match chain.obstacle {
+            Some(reason) => Some(Refusal {
+                leg: 0,
+                reason: reason.to_owned(),
+            }),
+            None => self.send(client, chain, early).await?,
+        };
+        match refusal {
+            Some(refusal) if chain.may_be_overtaken && refusal.is_of_ended_hold() => {
+                Err(CONFLICT.because(OVERTAKEN))
+            }
+            Some(refusal) => Box::pin(self.refuse(client, chain, refusal)).await,
             None => Ok(None),
         }
     }
@@ -174,15 +264,15 @@ impl Exchange {
         match self.writer.create_transfers(&[doomed])?.await?[0].transfer_status() {
             Some(S::PendingTransferNotFound | S::IdAlreadyFailed) => {}
             Some(status) if status.name().starts_with("exists_") => {
-                let Some(again) = send(client, chain).await? else {
+                let Some(again) = self.send(client, chain, None).await? else {
                     return Ok(None);
                 };
                 // Money has moved under this id, so a refusal would invite a second payment.
                 if self.legs(chain.id, &chain.note).await?.is_empty() {
                     return Err(CONFLICT.because(TAKEN));
                 }
-                // The stored legs can differ only if the note of their request was lost.
-                return match again.is_of_stored_leg() {
+                // The legs for a hold depend on its state. Others can differ only if the note of their request was lost.
+                return match again.is_of_stored_leg() && chain.note.hold.is_none() {
                     true => Err(CONFLICT.because(CHANGED)),
                     false => Ok(None),
                 };
@@ -219,10 +309,22 @@ impl Exchange {
         about: &Transfer,
         note: &impl serde::Serialize,
     ) -> Result<PutStatus, Problem> {
-        let mut events = Events::default();
-        let bytes = serde_json::to_vec(note).expect("it has no maps");
-        events.note(derived(purpose, id, 0), about, &bytes);
-        let sent = self.writer.submit_events(PUT_ATTACHMENTS, events)?;
+        let sent = self.send_note(derived(purpose, id, 0), about, &encoded(note))?;
         stored(sent, about.ledger.get()).await
     }
+
+    fn send_note(
+        &self,
+        key: u128,
+        about: &Transfer,
+        note: &[u8],
+    ) -> Result<Pending<CreateResult>, Problem> {
+        let mut events = Events::default();
+        events.note(key, about, note);
+        Ok(self.writer.submit_events(PUT_ATTACHMENTS, events)?)
+    }
+}
+
+fn encoded(note: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(note).expect("it has no maps")
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use engine::region::reconcile::notes;
-use engine::{Caller, LedgerClient, Transfer};
+use engine::{Caller, Details, HoldState, LedgerClient, StoredDetails, Transfer, TransferFlags};
 use ledger::detail_lookup::DetailKey;
 use ledger::pieces::Subject;
 use serde::de::DeserializeOwned;
@@ -50,8 +50,16 @@ fn to_value(
     note.reverses
         .iter()
         .for_each(|id| shown["reverses"] = id.to_string().into());
+    if let Some(hold) = note.hold {
+        shown["hold_id"] = hold.to_string().into();
+    }
     let mut legs = Vec::from_iter(legs.into_iter().map(|(_, leg)| leg));
-    for leg in legs.iter_mut().rev().filter_map(Value::as_object_mut) {
+    // The successor of a hold has that hold's details, and keeps them.
+    let own = legs
+        .iter_mut()
+        .rev()
+        .filter(|leg| leg.get("hold_id").is_none());
+    for leg in own.filter_map(Value::as_object_mut) {
         for name in ["name", "description", "metadata", "value_date"] {
             leg.remove(name)
                 .into_iter()
@@ -63,6 +71,19 @@ fn to_value(
     }
     shown["legs"] = legs.into();
     shown
+}
+
+/// Returns the legs that this request has just created with these details, each also as JSON.
+pub(super) fn as_created(legs: Vec<Transfer>, details: &[Details]) -> Vec<(Transfer, Value)> {
+    let with_value = |(leg, own): (Transfer, &Details)| {
+        let mut stored = StoredDetails::default();
+        (stored.attachment, stored.value_date) = (own.attachment.clone(), own.value_date);
+        stored.hold = (leg.flags().has(TransferFlags::PENDING)).then_some(HoldState::Open);
+        let mut row = details::to_value(&TRANSFER, leg.as_bytes());
+        details::add_stored(&mut row, &stored);
+        (leg, row)
+    };
+    legs.into_iter().zip(details).map(with_value).collect()
 }
 
 pub(super) async fn read_notes<T: DeserializeOwned>(
@@ -191,17 +212,15 @@ impl Exchange {
         id: u128,
         transfers: Vec<Transfer>,
     ) -> Result<Vec<(Transfer, Value)>, Problem> {
-        let with_names =
-            self.admitted.parameters.options.details != 0 && !self.admitted.route.writes();
+        let with_balances = self.admitted.parameters.options.details != 0;
+        let with_names = with_balances && !self.admitted.route.writes();
         let named = if with_names { &transfers[..] } else { &[] };
         let names = details::names_in(&self.reader, named).await?;
         let found = self.reader.transfer_details(&transfers).await?;
         let (id, mut legs) = (id.to_string(), Vec::new());
-        for (mut leg, stored) in transfers.into_iter().zip(found) {
-            let Some(stored) = stored else { continue };
-            if leg.timestamp == 0 {
-                leg.timestamp.set(stored.timestamp);
-            }
+        for (leg, stored) in transfers.into_iter().zip(found) {
+            let Some(mut stored) = stored else { continue };
+            stored.balances.take_if(|_| !with_balances);
             let mut row = details::to_value(&TRANSFER, leg.as_bytes());
             details::add_transfer(&mut row, &leg, &stored, &names);
             // Another transfer may have the transaction's id.
@@ -253,17 +272,16 @@ impl Exchange {
     /// The note belongs to the ledger of the first leg, so the API reads it with its own rights. It takes from it only
     /// what it needs to derive the ids of the legs, and reads those with the client's rights.
     async fn readable_part(&self, id: u128) -> Result<Option<Value>, Problem> {
+        if !self.handler.clients.is_of_node {
+            return Ok(None);
+        }
         let own = self.reader.clone().acting_for(Caller::new("auditor/api"));
         let Some(RequestNote { ledgers, .. }) = request_note(&own, id).await? else {
             return Ok(None);
         };
         let note = RequestNote {
-            hash: 0,
             ledgers,
-            name: None,
-            reverses: None,
-            reversed: Vec::new(),
-            remote: Vec::new(),
+            ..RequestNote::default()
         };
         let legs = self.legs(id, &note).await?;
         Ok((!legs.is_empty()).then(|| {
@@ -314,11 +332,7 @@ impl Exchange {
         if !note.is_complete(&legs) {
             return self.unbooked(id, &note).await;
         }
-        let original = Original {
-            id,
-            legs: legs.iter().map(|(leg, _)| *leg).collect(),
-            note,
-        };
+        let original = Original::new(id, note, legs.iter().map(|(leg, _)| *leg).collect());
         if original.legs.is_empty() {
             return Err(self.unknown("transaction"));
         }

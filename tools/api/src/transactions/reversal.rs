@@ -62,6 +62,14 @@ pub(super) struct Original {
 }
 
 impl Original {
+    /// The successor of a captured hold has moved nothing, so it is left out.
+    pub(super) fn new(id: u128, note: RequestNote, mut legs: Vec<Transfer>) -> Self {
+        if note.hold.is_some() {
+            legs.truncate(1);
+        }
+        Self { id, note, legs }
+    }
+
     /// Returns the amount of each leg in a reversal that has these amounts, of which none stands for the whole.
     fn or_whole(&self, amounts: &[u128]) -> Vec<u128> {
         match amounts {
@@ -259,17 +267,19 @@ impl Exchange {
         let note = self.request_note(id).await?;
         let (legs, mut values): (Vec<Transfer>, Vec<Value>) =
             self.legs(id, &note).await?.into_iter().unzip();
+        let original = Original::new(id, note, legs);
+        let Original { note, legs, .. } = &original;
         let obstacle = match () {
             () if !note.remote.is_empty() => {
                 "it has a leg in another region; let that region pay back"
             }
-            () if legs.len() < note.ledgers.len() => {
+            () if !note.is_complete(legs) => {
                 "it was not booked, or this client may not read all its legs"
             }
             () if legs.iter().any(|leg| !crate::books::kind_of(leg).1) => {
                 "it makes or voids a hold; void that hold, or reverse its post"
             }
-            () => return Ok((Original { id, note, legs }, values.swap_remove(0))),
+            () => return Ok((original, values.swap_remove(0))),
         };
         Err(CONFLICT.because(format!(
             "the transaction cannot be reversed, because {obstacle}"

@@ -1,0 +1,161 @@
+//! Follows a hold to the pending transfer that stands for it now.
+//!
+//! A transfer never changes. So a change or a capture of a hold is a transaction whose first leg voids or posts the
+//! pending transfer, and whose second leg, the *successor*, reserves what is to remain.
+//!
+//! ```text
+//! hold --ended_by--> first leg --derived id--> successor --ended_by--> first leg --derived id--> ...
+//! ```
+//!
+//! The ledger lets only one transfer end a pending one, so a hold has one line of successors, whatever requests race.
+
+use std::collections::BTreeSet;
+
+use engine::{
+    CreateResult, CreateTransferStatus as S, Details, HoldState, LedgerClient, LedgerClientError,
+    StoredDetails, Transfer, TransferFlags,
+};
+use ledger::detail_lookup::DetailKey;
+use ledger::pieces::Subject;
+use tables::attachment::Attachment;
+use tables::events::chains;
+
+use super::leg_id;
+use crate::limits::PART_ROWS_MAX;
+
+type Result<T> = std::result::Result<T, LedgerClientError>;
+
+/// A hold's line of successors.
+pub(super) struct Lineage {
+    ledger: u32,
+    /// The id of the last pending transfer in it.
+    pub(super) newest: u128,
+    /// The state of that transfer, or `None` if the hold was not found.
+    pub(super) state: Option<HoldState>,
+    /// The ids of the posts and the voids in it, oldest first.
+    pub(super) ended_by: Vec<u128>,
+}
+
+/// Returns the state of a pending transfer, the id of the transfer that has ended it, and whether it is a successor.
+fn link_of(stored: StoredDetails) -> Option<(HoldState, u128, bool)> {
+    let is_successor = Attachment::decode(&stored.attachment).hold_id.is_some();
+    Some((stored.hold?, stored.ended_by, is_successor))
+}
+
+/// Reads the lineages of these pending transfers. It takes one request for each successor of the longest.
+pub(super) async fn lineages(client: &LedgerClient, holds: &[Transfer]) -> Result<Vec<Lineage>> {
+    let mut all = Vec::from_iter(holds.iter().map(|hold| Lineage {
+        ledger: hold.ledger.get(),
+        newest: hold.id.get(),
+        state: None,
+        ended_by: Vec::new(),
+    }));
+    let mut next = Vec::from_iter(all.iter().map(|one| one.newest).enumerate());
+    while !next.is_empty() {
+        let keys =
+            Vec::from_iter(next.iter().map(|(at, id)| {
+                DetailKey::new(Subject::Transfer, *id, all[*at].ledger).with_ending()
+            }));
+        let found = client.details(keys, link_of).await?;
+        for ((at, id), link) in std::mem::take(&mut next).into_iter().zip(found) {
+            let one = &mut all[at];
+            // Any transaction may end a hold and make another, which is then no successor.
+            let Some((state, ended_by, _)) = link.filter(|link| link.2 || one.state.is_none())
+            else {
+                continue;
+            };
+            (one.newest, one.state) = (id, Some(state));
+            if matches!(state, HoldState::Posted | HoldState::Voided) && ended_by != 0 {
+                one.ended_by.push(ended_by);
+                next.push((at, leg_id(ended_by, one.ledger, 1)));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Returns whether a post or a void may have this result because its hold has a successor. None of them spends its id.
+pub(crate) fn may_be_outdated(result: &CreateResult) -> bool {
+    matches!(
+        result.transfer_status(),
+        Some(
+            S::PendingTransferAlreadyPosted
+                | S::PendingTransferAlreadyVoided
+                | S::ExceedsPendingTransferAmount
+                | S::PendingTransferHasDifferentAmount
+                | S::ExistsWithDifferentPendingId
+        )
+    )
+}
+
+/// Makes the posts and voids at these positions name the newest successors of their holds. Returns the positions of
+/// those that have changed.
+async fn redirect(
+    client: &LedgerClient,
+    transfers: &mut [Transfer],
+    positions: &[usize],
+) -> Result<Vec<usize>> {
+    let ids = Vec::from_iter(positions.iter().map(|at| transfers[*at].pending_id.get()));
+    let found = client.lookup_holds(&ids).await?;
+    let (positions, holds): (Vec<usize>, Vec<Transfer>) = (positions.iter())
+        .filter_map(|at| {
+            let event = &transfers[*at];
+            let hold = found.iter().find(|one| {
+                one.id == event.pending_id
+                    && one.flags().has(TransferFlags::PENDING)
+                    && (event.ledger == 0 || event.ledger == one.ledger)
+            });
+            Some((*at, *hold?))
+        })
+        .unzip();
+    let (all, mut changed) = (lineages(client, &holds).await?, Vec::new());
+    for (at, lineage) in positions.into_iter().zip(all) {
+        if transfers[at].pending_id != lineage.newest {
+            transfers[at].pending_id.set(lineage.newest);
+            changed.push(at);
+        }
+    }
+    Ok(changed)
+}
+
+/// Completes a write of transfers in which a post or a void has named a hold that has a successor. It sends that
+/// chain again for the successor, and replaces its results. Any other write costs it no request.
+///
+/// `details` may be empty if no transfer has any.
+///
+/// # Errors
+/// Fails if a request does. The outcome of those chains is then unknown.
+pub async fn follow_holds(
+    reader: &LedgerClient,
+    writer: &LedgerClient,
+    transfers: &[Transfer],
+    details: &[Details],
+    results: &mut [CreateResult],
+) -> Result<()> {
+    let mut transfers = std::borrow::Cow::Borrowed(transfers);
+    loop {
+        let outdated = Vec::from_iter((0..results.len()).filter(|at| {
+            may_be_outdated(&results[*at]) && transfers[*at].flags().has(TransferFlags::RESOLVING)
+        }));
+        let mut changed = BTreeSet::<usize>::new();
+        for part in outdated.chunks(PART_ROWS_MAX) {
+            changed.extend(redirect(reader, transfers.to_mut(), part).await?);
+        }
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let again = Vec::from_iter(
+            chains(&transfers[..])
+                .filter(|chain| changed.range(chain.clone()).next().is_some())
+                .flatten(),
+        );
+        let none = Details::default();
+        let sent = writer.create_transfers_with(
+            (again.iter()).map(|at| (&transfers[*at], details.get(*at).unwrap_or(&none))),
+        )?;
+        let answers = sent.await?;
+        for (at, result) in again.into_iter().zip(answers) {
+            results[at] = result;
+        }
+    }
+}
