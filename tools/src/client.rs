@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
-use engine::{Account, LedgerClient, LedgerClientError, Pending};
+use engine::{Account, Layout, LedgerClient, LedgerClientError, Pending};
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
@@ -15,6 +15,7 @@ use net::client::ClientError;
 use net::refusal::Refusal;
 use net::session::SessionError;
 use rulebook::stored::ReadError;
+use serde_json::Value;
 use zerocopy::{FromBytes, FromZeros, Immutable, KnownLayout, Unaligned};
 
 use crate::catalogue::cluster;
@@ -26,14 +27,16 @@ pub(crate) struct Ledger<'a> {
     client: LedgerClient,
     nodes: &'a Nodes,
     timeout: Duration,
+    layout: Layout,
     directory: OnceCell<Directory>,
+    resources: OnceCell<api::Direct>,
 }
 
 impl<'a> Ledger<'a> {
     /// Fetches the cluster's layout from the given nodes, and connects a ledger client to them.
     pub(crate) fn connect(nodes: &'a Nodes, timeout: Duration) -> Result<Self, Failure> {
         let discovery = nodes.discover(timeout)?;
-        let caller = discovery.caller();
+        let (caller, layout) = (discovery.caller(), discovery.layout().clone());
         let client = LedgerClient::discovered(discovery);
         Ok(Self {
             client: client
@@ -41,7 +44,9 @@ impl<'a> Ledger<'a> {
                 .acting_for(caller),
             nodes,
             timeout,
+            layout,
             directory: OnceCell::new(),
+            resources: OnceCell::new(),
         })
     }
 
@@ -148,6 +153,27 @@ impl<'a> Ledger<'a> {
     ) -> Result<Vec<R>, Failure> {
         let results = call(&self.client).and_then(|pending| pending.wait_for(self.timeout));
         results.map_err(|error| failure(self.nodes, &error))
+    }
+
+    /// Runs the code of one of the HTTP API's resources; see [`api::Direct::call`].
+    pub(crate) fn resource(
+        &self,
+        name: &str,
+        variable: &str,
+        query: &[(&str, String)],
+        body: &Value,
+    ) -> Result<Value, Failure> {
+        let new = || api::Direct::new(self.client.clone(), self.layout.clone(), self.timeout);
+        let reply = (self.resources.get_or_init(new)).call(name, variable, query, body);
+        reply.map_err(|error| {
+            let entry = match error.status {
+                404 => &cluster::NO_TRANSFER,
+                429 => &cluster::BUSY,
+                503 | 504 => &cluster::NOBODY_ANSWERS,
+                _ => &crate::catalogue::usage::COMMAND_LINE,
+            };
+            Failure::new(entry, error.detail, self.addresses_text())
+        })
     }
 
     /// Waits for a read that takes several calls.

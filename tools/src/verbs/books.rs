@@ -6,6 +6,7 @@ pub(super) mod booking;
 mod details;
 pub(crate) mod load;
 mod statement;
+mod transactions;
 pub(crate) mod transfer;
 pub(crate) mod trial_balance;
 

@@ -73,7 +73,7 @@ enum Action {
     Holds(super::transfer::Holds),
     /// Replace or erase the description and the metadata of an account
     Describe(details::Describe),
-    /// Give a ledger its name, currency and scale, or list the ledgers that have them
+    /// Give a ledger its name, currency and scale, close or reopen its books, or list the ledgers
     Ledger(details::Define),
 }
 

@@ -251,6 +251,23 @@ pub(super) enum Outcome {
     Refused(usize, &'static str),
 }
 
+/// Sends one request. A post or a void of a hold that has been changed ends the hold as it is now.
+fn create<T: Booked>(
+    ledger: &Ledger,
+    events: &[T],
+    details: &[Details],
+) -> Result<Vec<CreateResult>, Failure> {
+    let mut results = ledger.request(|client| T::create(client, events, details))?;
+    let ends_hold = |one: &Transfer| one.flags().has(TransferFlags::RESOLVING);
+    if events.iter().filter_map(T::as_transfer).any(ends_hold) {
+        let transfers = Vec::from_iter(events.iter().filter_map(T::as_transfer).copied());
+        ledger.read(async |client| {
+            api::follow_holds(client, client, &transfers, details, &mut results).await
+        })?;
+    }
+    Ok(results)
+}
+
 /// Sends one request, and returns the range and the outcome of each chain.
 ///
 /// The ledger checks only the first event of a repeated chain. The others are compared here, so
@@ -260,7 +277,7 @@ pub(super) fn send<T: Booked>(
     events: &[T],
     details: &[Details],
 ) -> Result<Vec<(Range<usize>, Outcome)>, Failure> {
-    let results = ledger.request(|client| T::create(client, events, details))?;
+    let results = create(ledger, events, details)?;
     let status = |at: usize| {
         if results[at].detail_status() == Some(DetailStatus::ExistsWithDifferentAttachment)
             && has_only_a_name(&details[at])

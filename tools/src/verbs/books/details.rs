@@ -3,26 +3,32 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use engine::clock::SystemClock;
 use engine::{CreateResult, Details, LedgerDefinition, StoredDetails};
+use jiff::tz::TimeZone;
 use ledger::status::PutStatus;
-
+use serde_json::Value;
 use tables::attachment::Attachment;
 use tables::notation;
 
-use super::{Connection, for_clap, refuse_value};
+use super::transactions::time;
+use super::{Amounts, Connection, Decimals, for_clap, refuse_value};
 use crate::answer::Answer;
 use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::instants::display_instant;
+use crate::instants::{TypedTime, display_instant, parse_instant};
 use crate::table::{Cell, Table};
 use crate::verbs::balance::find_all;
 use crate::verbs::balance::parse_id;
+use crate::verbs::balance::times::span_of;
 
 /// The columns that hold amounts.
-const AMOUNTS: [&str; 10] = [
+const AMOUNTS: [&str; 12] = [
     "amount",
+    "reversed_amount",
+    "captured",
     "balance",
     "debit",
     "credit",
@@ -53,6 +59,11 @@ pub(super) fn parse_named_id(text: &str) -> Result<NamedId, String> {
     ))
 }
 
+/// Returns an id as the HTTP API takes it, with its name if it has one.
+pub(super) fn text_of(id: &NamedId) -> String {
+    (id.1.as_ref()).map_or_else(|| id.0.to_string(), |name| format!("@{name}"))
+}
+
 pub(super) fn parse_value_date(text: &str) -> Result<u64, &'static str> {
     notation::of_iso(text, false)
         .ok_or("expected a date, as in 2026-06-30, or a time with an offset")
@@ -74,6 +85,18 @@ pub(super) struct Describing {
 }
 
 impl Describing {
+    /// Adds the flags' values to the body for a resource of the API.
+    pub(super) fn add_to(&self, body: &mut Value) {
+        for (name, text) in [
+            ("description", &self.description),
+            ("metadata", &self.metadata),
+        ] {
+            if let Some(text) = text {
+                body[name] = text.as_str().into();
+            }
+        }
+    }
+
     pub(super) fn details(&self, name: Option<String>) -> Result<Details, Failure> {
         let Self {
             description,
@@ -130,6 +153,13 @@ fn undefined(cause: String) -> Failure {
 }
 
 impl Scaling {
+    /// Shows decimals if a command has read its amounts with the defined places.
+    pub(super) fn like(amounts: &Amounts) -> Self {
+        Self {
+            decimals: amounts.decimals.contains(&Decimals::Defined).then_some(()),
+        }
+    }
+
     /// Rewrites a table's amounts if the flag demands that. Rows that name no ledger are of the ledger `usual`.
     pub(super) fn apply(
         self,
@@ -190,8 +220,12 @@ fn check_stored(results: &[CreateResult], ledger: u32) -> Result<(), Failure> {
             "keep that scale, or use another ledger",
         ),
         Some(PutStatus::CurrencyMustNotChange) => (
-            "it has another currency, and it has accounts or this client may not read them",
+            "it has another currency, and it has accounts",
             "keep that currency, or use another ledger",
+        ),
+        Some(PutStatus::TryAgain) => (
+            "an account is just being created in it",
+            "run the command again",
         ),
         Some(PutStatus::Forbidden) => (
             "this client lacks the right `open` in it",
@@ -285,12 +319,55 @@ pub(super) struct Define {
     #[arg(long, value_name = "N", requires = "name", value_parser = clap::value_parser!(u8).range(..=38))]
     scale: Option<u8>,
 
+    /// Close its books through this month, day or time in UTC, after which a value date until then is
+    /// refused
+    #[arg(long, value_name = "TIME", requires = "ledger", conflicts_with = "name", value_parser = parse_instant)]
+    close: Option<TypedTime>,
+
+    /// Reopen its books from this month, day or time in UTC on
+    #[arg(long, value_name = "TIME", requires = "ledger", conflicts_with_all = ["name", "close"], value_parser = parse_instant)]
+    reopen: Option<TypedTime>,
+
     #[command(flatten)]
     connection: Connection,
 }
 
+/// Closes a ledger's books through this time, or else reopens them from it, and shows the closed period.
+fn change_period(
+    ledger: &Ledger,
+    number: u32,
+    typed: &TypedTime,
+    closes: bool,
+) -> Result<Table, Failure> {
+    let (utc, now) = (TimeZone::UTC, SystemClock.wall());
+    let flag = if closes { "--close" } else { "--reopen" };
+    let span = span_of(flag, &typed.as_value_date(&utc, now), &utc, now)?;
+    let (name, bound) = match closes {
+        true => ("close_period", ("timestamp_max", span.last.to_string())),
+        false => (
+            "reopen_period",
+            ("timestamp_min", span.first.max(1).to_string()),
+        ),
+    };
+    let reply = ledger.resource(name, &number.to_string(), &[bound], &Value::Null);
+    let period = reply.map_err(|failure| failure.leaving_open("run the same command again"))?;
+    let mut table = Table::new(&["ledger", "closed_through", "changed_at", "reopened_at"]);
+    table.push([
+        Cell::of(number),
+        time(&period["closed_through"]),
+        time(&period["changed_at"]),
+        time(&period["reopened_at"]),
+    ]);
+    Ok(table)
+}
+
 pub(super) fn define(arguments: &Define, format: Format) -> Result<Answer, Failure> {
     let ledger = arguments.connection.open()?;
+    let bound = arguments.close.as_ref().or(arguments.reopen.as_ref());
+    if let Some((number, typed)) = arguments.ledger.zip(bound) {
+        let table = change_period(&ledger, number, typed, arguments.close.is_some())?;
+        return Ok(Answer::done(table.format(format, "ledgers")));
+    }
     if let Define {
         ledger: Some(number),
         name: Some(name),
@@ -308,24 +385,28 @@ pub(super) fn define(arguments: &Define, format: Format) -> Result<Answer, Failu
                 );
                 Failure::new(&usage::COMMAND_LINE, cause, "--name or --currency")
             })?;
-        let is_correction =
-            ledger.read(async |client| api::books::corrects_currency(client, &definition).await)?;
-        let sent = ledger.request(|client| client.put_definition(&definition, is_correction));
+        let sent = ledger.read(async |client| client.redefine_ledger(&definition).await);
         check_stored(
-            &sent.map_err(|failure| failure.leaving_open("run the same command again"))?,
+            &[sent.map_err(|failure| failure.leaving_open("run the same command again"))?],
             *number,
         )?;
     }
-    let mut table = Table::new(&["ledger", "name", "currency", "scale"]);
-    for one in ledger.read(api::books::definitions)? {
-        if arguments.ledger.is_none_or(|wanted| wanted == one.ledger) {
-            table.push([
-                Cell::of(one.ledger),
-                Cell::Text(one.name),
-                Cell::Text(one.currency),
-                Cell::of(one.scale),
-            ]);
-        }
+    let mut all = ledger.read(api::books::definitions)?;
+    all.retain(|one| arguments.ledger.is_none_or(|wanted| wanted == one.ledger));
+    let numbers = Vec::from_iter(all.iter().map(|one| one.ledger));
+    let periods = ledger.read(async |client| client.closed_periods(&numbers).await)?;
+    let mut table = Table::new(&["ledger", "name", "currency", "scale", "closed_through"]);
+    for (one, period) in all.into_iter().zip(periods) {
+        let closed = period.filter(|period| period.through != 0);
+        table.push([
+            Cell::of(one.ledger),
+            Cell::Text(one.name),
+            Cell::Text(one.currency),
+            Cell::of(one.scale),
+            closed.map_or(Cell::Empty, |period| {
+                Cell::Time(display_instant(period.through))
+            }),
+        ]);
     }
     Ok(Answer::done(table.format(format, "ledgers")))
 }

@@ -1,4 +1,4 @@
-//! `quorate transfer` makes, posts, voids, shows and loads transfers and chains.
+//! `quorate transfer` makes, posts, voids, shows and loads transfers and chains, and has the subcommands for transactions.
 
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use ledger::details::Details;
 use ledger::filter::AccountFilter;
 use ledger::transfer::{Transfer, TransferFlags};
 use ring::rand::{SecureRandom, SystemRandom};
+use serde_json::Value;
 use tables::fields::{self, Event};
 use tables::plausibility;
 use zerocopy::FromZeros;
 
 use super::details::{self, Describing, NamedId, Showing, parse_named_id};
-use super::{Amounts, Connection, UserData, booking, for_clap, load, refuse_value};
+use super::{Amounts, Connection, UserData, booking, for_clap, load, refuse_value, transactions};
 use crate::answer::Answer;
 use crate::catalogue::{cluster, usage};
 use crate::choices::Format;
@@ -30,7 +31,8 @@ Examples:
   quorate transfer make --debit 1 --credit 2 --amount 1250 --addresses 127.0.0.1:4000
   quorate transfer make --debit 2 --credit 3 --amount 12.50 --decimals 2 --pending --expires 1h --id 7
   quorate transfer post 7 --amount 1000
-  quorate transfer chain 2:4:1000 7:6:1100
+  quorate transfer chain 2:4:1000 7:6:1100 --transaction --id @order-17
+  quorate transfer refund @order-17 0:250 --id @refund-1
   quorate transfer load payments.csv --ledger 978 --code 1
 
 QUORATE_ADDRESSES saves typing --addresses. A command with --id can be repeated safely, and books \
@@ -98,6 +100,14 @@ enum Action {
     },
     /// Release what pending transfers have reserved; all are voided or none
     Void(Pendings),
+    /// Show a hold with its captures, and raise, lower or extend it
+    Hold(transactions::Hold),
+    /// Post a part of a hold, and keep the rest reserved
+    Capture(transactions::Capture),
+    /// Pay back a transaction or a capture, as a whole or in parts
+    Refund(transactions::Refund),
+    /// List the booked transactions with their legs
+    Transactions(Box<transactions::Listing>),
     /// Show transfers
     Show {
         /// Ids of the transfers
@@ -130,6 +140,10 @@ struct Terms {
     /// Time after which the reservation is released [default: never]
     #[arg(long, value_name = "TIME", requires = "pending", value_parser = parse_expiry)]
     expires: Option<u32>,
+
+    /// Book a transaction, which has one final outcome, is listed, and can be refunded
+    #[arg(long)]
+    transaction: bool,
 
     /// Your number for the reason of the transfer
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -165,7 +179,7 @@ struct Pendings {
 }
 
 #[derive(Clone, Debug, Args)]
-struct Sending {
+pub(super) struct Sending {
     /// Id of the new transfer, which is its idempotency key [default: from the clock and a random
     /// number]
     #[arg(long, value_name = "ID", value_parser = parse_named_id)]
@@ -179,7 +193,7 @@ struct Sending {
     value_date: Option<u64>,
 
     #[command(flatten)]
-    connection: Connection,
+    pub(super) connection: Connection,
 }
 
 pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
@@ -215,6 +229,10 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
                 Transfer::default().voiding(id)
             })
         }
+        Action::Hold(arguments) => transactions::hold(arguments, format),
+        Action::Capture(arguments) => transactions::capture(arguments, format),
+        Action::Refund(arguments) => transactions::refund(arguments, format),
+        Action::Transactions(arguments) => transactions::list(arguments, format),
         Action::Show {
             ids,
             showing,
@@ -261,6 +279,9 @@ fn make(legs: &[Leg], terms: &Terms, location: &str, format: Format) -> Result<A
         transfer.amount.set(amount);
         plausibility::of_transfer(transfer)
             .map_or(Ok(()), |fault| Err(refuse_value(fault, location)))?;
+    }
+    if terms.transaction {
+        return transactions::book(&ledger, &transfers, &terms.amounts, &terms.sending, format);
     }
     let retry = terms.sending.link(&mut transfers);
     booking::book(
@@ -364,6 +385,29 @@ impl Sending {
                 *transfer = transfer.with_flags(TransferFlags::LINKED);
             }
         }
+        self.retry(first)
+    }
+
+    /// Books a transaction with a resource of the API. It adds the key and the details to the other members of the body.
+    pub(super) fn call(
+        &self,
+        ledger: &Ledger,
+        name: &str,
+        variable: &str,
+        mut body: Value,
+    ) -> Result<Value, Failure> {
+        let key = self.id.clone().unwrap_or_else(|| (new_id(), None));
+        body["id"] = details::text_of(&key).into();
+        self.describing.add_to(&mut body);
+        if let Some(date) = self.value_date {
+            body["value_date"] = tables::notation::to_iso(date).into();
+        }
+        let reply = ledger.resource(name, variable, &[], &body);
+        reply.map_err(|failure| failure.leaving_open(&self.retry(key.0)))
+    }
+
+    /// Returns the advice for a retry of a command whose first transfer has this id.
+    fn retry(&self, first: u128) -> String {
         match self.id {
             Some((_, Some(_))) => "run the same command again".to_owned(),
             _ => format!("run the command again with  --id {first}"),
@@ -496,7 +540,7 @@ fn parse_leg(text: &str) -> Result<Leg, String> {
     })
 }
 
-fn parse_expiry(text: &str) -> Result<u32, String> {
+pub(super) fn parse_expiry(text: &str) -> Result<u32, String> {
     let time = Some(parse_positive_duration(text)?).filter(|time| time.subsec_nanos() == 0);
     let seconds = time
         .as_ref()

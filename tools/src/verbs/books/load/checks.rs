@@ -160,6 +160,7 @@ impl<'a> InCluster<'a> {
         let unbooked = transfers.filter(|(at, _)| !is_booked[*at]);
         (self.books).look_up(unbooked.clone().map(|(_, transfer)| transfer), ledger)?;
         found.extend(unbooked.filter_map(|(at, transfer)| Some((at, self.books.take(transfer)?))));
+        found.extend(in_closed_periods(part, pendings, ledger)?);
         found.retain(|at, _| !is_booked[*at]);
         let used = stored::used_ids::<T>(ledger, found.keys().map(|at| events[*at].id()))?;
         found.retain(|at, _| !used.contains(&events[*at].id()));
@@ -322,6 +323,38 @@ impl Books<'_> {
         };
         Some(Rejection::Status(status))
     }
+}
+
+/// Finds the transfers whose value date or imported timestamp lies in the closed period of their ledger.
+fn in_closed_periods<T: Booked>(
+    part: &Events<T>,
+    pendings: &Pendings,
+    ledger: &Ledger,
+) -> Result<Vec<Found>, Failure> {
+    let mut dated = Vec::new();
+    for (at, event) in part.all.iter().enumerate() {
+        let value_date = part.details.get(&at).map_or(0, |own| own.value_date);
+        let times = [
+            (
+                event.timestamp(),
+                "imported_event_timestamp_must_not_regress",
+            ),
+            (value_date, "period_closed"),
+        ];
+        let given = (times.into_iter()).filter(|time| time.0 != 0 && event.as_transfer().is_some());
+        dated.extend(given.map(|(time, status)| (at, pendings.ledger_of(event), time, status)));
+    }
+    if dated.is_empty() {
+        return Ok(Vec::new());
+    }
+    let ledgers = Vec::from_iter(BTreeSet::from_iter(dated.iter().map(|row| row.1)));
+    let periods = ledger.read(async |client| client.closed_periods(&ledgers).await)?;
+    let periods = BTreeMap::from_iter(ledgers.into_iter().zip(periods));
+    dated.retain(|(_, own, time, _)| periods[own].is_some_and(|period| *time <= period.through));
+    let rejected = dated
+        .into_iter()
+        .map(|row| (row.0, Rejection::Status(row.3)));
+    Ok(rejected.collect())
 }
 
 /// Finds the imported rows whose timestamps are not later than the newest one of their group, or

@@ -83,7 +83,7 @@ impl Rejection {
             Self::Status(name) => {
                 let status = statuses::named(name)
                     .into_iter()
-                    .find(|one| one.of == T::NAME);
+                    .find(|one| one.of == T::NAME || one.of == "details");
                 let (meaning, fix) = status.map(|one| (one.meaning, one.fix)).unwrap_or_default();
                 return (format!("the ledger would answer {name}. {meaning}"), fix);
             }
