@@ -2,6 +2,7 @@
 //!
 //! The compiler generates a whole shard for each type of state machine, so this one serves every purpose.
 
+use machine::hooks::{self, Hooks};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -152,10 +153,6 @@ impl StateMachine for Counter {
         Some(slice.applied)
     }
 
-    fn time(&self) -> u64 {
-        self.time
-    }
-
     fn digest(&self) -> u128 {
         u128::from(self.sum) << 64 | u128::from(self.entries)
     }
@@ -198,6 +195,19 @@ impl StateMachine for Counter {
             self.numbers.extend([row]);
         }
         Ok(())
+    }
+
+    fn hooks(&self) -> Hooks<'_> {
+        Hooks {
+            schedule: self,
+            ..Hooks::NONE
+        }
+    }
+}
+
+impl hooks::Schedule for Counter {
+    fn time(&self) -> u64 {
+        self.time
     }
 }
 

@@ -244,7 +244,11 @@ impl Pair {
                 _ => {}
             }
         }
-        let is_open = pair.several.groups.iter().any(StateMachine::is_unfinished);
+        let is_open = pair
+            .several
+            .groups
+            .iter()
+            .any(|group| group.hooks().waiting.is_unfinished());
         assert!(!is_open, "seed {seed}: a transaction stays open");
         pair.compare_lookups(&pair.accounts.clone(), &pair.transfers.clone());
         pair.compare_queries();

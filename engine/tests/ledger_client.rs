@@ -424,7 +424,7 @@ fn a_quiet_client_finds_its_way_back() {
     );
     // Other clients register enough sessions to evict those of the idle client.
     let cache_expires = SystemClock.now().plus(KNOWN_NS);
-    for _ in 0..shard::limits::SESSIONS_MAX {
+    for _ in 0..machine::sessions::SESSIONS_MAX {
         let reply = (bank.group_client()).request(
             engine::GroupId(0),
             shard::sessions::REGISTER,

@@ -16,8 +16,8 @@ const GROUP: u64 = 1;
 
 fn machine() -> impl StateMachine {
     let mut machine = bank(GroupId(GROUP), Limits::default());
-    machine.assign_group(GROUP, 2);
-    machine.raise(7);
+    machine.hooks_mut().assign_group(GROUP, 2);
+    machine.hooks_mut().raise(7);
     machine
 }
 
@@ -50,7 +50,10 @@ fn apply(machine: &mut impl StateMachine, command: Command<'_>) -> (Vec<u8>, u12
 #[test]
 fn a_repeated_request_of_a_session_loses_only_the_erased_key() {
     let (mut original, mut replayed, mut erasure) = (machine(), machine(), Events::default());
-    let request = original.encrypt(CREATE_ACCOUNTS_TOLD, &creations());
+    let request = original
+        .hooks()
+        .secrets
+        .encrypt(CREATE_ACCOUNTS_TOLD, &creations());
     let request = request.expect("it has attachments");
     erasure.replacement(2, 1, b"", [0; 16], 0);
     let log = [1, 2].map(|index| command(index, CREATE_ACCOUNTS_TOLD, &request));
@@ -60,7 +63,11 @@ fn a_repeated_request_of_a_session_loses_only_the_erased_key() {
     while !original.next_snapshot_piece(1 << 20, &mut snapshot) {}
     apply(&mut original, command(3, PUT_ATTACHMENTS, &erasure.bytes));
 
-    let redactor = original.redactor(0).expect("a ledger has one");
+    let redactor = original
+        .hooks()
+        .secrets
+        .redactor(0)
+        .expect("a ledger has one");
     let keys = redactor.keys(7, CREATE_ACCOUNTS_TOLD, &request);
     let has_keys = |bytes: &[u8]| {
         let has = |key: &[u8]| bytes.windows(key.len()).any(|part| part == key);
@@ -92,7 +99,11 @@ fn a_session_tells_which_requests_it_will_never_execute() {
     let executed = |machine: &dyn StateMachine| {
         [1, 2].map(|nth| {
             let (client, number) = (9, number(1, nth));
-            machine.has_executed(Asker { client, number }, CREATE_ACCOUNTS_TOLD, &request)
+            machine.hooks().secrets.has_executed(
+                Asker { client, number },
+                CREATE_ACCOUNTS_TOLD,
+                &request,
+            )
         })
     };
     assert_eq!(executed(&machine), [false, false]);

@@ -88,7 +88,9 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         },
         EngineError::LogFailed { .. } => &disk::DISK_FAILED,
         EngineError::StateDamaged { .. } => &disk::STATE_DAMAGED,
-        EngineError::Panicked { .. } => &internal::INVARIANT_BROKEN,
+        EngineError::Panicked { .. } | EngineError::MachineFailed { .. } => {
+            &internal::INVARIANT_BROKEN
+        }
     };
     with_advice(Failure::new(entry, error.to_string(), location), error)
 }

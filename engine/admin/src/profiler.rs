@@ -4,7 +4,7 @@
 //! thread and its functions from the outermost to the innermost, and then the number of samples:
 //!
 //! ```text
-//! quorate-0;shard::shard::Shard<D,T,M>::pass;rows::pack 12
+//! quorate-0;shard::shard::Shard<D,T>::pass;rows::pack 12
 //! ```
 //!
 //! - A thread is sampled only while it uses a processor. Time in the kernel counts for the function that

@@ -32,6 +32,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use machine::caller::{self, Caller};
+use machine::hooks::{self, Hooks};
 use machine::ids::Index;
 use machine::levels::Features;
 use machine::old_history::{OldHistory, Recall};
@@ -40,8 +41,8 @@ use machine::redaction::Redactor;
 use machine::residency::Residency;
 use machine::sender::Sender;
 use machine::state_machine::{
-    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, HeldCommands, QueryCost,
-    QueryProgress, QuerySlice, Refusal, RestoreError, StateMachine, TableFill, TransferRows,
+    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QueryProgress,
+    QuerySlice, Refusal, RestoreError, StateMachine, TableFill, TransferRows,
 };
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
@@ -679,53 +680,6 @@ fn after(request: &Write<'_>, time: u64) -> u64 {
     time.max(after)
 }
 
-impl HeldCommands for Ledger {
-    fn note_batches(&mut self, all: Option<Command<'_>>) {
-        self.postpones_expiries = all.is_some_and(|all| {
-            let events = <[Transfer]>::ref_from_bytes(all.payload).unwrap_or_default();
-            // The timestamps of one request span far less than `AHEAD_MAX`.
-            let end = self.times(all.time).first.saturating_add(AHEAD_MAX);
-            all.operation == operation::CREATE_TRANSFERS
-                && self.books.features.steady_requests
-                && self.books.expiries_could_hold(events, end)
-        });
-    }
-
-    fn awaited_by(&self, operation: u8, payload: &[u8]) -> Vec<u128> {
-        match is_planted(Mutant::ReadsPassIntents) {
-            true => Vec::new(),
-            false => self.intents_before(operation, payload),
-        }
-    }
-
-    fn is_open(&self, number: u128) -> bool {
-        let intent = self.books.transactions.intents.get(number);
-        intent.is_some_and(|intent| intent.may_post())
-    }
-
-    fn note_held(&mut self, command: Command<'_>) {
-        let (books, events) = (&self.books, command.payload);
-        let first = match command.operation {
-            operation::CREATE_TRANSFERS => {
-                books.first_in_line(<[Transfer]>::ref_from_bytes(events).unwrap_or_default())
-            }
-            operation::CREATE_ACCOUNTS => {
-                books.first_account_in_line(<[Account]>::ref_from_bytes(events).unwrap_or_default())
-            }
-            operation::SET_CREDIT_LIMITS => {
-                let limits = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
-                let held = limits.iter().find(|event| books.holds_limit(event));
-                held.map(|event| (event.id.get(), event.account_id.get()))
-            }
-            _ => None,
-        };
-        if let Some((id, account)) = first {
-            self.books
-                .hold_write(id, account, self.times(command.time).first);
-        }
-    }
-}
-
 impl StateMachine for Ledger {
     fn name() -> &'static str {
         "ledger"
@@ -759,107 +713,6 @@ impl StateMachine for Ledger {
         Ok(Admission::Write)
     }
 
-    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
-        crate::seen::confine(sender, self.lane(), operation, payload).map(|body| (operation, body))
-    }
-
-    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
-        let (_, operation, body) = caller::split(operation, payload);
-        // The caller's name follows the body, so positions in the body are positions in the payload.
-        self.encrypted(payload, encryption::Part::all_of(operation, body))
-    }
-
-    fn renew_secret(&mut self) {
-        self.secret = self.secret.as_ref().map(next_secret);
-    }
-
-    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
-        Some(Arc::new(self.redaction(after)))
-    }
-
-    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
-        let (lane, last) = (self.lane(), self.timestamp);
-        crate::seen::is_early(sender, lane, operation, payload)
-            || self.books.features.backup
-                && crate::seen::would_lose_order(sender, lane, last, operation, payload)
-    }
-
-    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        // Below the format level that lets tables grow, a request is executed even if a table is
-        // full. A replay of such an entry must do the same.
-        match operation {
-            _ if !self.books.features.growing_tables => true,
-            operation::CREATE_ACCOUNTS => self.books.has_room_for_accounts(events),
-            operation::CREATE_TRANSFERS => self.books.has_room_for_transfers(events),
-            _ => true,
-        }
-    }
-
-    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
-        let books = &self.books;
-        match operation {
-            operation::CREATE_ACCOUNTS => {
-                let accounts = <[Account]>::ref_from_bytes(events).unwrap_or_default();
-                accounts.iter().any(|event| books.holds_account(event))
-            }
-            operation::CREATE_TRANSFERS if books.features.safe_retries => {
-                let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
-                books.transactions.hold(transfers) || !books.held_indexes(transfers).is_empty()
-            }
-            operation::SET_CREDIT_LIMITS => {
-                let limits = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
-                limits.iter().any(|event| books.holds_limit(event))
-            }
-            _ => false,
-        }
-    }
-
-    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
-        Some(self)
-    }
-
-    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
-        Some(self)
-    }
-
-    #[inline]
-    fn ownership(&self) -> Option<&dyn Ownership> {
-        self.books.ownership.writable().map(|_| self as _)
-    }
-
-    fn fullest_table(&self) -> Option<TableFill> {
-        let mut fullest = None;
-        self.tables(&mut |table| {
-            fullest = fullest
-                .into_iter()
-                .chain([table])
-                .max_by_key(TableFill::percent)
-        });
-        fullest
-    }
-
-    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
-        let (used, most) = (self.books.capacity().used, self.grown());
-        // The rows from before a split count in the parent group alone, so that a sum over the groups has each row once.
-        let inherited = self.books.ownership.inherited;
-        let [used_own, most_own] = [used, most].map(|rows| {
-            rows.transfers
-                .get()
-                .saturating_sub(inherited.transfers + inherited.spent)
-        });
-        let tables = [
-            ("accounts", used.accounts, most.accounts),
-            ("transfers", used_own.into(), most_own.into()),
-            ("pending transfers", used.pendings, most.pendings),
-        ];
-        let tables = tables.map(|(name, used, most)| TableFill {
-            name,
-            rows: used.get(),
-            rows_max: most.get(),
-        });
-        tables.into_iter().for_each(each);
-    }
-
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         let (caller, operation, payload) = caller::split(command.operation, command.payload);
         self.apply_by(
@@ -871,62 +724,6 @@ impl StateMachine for Ledger {
             },
             reply,
         );
-    }
-
-    fn needs_caller(&self, operation: u8) -> bool {
-        self.must_name(operation)
-    }
-
-    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
-        self.apply_by(Some(caller), command, reply);
-    }
-
-    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
-        self.sites_of_request(operation, payload)
-    }
-
-    fn take_sites(&mut self) -> u8 {
-        std::mem::take(&mut self.books.rules.sites)
-    }
-
-    fn residency(&self) -> Option<&dyn Residency> {
-        self.books.rules.exists().then_some(self)
-    }
-
-    fn level(&self) -> u8 {
-        self.books.features.level
-    }
-
-    fn assign_group(&mut self, group: u64, groups: u64) {
-        self.group = group;
-        self.founding_groups = groups.max(1);
-    }
-
-    fn raise(&mut self, level: u8) {
-        let features = Features::of(level);
-        if features.erasures && !self.books.features.erasures {
-            self.books.account_details.record_earlier_erasures();
-        }
-        self.books.features = Features::of(level.max(self.level()));
-        let transfers = &mut self.books.transfers;
-        if features.packed_rows && transfers.rows().packed_from().is_none() {
-            transfers.pack_from(Some(transfers.len()));
-        }
-        let chapter_set = transfers.rows().chapter_set();
-        // The chapter at which a new format begins is derived from the row count, which is equal on all
-        // replicas. The number of attached chapters is not.
-        let finished = chapter_set
-            .shape()
-            .finished(transfers.len(), chapter_set.row_bits());
-        if features.growing_tables && finished.whole.is_none() {
-            transfers.lengthen(finished.highest());
-        }
-        if features.sparse_indexes && transfers.rows().sparse_from().is_none() {
-            transfers.thin_out_from(finished.middle());
-        }
-        if features.horizon {
-            transfers.raise_ceiling();
-        }
     }
 
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
@@ -953,61 +750,6 @@ impl StateMachine for Ledger {
             counts.spent,
             self.books.pendings.open_count() as u64,
         ])
-    }
-
-    fn scrub(&mut self, budget: &mut usize) -> bool {
-        self.books.accounts.scrub(budget)
-    }
-
-    fn is_damaged(&self) -> bool {
-        self.books.accounts.is_damaged()
-    }
-
-    fn due(&self) -> Option<(u64, u8)> {
-        if self.growth.is_some() && self.books.needs(&self.grown()) {
-            return Some((self.time(), operation::RAISE_LIMITS));
-        }
-        // After a restore from another cluster, `SET_ORIGIN` also records the restore in the audit
-        // trail. Group 0 therefore proposes it even if it is not needed for the object store.
-        let cluster = self.cluster.filter(|_| self.group == 0);
-        if cluster.is_some_and(|cluster| self.books.restored_from(cluster).is_some()) {
-            return Some((self.time(), SET_ORIGIN));
-        }
-        // The next write removes the accounts that a split has moved away. Their keys must go in an idle group too.
-        if self.books.ownership.has_foreign_accounts && self.discards().is_some() {
-            return Some((self.time(), operation::PULSE));
-        }
-        self.books.next_due().map(|at| (at, operation::PULSE))
-    }
-
-    fn due_body(&self, operation: u8) -> Vec<u8> {
-        match operation {
-            operation::RAISE_LIMITS => self.grown().as_bytes().to_vec(),
-            SET_ORIGIN => self.cluster.unwrap_or_default().to_le_bytes().to_vec(),
-            _ => Vec::new(),
-        }
-    }
-
-    fn time(&self) -> u64 {
-        self.timestamp.saturating_sub(self.lane().lead())
-    }
-
-    fn lacks_timestamps(&self, time: u64) -> bool {
-        self.lane().is_used_up(self.timestamp, time)
-    }
-
-    fn backup_mark(&self) -> Option<BackupMark> {
-        self.newest_barrier()
-    }
-
-    fn discards(&self) -> Option<u64> {
-        let details = &self.books.account_details;
-        let discards = details.discards + self.moved_discards();
-        (details.changed_at > 0 || discards > 0).then_some(discards)
-    }
-
-    fn is_unfinished(&self) -> bool {
-        !self.books.transactions.is_empty()
     }
 
     fn begin_snapshot(&mut self) -> bool {
@@ -1186,5 +928,326 @@ impl StateMachine for Ledger {
 
     fn chapters(&self) -> u64 {
         self.books.transfers.rows().chapter_set().shape().count()
+    }
+
+    fn hooks(&self) -> Hooks<'_> {
+        Hooks {
+            admitting: self,
+            waiting: self,
+            schedule: self,
+            placement: self,
+            secrets: self,
+            health: self,
+        }
+    }
+
+    fn hooks_mut(&mut self) -> &mut dyn hooks::Upkeep {
+        self
+    }
+}
+
+impl Ledger {
+    /// Returns the highest format level that the ledger has reached.
+    #[must_use]
+    pub fn level(&self) -> u8 {
+        self.books.features.level
+    }
+
+    /// Tells an empty ledger its group's number, and the number of groups with which the cluster was founded.
+    pub fn assign_group(&mut self, group: u64, groups: u64) {
+        self.group = group;
+        self.founding_groups = groups.max(1);
+    }
+
+    /// Raises the format level for the following commands.
+    pub fn raise(&mut self, level: u8) {
+        let features = Features::of(level);
+        if features.erasures && !self.books.features.erasures {
+            self.books.account_details.record_earlier_erasures();
+        }
+        self.books.features = Features::of(level.max(self.level()));
+        let transfers = &mut self.books.transfers;
+        if features.packed_rows && transfers.rows().packed_from().is_none() {
+            transfers.pack_from(Some(transfers.len()));
+        }
+        let chapter_set = transfers.rows().chapter_set();
+        // The chapter at which a new format begins is derived from the row count, which is equal on all
+        // replicas. The number of attached chapters is not.
+        let finished = chapter_set
+            .shape()
+            .finished(transfers.len(), chapter_set.row_bits());
+        if features.growing_tables && finished.whole.is_none() {
+            transfers.lengthen(finished.highest());
+        }
+        if features.sparse_indexes && transfers.rows().sparse_from().is_none() {
+            transfers.thin_out_from(finished.middle());
+        }
+        if features.horizon {
+            transfers.raise_ceiling();
+        }
+    }
+
+    /// Returns the time and the operation of the next scheduled change, such as an expiry.
+    #[must_use]
+    pub fn due(&self) -> Option<(u64, u8)> {
+        if self.growth.is_some() && self.books.needs(&self.grown()) {
+            return Some((self.time(), operation::RAISE_LIMITS));
+        }
+        // After a restore from another cluster, `SET_ORIGIN` also records the restore in the audit
+        // trail. Group 0 therefore proposes it even if it is not needed for the object store.
+        let cluster = self.cluster.filter(|_| self.group == 0);
+        if cluster.is_some_and(|cluster| self.books.restored_from(cluster).is_some()) {
+            return Some((self.time(), SET_ORIGIN));
+        }
+        // The next write removes the accounts that a split has moved away. Their keys must go in an idle group too.
+        if self.books.ownership.has_foreign_accounts && self.hooks().secrets.discards().is_some() {
+            return Some((self.time(), operation::PULSE));
+        }
+        self.books.next_due().map(|at| (at, operation::PULSE))
+    }
+
+    /// Returns the time from which a new leader continues, in nanoseconds since the Unix epoch.
+    #[must_use]
+    pub fn time(&self) -> u64 {
+        self.timestamp.saturating_sub(self.lane().lead())
+    }
+}
+
+impl hooks::Admitting for Ledger {
+    /// An event that is repeated has an id that exists.
+    fn recognises_repetitions(&self) -> bool {
+        true
+    }
+
+    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        crate::seen::confine(sender, self.lane(), operation, payload).map(|body| (operation, body))
+    }
+
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        let (lane, last) = (self.lane(), self.timestamp);
+        crate::seen::is_early(sender, lane, operation, payload)
+            || self.books.features.backup
+                && crate::seen::would_lose_order(sender, lane, last, operation, payload)
+    }
+
+    fn needs_caller(&self, operation: u8) -> bool {
+        self.must_name(operation)
+    }
+
+    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
+        self.sites_of_request(operation, payload)
+    }
+}
+
+impl hooks::Waiting for Ledger {
+    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
+        // Below the format level that lets tables grow, a request is executed even if a table is
+        // full. A replay of such an entry must do the same.
+        match operation {
+            _ if !self.books.features.growing_tables => true,
+            operation::CREATE_ACCOUNTS => self.books.has_room_for_accounts(events),
+            operation::CREATE_TRANSFERS => self.books.has_room_for_transfers(events),
+            _ => true,
+        }
+    }
+
+    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
+        let books = &self.books;
+        match operation {
+            operation::CREATE_ACCOUNTS => {
+                let accounts = <[Account]>::ref_from_bytes(events).unwrap_or_default();
+                accounts.iter().any(|event| books.holds_account(event))
+            }
+            operation::CREATE_TRANSFERS if books.features.safe_retries => {
+                let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+                books.transactions.hold(transfers) || !books.held_indexes(transfers).is_empty()
+            }
+            operation::SET_CREDIT_LIMITS => {
+                let limits = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
+                limits.iter().any(|event| books.holds_limit(event))
+            }
+            _ => false,
+        }
+    }
+
+    fn is_unfinished(&self) -> bool {
+        !self.books.transactions.is_empty()
+    }
+
+    fn awaited_by(&self, operation: u8, payload: &[u8]) -> Vec<u128> {
+        match is_planted(Mutant::ReadsPassIntents) {
+            true => Vec::new(),
+            false => self.intents_before(operation, payload),
+        }
+    }
+
+    fn is_open(&self, number: u128) -> bool {
+        let intent = self.books.transactions.intents.get(number);
+        intent.is_some_and(|intent| intent.may_post())
+    }
+}
+
+impl hooks::Schedule for Ledger {
+    fn has_barriers(&self) -> bool {
+        true
+    }
+
+    fn due(&self) -> Option<(u64, u8)> {
+        Self::due(self)
+    }
+
+    fn due_body(&self, operation: u8) -> Vec<u8> {
+        match operation {
+            operation::RAISE_LIMITS => self.grown().as_bytes().to_vec(),
+            SET_ORIGIN => self.cluster.unwrap_or_default().to_le_bytes().to_vec(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn time(&self) -> u64 {
+        Self::time(self)
+    }
+
+    fn lacks_timestamps(&self, time: u64) -> bool {
+        self.lane().is_used_up(self.timestamp, time)
+    }
+
+    fn backup_mark(&self) -> Option<BackupMark> {
+        self.newest_barrier()
+    }
+}
+
+impl hooks::Placement for Ledger {
+    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
+        Some(self)
+    }
+
+    #[inline]
+    fn ownership(&self) -> Option<&dyn Ownership> {
+        self.books.ownership.writable().map(|_| self as _)
+    }
+
+    fn residency(&self) -> Option<&dyn Residency> {
+        self.books.rules.exists().then_some(self)
+    }
+}
+
+impl hooks::Secrets for Ledger {
+    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        let (_, operation, body) = caller::split(operation, payload);
+        // The caller's name follows the body, so positions in the body are positions in the payload.
+        self.encrypted(payload, encryption::Part::all_of(operation, body))
+    }
+
+    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
+        Some(Arc::new(self.redaction(after)))
+    }
+
+    fn discards(&self) -> Option<u64> {
+        let details = &self.books.account_details;
+        let discards = details.discards + self.moved_discards();
+        (details.changed_at > 0 || discards > 0).then_some(discards)
+    }
+}
+
+impl hooks::Health for Ledger {
+    fn fullest_table(&self) -> Option<TableFill> {
+        let mut fullest = None;
+        self.tables(&mut |table| {
+            fullest = fullest
+                .into_iter()
+                .chain([table])
+                .max_by_key(TableFill::percent)
+        });
+        fullest
+    }
+
+    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
+        let (used, most) = (self.books.capacity().used, self.grown());
+        // The rows from before a split count in the parent group alone, so that a sum over the groups has each row once.
+        let inherited = self.books.ownership.inherited;
+        let [used_own, most_own] = [used, most].map(|rows| {
+            rows.transfers
+                .get()
+                .saturating_sub(inherited.transfers + inherited.spent)
+        });
+        let tables = [
+            ("accounts", used.accounts, most.accounts),
+            ("transfers", used_own.into(), most_own.into()),
+            ("pending transfers", used.pendings, most.pendings),
+        ];
+        let tables = tables.map(|(name, used, most)| TableFill {
+            name,
+            rows: used.get(),
+            rows_max: most.get(),
+        });
+        tables.into_iter().for_each(each);
+    }
+
+    fn level(&self) -> u8 {
+        Self::level(self)
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.books.accounts.is_damaged()
+    }
+}
+
+impl hooks::Upkeep for Ledger {
+    fn renew_secret(&mut self) {
+        self.secret = self.secret.as_ref().map(next_secret);
+    }
+
+    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
+        self.apply_by(Some(caller), command, reply);
+    }
+
+    fn take_sites(&mut self) -> u8 {
+        std::mem::take(&mut self.books.rules.sites)
+    }
+
+    fn assign_group(&mut self, group: u64, groups: u64) {
+        Self::assign_group(self, group, groups);
+    }
+
+    fn raise(&mut self, level: u8) {
+        Self::raise(self, level);
+    }
+
+    fn scrub(&mut self, budget: &mut usize) -> bool {
+        self.books.accounts.scrub(budget)
+    }
+
+    fn note_batches(&mut self, all: Option<Command<'_>>) {
+        self.postpones_expiries = all.is_some_and(|all| {
+            let events = <[Transfer]>::ref_from_bytes(all.payload).unwrap_or_default();
+            // The timestamps of one request span far less than `AHEAD_MAX`.
+            let end = self.times(all.time).first.saturating_add(AHEAD_MAX);
+            all.operation == operation::CREATE_TRANSFERS
+                && self.books.features.steady_requests
+                && self.books.expiries_could_hold(events, end)
+        });
+    }
+
+    fn note_held(&mut self, command: Command<'_>) {
+        let (books, events) = (&self.books, command.payload);
+        let first = match command.operation {
+            operation::CREATE_TRANSFERS => {
+                books.first_in_line(<[Transfer]>::ref_from_bytes(events).unwrap_or_default())
+            }
+            operation::CREATE_ACCOUNTS => {
+                books.first_account_in_line(<[Account]>::ref_from_bytes(events).unwrap_or_default())
+            }
+            operation::SET_CREDIT_LIMITS => {
+                let limits = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
+                let held = limits.iter().find(|event| books.holds_limit(event));
+                held.map(|event| (event.id.get(), event.account_id.get()))
+            }
+            _ => None,
+        };
+        if let Some((id, account)) = first {
+            self.books
+                .hold_write(id, account, self.times(command.time).first);
+        }
     }
 }

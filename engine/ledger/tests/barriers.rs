@@ -87,7 +87,7 @@ fn a_mark_closes_the_time_and_is_forgotten_with_a_snapshot() {
         Err(Refusal::UnknownOperation)
     );
     let mut group = Group::new(5);
-    assert_eq!(group.0.backup_mark(), None);
+    assert_eq!(group.0.hooks().schedule.backup_mark(), None);
     let digest = group.0.digest();
     let marked = group.write_barrier(NOW, 1);
     assert_eq!(
@@ -102,14 +102,17 @@ fn a_mark_closes_the_time_and_is_forgotten_with_a_snapshot() {
     );
     group.write_barrier(NOW, 0);
     assert_eq!(
-        group.0.backup_mark(),
+        group.0.hooks().schedule.backup_mark(),
         Some(BackupMark::new(Index(3), Some(Index(2))))
     );
 
     let snapshot = take_snapshot(&mut group.0, 1 << 20);
     restore_pieces(&mut group.0, &[], [&snapshot[..]]).expect("its own snapshot");
     assert_eq!(
-        (group.0.backup_mark(), group.barrier_status()[0]),
+        (
+            group.0.hooks().schedule.backup_mark(),
+            group.barrier_status()[0]
+        ),
         (None, 0)
     );
     group.write_barrier(NOW, 0);
@@ -185,7 +188,7 @@ fn from_level_five_on_a_client_waits_instead_of_having_its_timestamp_lowered() {
             (op::RESERVE, reserve(1, after)),
             (op::RESOLVE, post(1, after).as_bytes().to_vec()),
         ];
-        bodies.map(|(operation, body)| group.0.is_early(sender, operation, &body))
+        bodies.map(|(operation, body)| group.0.hooks().admitting.is_early(sender, operation, &body))
     };
     assert_eq!(is_early(&Group::new(4), NOW + 1), [false; 2]);
     let mut group = Group::new(5);

@@ -60,7 +60,7 @@ pub(crate) fn attach_due(machine: &mut impl StateMachine, budget: usize) -> Vec<
 
 /// Runs the scrub up to the end of its present pass.
 pub(crate) fn scrub(machine: &mut impl StateMachine) {
-    while !machine.scrub(&mut 4096) {}
+    while !machine.hooks_mut().scrub(&mut 4096) {}
 }
 
 /// Writes a whole snapshot in pieces of `budget` bytes.

@@ -31,7 +31,7 @@ fn ledger(is_spilled: bool) -> Ledger {
     pay(&mut ledger, 1, ID);
     scrub(&mut ledger);
     take_snapshot(&mut ledger, 4096);
-    assert!(!ledger.is_damaged());
+    assert!(!ledger.hooks().health.is_damaged());
     ledger
 }
 
@@ -49,7 +49,7 @@ fn the_scrub_finds_any_flipped_bit_of_an_account_although_it_is_written_afterwar
         assert_eq!(ledger.digest(), digest);
         pay(&mut ledger, 2, ID);
         scrub(&mut ledger);
-        assert!(ledger.is_damaged(), "bit {bit}");
+        assert!(ledger.hooks().health.is_damaged(), "bit {bit}");
     }
 }
 
@@ -57,7 +57,12 @@ fn the_scrub_finds_any_flipped_bit_of_an_account_although_it_is_written_afterwar
 fn the_scrub_keeps_to_its_budget() {
     let mut ledger = ledger(false);
     ledger.flip_account_bit(ROW, 300);
-    let mut step = || (ledger.scrub(&mut (32 * 128)), ledger.is_damaged());
+    let mut step = || {
+        (
+            ledger.hooks_mut().scrub(&mut (32 * 128)),
+            ledger.hooks().health.is_damaged(),
+        )
+    };
     let steps = [step(), step(), step(), step()];
     assert_eq!(
         steps,
@@ -71,7 +76,7 @@ fn a_snapshot_finds_a_damaged_account() {
         let mut ledger = ledger(is_spilled);
         ledger.flip_account_bit(ROW, 300);
         take_snapshot(&mut ledger, 4096);
-        assert!(ledger.is_damaged());
+        assert!(ledger.hooks().health.is_damaged());
     }
 }
 
@@ -88,9 +93,12 @@ fn an_account_in_a_spill_file_is_verified_at_each_use() {
             let mut ledger = ledger(true);
             ledger.flip_account_bit(ROW, bit);
             pay(&mut ledger, 3, 2);
-            assert!(!ledger.is_damaged(), "other accounts are used");
+            assert!(
+                !ledger.hooks().health.is_damaged(),
+                "other accounts are used"
+            );
             using(&mut ledger);
-            assert!(ledger.is_damaged(), "bit {bit}");
+            assert!(ledger.hooks().health.is_damaged(), "bit {bit}");
         }
     }
 }

@@ -469,7 +469,9 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
 /// Checks the stored transfers, the counts and the balance limits at the end of a run.
 fn check_end(world: &mut World) {
     scrub(&mut world.ledger);
-    assert!(!world.ledger.is_damaged() && !world.twin.ledger.is_damaged());
+    assert!(
+        !world.ledger.hooks().health.is_damaged() && !world.twin.ledger.hooks().health.is_damaged()
+    );
     for transfer in world.model.transfers() {
         assert_eq!(world.transfer(transfer.id.get()), Some(transfer));
     }

@@ -181,9 +181,9 @@ fn only_a_group_with_a_narrow_lane_waits_for_the_clock() {
         ledger.raise(LEVEL_MAX);
         apply(&mut ledger, SECOND, CREATE_ACCOUNTS, events.as_bytes());
         assert_eq!(
-            [0, SECOND].map(|time| ledger.lacks_timestamps(time)),
+            [0, SECOND].map(|time| ledger.hooks().schedule.lacks_timestamps(time)),
             [waits; 2]
         );
-        assert!(!ledger.lacks_timestamps(2 * SECOND));
+        assert!(!ledger.hooks().schedule.lacks_timestamps(2 * SECOND));
     }
 }

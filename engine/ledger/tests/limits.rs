@@ -159,7 +159,10 @@ fn limits_rise_from_level_2_on_and_outlast_a_snapshot() {
         .map(|id| account(&format!("account {id}")))
         .collect();
     let fit = |ledger: &Ledger, count: usize| {
-        ledger.has_room(operation::CREATE_ACCOUNTS, accounts[..count].as_bytes())
+        ledger
+            .hooks()
+            .waiting
+            .has_room(operation::CREATE_ACCOUNTS, accounts[..count].as_bytes())
     };
     assert!(fit(&ledger, 3) && !fit(&ledger, 4));
 

@@ -166,7 +166,10 @@ fn compare(level: u8) {
             if count < 1_000 || index % 50 == 49 {
                 scrub(&mut together);
             }
-            assert!(!together.is_damaged(), "seed {seed}, entry {index}");
+            assert!(
+                !together.hooks().health.is_damaged(),
+                "seed {seed}, entry {index}"
+            );
             let ids = Vec::from_iter(events.iter().map(|one| one.id));
             let lookup = |ledger: &Ledger| reply_to(ledger, LOOKUP_TRANSFERS, ids.as_bytes());
             let (one, other) = (lookup(&together), lookup(&alone));

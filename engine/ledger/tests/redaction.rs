@@ -175,11 +175,11 @@ impl Group {
             let secret = u128::from(self.random.next_u64()).to_le_bytes();
             self.ledger.encrypt_with(secret);
         }
-        self.ledger.renew_secret();
+        self.ledger.hooks_mut().renew_secret();
     }
 
     fn propose(&mut self, operation: u8, body: Vec<u8>) {
-        let payload = self.ledger.encrypt(operation, &body);
+        let payload = self.ledger.hooks().secrets.encrypt(operation, &body);
         let payload = payload.unwrap_or_else(|| body.clone());
         assert!(!contains(&payload, NAME) && !contains(&payload, SECRET));
         self.proposed.push_back((operation, body, payload));
@@ -323,7 +323,12 @@ fn a_redacted_log_replays_like_the_original_and_lacks_the_erased_keys() {
         for (number, group) in (0..).zip(&groups) {
             all.add(number, &directory, &erasures(&group.ledger));
         }
-        let of_child = groups[1].ledger.redactor(0).expect("a ledger has one");
+        let of_child = groups[1]
+            .ledger
+            .hooks()
+            .secrets
+            .redactor(0)
+            .expect("a ledger has one");
         assert!(covers(&*of_child, 0, u64::MAX - 2, 2));
         let inherited = redacted_snapshot(&all, 1, &groups[0].log[split - 1].snapshot);
         let starts = [empty(0, 7), loaded(1, &inherited)];
@@ -353,7 +358,12 @@ fn the_key_in_an_open_transaction_is_redacted_and_damage_is_refused() {
     group.erase(1);
     let key = group.keys_of([1, 1]).next().expect("the first entry's");
     let (redactor, mut snapshot) = (
-        group.ledger.redactor(0).expect("a ledger has one"),
+        group
+            .ledger
+            .hooks()
+            .secrets
+            .redactor(0)
+            .expect("a ledger has one"),
         group.log[0].snapshot.clone(),
     );
     assert!(contains(&snapshot, key));
@@ -368,7 +378,11 @@ fn a_restored_cluster_does_not_apply_old_positions_to_its_new_log() {
     let mut group = Group::of(empty(0, 7), empty(0, 7), 0);
     group.erase(1);
     let end = |ledger: &Ledger| {
-        let all = ledger.redactor(0).expect("a ledger has one");
+        let all = ledger
+            .hooks()
+            .secrets
+            .redactor(0)
+            .expect("a ledger has one");
         (0..).find(|index| !covers(&*all, 0, *index, 1))
     };
     assert_eq!(end(&group.ledger), Some(3));
@@ -395,7 +409,12 @@ fn what_level_6_has_written_is_recognized_and_stays_as_it_is() {
     group.propose(op::RESOLVE, resolve(1, true));
     group.erase(2);
     group.erase(1);
-    let redactor = group.ledger.redactor(0).expect("a ledger has one");
+    let redactor = group
+        .ledger
+        .hooks()
+        .secrets
+        .redactor(0)
+        .expect("a ledger has one");
     assert_eq!(redacted_snapshot(&*redactor, 0, &old), old);
     assert_eq!(redactor.keys(6, op::RESERVE, &group.log[0].payload), []);
 }
@@ -406,7 +425,10 @@ fn an_attachment_without_a_secret_is_refused_and_stays_out_of_the_log() {
     let created = creation(1, b"", 0);
     execute(&mut ledger, command(1, 1, op::CREATE_ACCOUNTS, &created));
     events.replacement(1, 1, NAME, [0; 16], 0);
-    let payload = ledger.encrypt(op::PUT_ATTACHMENTS, &events.bytes);
+    let payload = ledger
+        .hooks()
+        .secrets
+        .encrypt(op::PUT_ATTACHMENTS, &events.bytes);
     let payload = payload.expect("it has a text");
     assert!(!contains(&payload, NAME));
     let reply = execute(&mut ledger, command(2, 2, op::PUT_ATTACHMENTS, &payload));
@@ -460,10 +482,25 @@ fn a_delayed_request_that_an_erasure_makes_fail_leaves_no_key() {
 fn a_renewed_secret_gives_a_guess_another_key() {
     let (mut ledger, request) = (empty(0, 7), creation(1, NAME, 0));
     ledger.encrypt_with([3; 16]);
-    let first = ledger.encrypt(op::CREATE_ACCOUNTS, &request);
-    assert_eq!(ledger.encrypt(op::CREATE_ACCOUNTS, &request), first);
-    ledger.renew_secret();
-    assert_ne!(ledger.encrypt(op::CREATE_ACCOUNTS, &request), first);
+    let first = ledger
+        .hooks()
+        .secrets
+        .encrypt(op::CREATE_ACCOUNTS, &request);
+    assert_eq!(
+        ledger
+            .hooks()
+            .secrets
+            .encrypt(op::CREATE_ACCOUNTS, &request),
+        first
+    );
+    ledger.hooks_mut().renew_secret();
+    assert_ne!(
+        ledger
+            .hooks()
+            .secrets
+            .encrypt(op::CREATE_ACCOUNTS, &request),
+        first
+    );
 }
 
 #[test]
@@ -472,8 +509,15 @@ fn a_group_purges_the_keys_of_an_account_that_was_erased_after_it_had_left() {
     let moved = Arc::new(MovedErasures::default());
     parent.ledger.follow_erasures(Arc::clone(&moved));
     let knows = |ledger: &Ledger| {
-        let all = ledger.redactor(0).expect("a ledger has one");
-        (ledger.discards(), covers(&*all, 0, u64::MAX - 2, 2))
+        let all = ledger
+            .hooks()
+            .secrets
+            .redactor(0)
+            .expect("a ledger has one");
+        (
+            ledger.hooks().secrets.discards(),
+            covers(&*all, 0, u64::MAX - 2, 2),
+        )
     };
     let before = knows(&parent.ledger);
     moved.add(1, &directory, &erasures(&child.ledger));

@@ -62,9 +62,19 @@ fn an_open_reservation_holds_its_id_until_it_is_posted_or_voided() {
     ] {
         let (mut ledger, answer) = risen_after(payment(2));
         assert_eq!(answer.0, State::Reserved);
-        assert!(ledger.is_held(CREATE_TRANSFERS, payment(2).as_bytes()));
+        assert!(
+            ledger
+                .hooks()
+                .waiting
+                .is_held(CREATE_TRANSFERS, payment(2).as_bytes())
+        );
         plant(Some(Mutant::PromiseForgotten));
-        assert!(!ledger.is_held(CREATE_TRANSFERS, payment(2).as_bytes()));
+        assert!(
+            !ledger
+                .hooks()
+                .waiting
+                .is_held(CREATE_TRANSFERS, payment(2).as_bytes())
+        );
         plant(None);
         let resolve = Resolve {
             number: NUMBER.into(),
@@ -72,7 +82,12 @@ fn an_open_reservation_holds_its_id_until_it_is_posted_or_voided() {
             ..Resolve::default()
         };
         assert_eq!(state(&mut ledger, RESOLVE, resolve.as_bytes()).0, end);
-        assert!(!ledger.is_held(CREATE_TRANSFERS, payment(2).as_bytes()));
+        assert!(
+            !ledger
+                .hooks()
+                .waiting
+                .is_held(CREATE_TRANSFERS, payment(2).as_bytes())
+        );
         let reply = apply(&mut ledger, 1, CREATE_TRANSFERS, payment(2).as_bytes());
         assert_eq!(
             records::<CreateResult>(&reply)[0].transfer_status(),

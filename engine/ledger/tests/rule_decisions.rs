@@ -368,7 +368,11 @@ impl RulesRun {
         // Loading a snapshot resets the number of sites at which the rules want this write to be
         // stored. That number is therefore checked only if the ledger under test loads no snapshot
         // during this command.
-        let restored = (self.twin.ledger.take_sites(), self.twin.restored).1;
+        let restored = (
+            self.twin.ledger.hooks_mut().take_sites(),
+            self.twin.restored,
+        )
+            .1;
         let statuses = self.send(client, CREATE_TRANSFERS, events.as_bytes());
         for ((event, verdict), status) in events.iter().zip(&verdicts).zip(&statuses) {
             assert_eq!(
@@ -388,7 +392,8 @@ impl RulesRun {
         let sites = verdicts.iter().map(|verdict| verdict.sites).max();
         assert!(
             statuses.len() == events.len()
-                && (restored != self.twin.restored || Some(self.twin.ledger.take_sites()) >= sites)
+                && (restored != self.twin.restored
+                    || Some(self.twin.ledger.hooks_mut().take_sites()) >= sites)
         );
         events.len() as u64
     }

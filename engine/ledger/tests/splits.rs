@@ -264,6 +264,8 @@ fn a_split_that_waits_for_a_transaction_stops_only_new_ones_and_only_until_it_st
         let plain = payment(30, 12, 1);
         assert!(
             !ledger
+                .hooks()
+                .placement
                 .ownership()
                 .is_some_and(|own| own.refuses(op::CREATE_TRANSFERS, plain.as_bytes()))
         );
@@ -321,7 +323,7 @@ fn a_group_drops_the_other_groups_holds_also_if_it_was_split_at_an_earlier_level
                     [ACCOUNTS as u64 / 2, 1]
                 );
                 let post = |hold: u128| Transfer::new(30 + hold, 0, 0).posting(hold);
-                let ownership = ledger.ownership().expect("it was split");
+                let ownership = ledger.hooks().placement.ownership().expect("it was split");
                 assert!(ownership.refuses(op::CREATE_TRANSFERS, post(23 - payer).as_bytes()));
                 assert!(is_created(
                     &mut ledger,

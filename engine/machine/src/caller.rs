@@ -1,6 +1,6 @@
 //! The name of a request's sender, and its encoding in a log entry.
 //!
-//! A state machine requests names with [`crate::state_machine::StateMachine::needs_caller`]. The leader
+//! A state machine requests names with [`crate::hooks::Admitting::needs_caller`]. The leader
 //! then replaces the request's operation with [`NAMED`], and appends this to its payload:
 //!
 //! ```text
@@ -112,8 +112,8 @@ impl Caller {
 
 /// Returns whether a request does not name its caller, although the state machine now requires that.
 #[inline]
-pub fn is_missing(machine: &impl StateMachine, operation: u8) -> bool {
-    operation != NAMED && machine.needs_caller(operation)
+pub fn is_missing(machine: &dyn StateMachine, operation: u8) -> bool {
+    operation != NAMED && machine.hooks().admitting.needs_caller(operation)
 }
 
 /// Returns a request's caller if it names one, and its own operation and payload. A malformed

@@ -2,7 +2,7 @@
 //!
 //! A group's level determines the formats and operations that it may use, and includes all lower
 //! levels. Log entries carry the level, so every replica changes its behaviour at the same entry
-//! ([`crate::state_machine::StateMachine::raise`]). Consensus itself does not depend on levels.
+//! ([`crate::hooks::Upkeep::raise`]). Consensus itself does not depend on levels.
 //! They are listed in this crate because both the shard and the state machines build on it.
 //!
 //! A group runs at a level from [`LEVEL_MIN`] to [`LEVEL_MAX`]. The lower levels describe stored
@@ -132,6 +132,8 @@ pub struct Features {
     pub erasures: bool,
     /// Log entries and intents have the attachments of accounts in encrypted form.
     pub encrypted_attachments: bool,
+    /// Any state machine executes the requests of a session once, and takes batches of commands.
+    pub sessions_for_all: bool,
 }
 
 impl Features {
@@ -175,6 +177,7 @@ impl Features {
             lean_splits: level >= DIGESTS_LEVEL,
             erasures: level >= DIGESTS_LEVEL,
             encrypted_attachments: level >= DIGESTS_LEVEL,
+            sessions_for_all: level >= DIGESTS_LEVEL,
         }
     }
 }

@@ -4,16 +4,12 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::caller::Caller;
+use crate::hooks::{Hooks, Upkeep, no_upkeep};
 use crate::ids::Index;
 use crate::old_history::{OldHistory, Recall};
-use crate::ownership::Ownership;
-use crate::redaction::Redactor;
-use crate::residency::Residency;
-use crate::sender::Sender;
 
 /// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
-/// the client sent, unless [`StateMachine::encrypt`] has replaced them.
+/// the client sent, unless [`crate::hooks::Secrets::encrypt`] has replaced them.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
     /// The entry's index in the group's log.
@@ -136,9 +132,8 @@ impl<'a> QuerySlice<'a> {
 /// iteration order of hash maps.
 ///
 /// Avoid adding methods to this trait, because every state machine that wraps another one must forward
-/// each of them. A new capability becomes a small trait behind one accessor, as [`Residency`] is behind
-/// [`StateMachine::residency`].
-pub trait StateMachine {
+/// each of them. A new capability becomes a hook behind [`StateMachine::hooks`].
+pub trait StateMachine: Any {
     /// Returns the name that a data folder records at its first start. A state machine with another
     /// name cannot open that folder.
     #[must_use]
@@ -154,143 +149,15 @@ pub trait StateMachine {
     /// The method must not change the state.
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal>;
 
-    /// Acts as [`StateMachine::admit`], but also receives the client's identity, for a state
-    /// machine that tracks clients.
-    fn admit_for(
-        &self,
-        requester: Asker,
-        operation: u8,
-        payload: &[u8],
-    ) -> Result<Admission, Refusal> {
-        let _ = requester;
-        self.admit(operation, payload)
-    }
-
-    /// Returns an operation and a payload that replace those of a request, so that it cannot use a
-    /// session or a timestamp in a way that would affect other senders. `None` keeps the request as it
-    /// is.
-    ///
-    /// It is called before [`StateMachine::admit`] for the requests of clients and auditors with
-    /// certificates. An auditor's write is refused unless this method replaces it.
-    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
-        let _ = (sender, operation, payload);
-        None
-    }
-
-    /// Returns the payload that the log stores for an admitted write, if a part of it must be encrypted. It has the
-    /// same length, and gets the same reply as a well-formed original.
-    ///
-    /// The shard asks only for entries from format level 7 on. It uses the result only if the state has applied every
-    /// entry of an earlier leader, level or secret, so the same replica has encrypted all entries in between.
-    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
-        let _ = (operation, payload);
-        None
-    }
-
-    /// Replaces the secret from which [`Self::encrypt`] derives keys, so that the earlier one cannot be recovered.
-    fn renew_secret(&mut self) {}
-
-    /// Returns true if the state will never execute this request, because it has executed it or a later one of the
-    /// same requester. The log then needs no keys for it.
-    fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
-        let _ = (requester, operation, payload);
-        false
-    }
-
-    /// Returns whether a request needs a timestamp that [`StateMachine::confine`] would deny its
-    /// sender now, but will allow shortly. Such a request is refused as "busy", so that it is
-    /// repeated.
-    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
-        let _ = (sender, operation, payload);
-        false
-    }
-
-    /// Returns whether the tables have capacity for all `events` of this operation. The result may
-    /// decide what an entry does, so it must depend only on the log.
-    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        let _ = (operation, events);
-        true
-    }
-
-    /// Returns true if these events of an operation have to wait for unfinished work, such as a
-    /// prepared cross-group transaction. Like [`StateMachine::has_room`], it depends on the log alone.
-    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
-        let _ = (operation, events);
-        false
-    }
-
-    /// Returns the interface that is told of commands which have to wait, if there is one.
-    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
-        None
-    }
-
     /// Applies one committed entry and appends the reply to `reply`. The method cannot fail: a
     /// client's mistake is reported as a result inside the reply.
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>);
 
-    /// Acts as [`StateMachine::apply`], but also receives the client's identity, for a state
-    /// machine that tracks clients.
+    /// Acts as [`StateMachine::apply`], but also receives the client's identity and the request's number.
+    /// The commands of a [batch](crate::batch) go to `apply` instead.
     fn apply_for(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let _ = requester;
         self.apply(command, reply);
-    }
-
-    /// Returns whether a request with this operation must name its caller; see [`crate::caller`]. The
-    /// result must depend only on the log, and never change back to false. A state machine that may
-    /// ever need a name must always return true for [`crate::caller::NAMED`], so that no client can
-    /// supply a name of its own choice.
-    ///
-    /// Applying an entry that needs a name and has none must change nothing. Its client must send the
-    /// request again.
-    fn needs_caller(&self, operation: u8) -> bool {
-        let _ = operation;
-        false
-    }
-
-    /// Acts as [`StateMachine::apply`] for a command whose caller is passed separately, and not within
-    /// the payload. A wrapping state machine uses it to pass parts of a payload on without copying
-    /// them.
-    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
-        let _ = caller;
-        self.apply(command, reply);
-    }
-
-    /// Returns how many sites must store the entry just applied before its reply is sent, or 0 if a
-    /// commit is enough. It is called once after each entry.
-    fn take_sites(&mut self) -> u8 {
-        0
-    }
-
-    /// Estimates what [`StateMachine::take_sites`] would return if this request were applied now. While fewer sites
-    /// are alive, the leader defers the request instead of executing it without a reply.
-    fn expected_sites(&self, _operation: u8, _payload: &[u8]) -> u8 {
-        0
-    }
-
-    /// Returns the limits on where the group's data may be, if there are any.
-    fn residency(&self) -> Option<&dyn Residency> {
-        None
-    }
-
-    /// Informs the state machine of its group's number and of the number of groups in the cluster.
-    /// Called once, before anything is applied or restored.
-    fn assign_group(&mut self, group: u64, groups: u64) {
-        let _ = (group, groups);
-    }
-
-    /// Raises the format level: from the next command on, every replica's version supports the
-    /// formats of `level`, so the state machine may use them.
-    ///
-    /// Levels rise from 0, and are reported again after a restore. A log entry raises the level, so
-    /// all replicas switch at the same index.
-    fn raise(&mut self, level: u8) {
-        let _ = level;
-    }
-
-    /// Returns the highest format level that the state has reached, if the state machine keeps that
-    /// in its snapshots, and otherwise 0.
-    fn level(&self) -> u8 {
-        0
     }
 
     /// Answers a read-only request from the current state, and appends the reply to `reply`.
@@ -320,70 +187,6 @@ pub trait StateMachine {
     /// Returns a hash of the state, which is equal on replicas that have applied the same entries.
     /// Running replicas compare it every few seconds, and less often if it takes over 20 ms.
     fn digest(&self) -> u128;
-
-    /// Verifies about `budget` further bytes of the state in memory that the digest does not read, and
-    /// subtracts them from `budget`. Returns true at the end of a pass, and then begins the next one.
-    fn scrub(&mut self, _budget: &mut usize) -> bool {
-        true
-    }
-
-    /// Returns whether any method has found the state in memory damaged. The node then sends no further
-    /// reply, and restarts from its snapshot and log. It must be as cheap as reading a counter.
-    fn is_damaged(&self) -> bool {
-        false
-    }
-
-    /// Returns the latest timestamp in the state, in nanoseconds since the Unix epoch, or 0 if the
-    /// state has none. A new leader continues from that time.
-    fn time(&self) -> u64 {
-        0
-    }
-
-    /// Returns whether the state has used up the timestamps for an entry with this time. The leader then
-    /// answers "busy" to writes until its clock has caught up.
-    fn lacks_timestamps(&self, time: u64) -> bool {
-        let _ = time;
-        false
-    }
-
-    /// Returns the time and the operation of the next scheduled change, such as an expiry, which no
-    /// client requests. The time is in nanoseconds, as in [`Command::time`]. At that time the
-    /// leader proposes the operation, unless it proposes something else.
-    fn due(&self) -> Option<(u64, u8)> {
-        None
-    }
-
-    /// Returns the payload for the operation that is [due](Self::due).
-    fn due_body(&self, _operation: u8) -> Vec<u8> {
-        Vec::new()
-    }
-
-    /// Returns whether the state contains work that another process must finish, such as a prepared
-    /// cross-group transaction. It is called often and must be as cheap as reading a counter.
-    fn is_unfinished(&self) -> bool {
-        false
-    }
-
-    /// Returns a number that changes whenever the state has discarded a secret, or `None` if it has had no secrets.
-    /// The node then removes every earlier snapshot and log entry from its disk. Replicas may have different numbers.
-    fn discards(&self) -> Option<u64> {
-        None
-    }
-
-    /// Returns a redactor with the erasures that the state has made after its time `after`, or `None` if the state
-    /// machine encrypts nothing. With `u64::MAX` it has no erasures, and only finds keys.
-    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
-        let _ = after;
-        None
-    }
-
-    /// Returns the backup barrier, up to which a leader must upload the group's log to the object store
-    /// without waiting for the log's truncation. The barrier need not survive a restart, because
-    /// whoever waits for the upload sets another. The method is called often and must be as cheap as
-    /// reading a counter.
-    fn backup_mark(&self) -> Option<BackupMark> {
-        None
-    }
 
     /// Begins a snapshot of the current state, and discards any unfinished one. Commands may be
     /// applied while the pieces are read, and must not change the snapshot. Returns false if the
@@ -521,44 +324,34 @@ pub trait StateMachine {
         Recall::Ready(Vec::new())
     }
 
-    /// Returns the table that is closest to its limit, for monitoring, or `None` if no table has a
-    /// limit. It is called often and must be as cheap as comparing counters.
-    fn fullest_table(&self) -> Option<TableFill> {
-        None
+    /// Returns the optional [hooks](crate::hooks), such as those for scheduled commands.
+    fn hooks(&self) -> Hooks<'_> {
+        Hooks::NONE
     }
 
-    /// Calls `each` for every table that has a limit, always in the same order. It must be as cheap
-    /// as [`StateMachine::fullest_table`].
-    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
-        self.fullest_table().into_iter().for_each(each);
-    }
-
-    /// Returns the record of the keys that were reassigned to or from this group, or `None` if it still
-    /// has exactly its initial keys.
-    fn ownership(&self) -> Option<&dyn Ownership> {
-        None
-    }
-
-    /// Returns the interface through which the load of ledgers is measured, if there is one.
-    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
-        None
+    /// Acts as [`StateMachine::hooks`] for the hooks that change the state machine.
+    fn hooks_mut(&mut self) -> &mut dyn Upkeep {
+        no_upkeep()
     }
 }
 
-/// The capability of making requests wait for unfinished work; see [`StateMachine::is_held`].
-pub trait HeldCommands {
-    /// Returns the numbers of the unfinished work that must end before a linearizable read begins.
-    fn awaited_by(&self, operation: u8, payload: &[u8]) -> Vec<u128>;
+impl fmt::Debug for dyn StateMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StateMachine")
+    }
+}
 
-    /// Returns whether the work with this number is still unfinished.
-    fn is_open(&self, number: u128) -> bool;
+impl dyn StateMachine {
+    /// Returns the state machine as its own type, if that is `M`.
+    #[must_use]
+    pub fn downcast_ref<M: StateMachine>(&self) -> Option<&M> {
+        (self as &dyn Any).downcast_ref()
+    }
 
-    /// Is called instead of [`StateMachine::apply`] for a command whose events have to wait.
-    fn note_held(&mut self, command: Command<'_>);
-
-    /// Is called with the events of a whole request before its batches are applied as separate commands,
-    /// and with `None` afterwards. None of these events had to wait, and that must stay true until the last batch.
-    fn note_batches(&mut self, _all: Option<Command<'_>>) {}
+    /// Acts as [`Self::downcast_ref`], but allows changes.
+    pub fn downcast_mut<M: StateMachine>(&mut self) -> Option<&mut M> {
+        (self as &mut dyn Any).downcast_mut()
+    }
 }
 
 /// Gives access to the newest rows of a state machine that stores transfers.

@@ -5,7 +5,6 @@
 //! `Slice`, and returns a `NextRun` that says when it has to run again.
 
 use machine::ids::{NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::frame::Kind;
 use net::transport::{Outgoing, Transport};
@@ -20,24 +19,22 @@ use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
 use crate::turn::Turn;
 
-/// Bundles the disk, transport and state machine types of a shard into one type parameter.
+/// Bundles the disk and transport types of a shard into one type parameter.
 pub(crate) trait Interfaces {
     type Device: Device;
     type Transport: Transport;
-    type Machine: StateMachine;
 }
 
-impl<D: Device, T: Transport, M: StateMachine> Interfaces for (D, T, M) {
+impl<D: Device, T: Transport> Interfaces for (D, T) {
     type Device = D;
     type Transport = T;
-    type Machine = M;
 }
 
 /// The shared parts of a shard, which a background service borrows for the duration of one call.
 pub(crate) struct Context<'a, I: Interfaces> {
     pub(crate) setup: &'a Setup,
     pub(crate) io: &'a mut Io<I::Device, I::Transport>,
-    pub(crate) groups: &'a mut Groups<I::Machine>,
+    pub(crate) groups: &'a mut Groups,
     pub(crate) cluster: &'a mut Cluster,
     pub(crate) turn: &'a mut Turn,
     pub(crate) metrics: &'a mut Metrics,

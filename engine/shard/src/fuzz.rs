@@ -17,11 +17,8 @@ use crate::group::lone_entry::lone_entry;
 use crate::group::manifest::Manifest;
 use crate::group::packing::Packed;
 use crate::group::receipt::Receipt;
-use crate::limits::SESSIONS_MAX;
 use crate::peers::relay::Label;
 use crate::peers::{distances, packet};
-use crate::sessions::snapshot::{self, Restoring};
-use crate::sessions::table::Table;
 use crate::shard::copies::announcements;
 
 /// Parses `bytes` as an entry head, a hard state, a manifest, and a packet whose payloads are in
@@ -57,25 +54,4 @@ pub fn check_payload(bytes: &[u8]) {
     }
     let _ = lone_entry(&Bytes::copy_from_slice(bytes), Index(1));
     let _ = crate::log_archive::parse(bytes);
-}
-
-/// Parses `bytes` as the session table of a snapshot, in pieces of `cut` bytes and after a valid
-/// magic number and version.
-///
-/// # Panics
-/// If the table is accepted but cannot be written and read back.
-pub fn check_sessions(bytes: &[u8], cut: usize) {
-    let sealed = [snapshot::START.as_slice(), bytes].concat();
-    let restored = |bytes: &[u8], cut: usize| {
-        let (mut table, mut restoring) = (Table::new(SESSIONS_MAX, true), Restoring::default());
-        for piece in bytes.chunks(cut) {
-            restoring.take(piece, &mut table).ok()?;
-        }
-        restoring.is_done().then_some(table)
-    };
-    if let Some(table) = restored(&sealed, cut.max(1)) {
-        let again = snapshot::encode(&table);
-        let other = restored(&again, again.len()).expect("what was written can be read");
-        assert_eq!(snapshot::encode(&other), again);
-    }
 }

@@ -32,14 +32,14 @@ use rustc_hash::FxHashMap;
 use crate::group::replica::Replica;
 
 /// The replicas of all groups of one shard.
-pub(crate) struct Groups<M> {
+pub(crate) struct Groups {
     /// The replicas, sorted by group id. The index of a group in this list is called its *slot*.
-    pub(crate) replicas: Vec<Replica<M>>,
+    pub(crate) replicas: Vec<Replica>,
     pub(crate) slots: FxHashMap<GroupId, u32>,
 }
 
-impl<M> Groups<M> {
-    pub(crate) fn replica(&self, group: GroupId) -> Option<&Replica<M>> {
+impl Groups {
+    pub(crate) fn replica(&self, group: GroupId) -> Option<&Replica> {
         Some(&self.replicas[*self.slots.get(&group)? as usize])
     }
 
@@ -49,16 +49,40 @@ impl<M> Groups<M> {
     }
 }
 
-impl<M> std::ops::Index<u32> for Groups<M> {
-    type Output = Replica<M>;
+impl std::ops::Index<u32> for Groups {
+    type Output = Replica;
 
-    fn index(&self, slot: u32) -> &Replica<M> {
+    fn index(&self, slot: u32) -> &Replica {
         &self.replicas[slot as usize]
     }
 }
 
-impl<M> std::ops::IndexMut<u32> for Groups<M> {
-    fn index_mut(&mut self, slot: u32) -> &mut Replica<M> {
+impl std::ops::IndexMut<u32> for Groups {
+    fn index_mut(&mut self, slot: u32) -> &mut Replica {
         &mut self.replicas[slot as usize]
     }
+}
+
+/// Returns a state machine without a state, for tests.
+#[cfg(test)]
+pub(crate) fn idle() -> Box<dyn machine::state_machine::StateMachine> {
+    use machine::state_machine::{Admission, Command, Refusal, StateMachine};
+
+    struct Idle;
+
+    impl StateMachine for Idle {
+        fn admit(&self, _operation: u8, _payload: &[u8]) -> Result<Admission, Refusal> {
+            Err(Refusal::UnknownOperation)
+        }
+
+        fn apply(&mut self, _command: Command<'_>, _reply: &mut Vec<u8>) {}
+
+        fn query(&self, _operation: u8, _payload: &[u8], _reply: &mut Vec<u8>) {}
+
+        fn digest(&self) -> u128 {
+            0
+        }
+    }
+
+    Box::new(Idle)
 }

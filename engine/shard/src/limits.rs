@@ -317,21 +317,11 @@ const _: () = assert!(
 /// been applied, in nanoseconds.
 pub(crate) const PULSE_AGAIN_NS: u64 = 1_000_000_000;
 
-/// The maximum number of clients whose last reply one group remembers ([`crate::sessions`]). A new
-/// session evicts an idle one.
-pub const SESSIONS_MAX: usize = 256;
-
-/// A group remembers the highest evicted session number of each client identity, such as a certificate
-/// or an address. This is the maximum number of such identities.
-pub(crate) const SESSION_FLOORS_MAX: usize = 256;
-
-/// The maximum size in bytes of the reply that a session keeps. It has room for a 16-byte result for
-/// each 128-byte event of a full request, a count for each batch that a request may have, and the
-/// trailing `Verdict`.
-pub(crate) const SESSION_REPLY_MAX: usize = 256 * 1024;
-
+// A session can keep a 16-byte result for each 128-byte event of a full request, a count for each batch that a
+// request may have, and the trailing `Verdict`.
 const _: () = assert!(
-    PAYLOAD_BYTES_MAX / 8 + 2 * net::tigerbeetle::batches::BATCHES_MAX + 4 <= SESSION_REPLY_MAX
+    PAYLOAD_BYTES_MAX / 8 + 2 * net::tigerbeetle::batches::BATCHES_MAX + 4
+        <= machine::sessions::KEPT_BYTES_MAX
 );
 
 const _: () = assert!(PAYLOAD_COPY_MAX < PAYLOAD_BYTES_MAX);

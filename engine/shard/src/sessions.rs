@@ -35,35 +35,33 @@ pub mod claims;
 pub mod origins;
 mod preview;
 pub mod redaction;
-pub(crate) mod snapshot;
-pub(crate) mod table;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use machine::caller::{self, Caller, NAMED};
+use machine::hooks::{self, Hooks};
 use machine::ids::Index;
 use machine::levels::Features;
 use machine::old_history::{OldHistory, Recall};
-use machine::ownership::Ownership;
 use machine::redaction::Redactor;
 use machine::residency::Residency;
 use machine::sender::Sender;
+use machine::sessions::SESSIONS_MAX;
+use machine::sessions::snapshot::Restoring;
+use machine::sessions::table::{Asked, Found, Table};
+pub use machine::sessions::{Outcome, Verdict, number};
 use machine::state_machine::QueryProgress;
 use machine::state_machine::{
-    Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
-    Refusal, RestoreError, StateMachine, TableFill, TransferRows,
+    Admission, Asker, Command, QueryCost, QuerySlice, Refusal, RestoreError, StateMachine,
 };
 use net::tigerbeetle::batches::{self, Batches};
-use zerocopy::little_endian::{U32, U64, U128};
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+use zerocopy::little_endian::{U32, U128};
+use zerocopy::{FromBytes, IntoBytes};
 
-use crate::limits::SESSIONS_MAX;
 pub use crate::operations::{REGISTER, SESSION_OF};
 use crate::sessions::claims::Claims;
 use crate::sessions::redaction::SessionRedactor;
-use crate::sessions::snapshot::Restoring;
-use crate::sessions::table::{Asked, Found, Table};
 
 /// The description of an operation that is executed at most once per request number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,43 +77,6 @@ pub struct Once {
     pub event_bytes: usize,
     /// The size in bytes of one result in the reply.
     pub result_bytes: usize,
-}
-
-/// The trailer of the reply to a session's request, which says whether and where the request was
-/// executed.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Verdict {
-    /// The log index of the entry that executed the request.
-    pub index: U64,
-    /// The timestamp of that entry, in nanoseconds since the Unix epoch. It is never 0.
-    pub time: U64,
-    /// The number of the session.
-    pub session: U32,
-    /// The numeric value of an [`Outcome`].
-    pub outcome: U32,
-}
-
-/// The outcome of a session's request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u32)]
-pub enum Outcome {
-    /// The request was executed, either now or by an earlier attempt.
-    Done = 0,
-    /// The session is unknown or was evicted.
-    NoSession = 1,
-    /// The session has already executed a later request, so no client waits for this one.
-    Past = 2,
-    /// The client has a newer session.
-    Superseded = 3,
-}
-
-/// Combines a session's number and a request's number into the `number` of an entry's head.
-#[must_use]
-pub fn number(session: u32, request: u32) -> u64 {
-    u64::from(session) << 32 | u64::from(request)
 }
 
 /// Splits a reply into its results, its trailing `Verdict`, and that verdict's outcome. Returns `None`
@@ -140,10 +101,6 @@ const NO_ROOM: u32 = 4;
 /// The value that replaces an [`Outcome`] when a request needs data that a split has moved to another
 /// group. It is remembered like a reply, so that this group executes no retry of the request.
 const MOVED: u32 = 5;
-
-/// The value that replaces an [`Outcome`] in the session table while a request has only claimed its ids.
-/// No reply has it.
-const CLAIMED: u32 = 6;
 
 /// Returns whether this reply to a [`Once`] says that the group will never execute the request.
 #[must_use]
@@ -213,7 +170,7 @@ impl<M: StateMachine> Sessions<M> {
     /// Returns whether the group remembers no session.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.table.len() == 0
+        self.table.is_empty()
     }
 
     fn once<'a>(&self, operation: u8, payload: &'a [u8]) -> Option<(Once, &'a [u8], Option<u32>)> {
@@ -224,7 +181,7 @@ impl<M: StateMachine> Sessions<M> {
     /// Splits a request into its caller's name, if it has one, and the actual operation and
     /// payload.
     fn split<'a>(&self, operation: u8, payload: &'a [u8]) -> (Option<Caller>, u8, &'a [u8]) {
-        match operation == NAMED && self.inner.needs_caller(NAMED) {
+        match operation == NAMED && self.inner.hooks().admitting.needs_caller(NAMED) {
             true => caller::split(operation, payload),
             false => (None, operation, payload),
         }
@@ -258,7 +215,8 @@ impl<M: StateMachine> Sessions<M> {
         payload: &[u8],
     ) -> bool {
         let batches = Batches::parse(payload, once.event_bytes);
-        if !batches.is_ok_and(|batches| !self.inner.has_room(once.inner, batches.elements())) {
+        let waiting = self.inner.hooks().waiting;
+        if !batches.is_ok_and(|batches| !waiting.has_room(once.inner, batches.elements())) {
             return false;
         }
         let [session, request, known] = self.table.session_of(requester.client).unwrap_or_default();
@@ -269,7 +227,8 @@ impl<M: StateMachine> Sessions<M> {
 
     #[inline]
     fn has_moved(&self, once: Once, requester: Asker, payload: &[u8]) -> bool {
-        self.inner.ownership().is_some_and(|ownership| {
+        let ownership = self.inner.hooks().placement.ownership();
+        ownership.is_some_and(|ownership| {
             let batches = Batches::parse(payload, once.event_bytes);
             batches.is_ok_and(|all| {
                 ownership.refuses_in_session(once.inner, all.elements())
@@ -279,8 +238,12 @@ impl<M: StateMachine> Sessions<M> {
         })
     }
 
+    fn features(&self) -> Features {
+        Features::of(self.inner.hooks().health.level())
+    }
+
     fn certifies_origins(&self) -> bool {
-        Features::of(self.level()).certified_sessions
+        self.features().certified_sessions
     }
 
     /// Rewrites a session's request to carry `origin`, the sender's true client identity. Returns
@@ -305,9 +268,9 @@ impl<M: StateMachine> Sessions<M> {
         requester: Asker,
         payload: &'a [u8],
     ) -> Option<Cow<'a, [u8]>> {
-        self.inner.is_unfinished().then_some(())?;
+        self.inner.hooks().waiting.is_unfinished().then_some(())?;
         let batches = Batches::parse(payload, once.event_bytes).ok()?;
-        let events = match batches.len() > 1 && Features::of(self.level()).fair_waiting {
+        let events = match batches.len() > 1 && self.features().fair_waiting {
             true => Cow::Owned(joined(once, &batches)),
             false => Cow::Borrowed(batches.elements()),
         };
@@ -315,7 +278,7 @@ impl<M: StateMachine> Sessions<M> {
             let [session, request, _] = self.table.session_of(requester.client).unwrap_or_default();
             requester.number > number(session, request)
         };
-        (self.inner.is_held(once.inner, &events) && is_new()).then_some(events)
+        (self.inner.hooks().waiting.is_held(once.inner, &events) && is_new()).then_some(events)
     }
 
     fn register(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
@@ -345,7 +308,7 @@ impl<M: StateMachine> Sessions<M> {
         reply: &mut Vec<u8>,
     ) {
         let (session, request) = ((requester.number >> 32) as u32, requester.number as u32);
-        if caller.is_none() && self.inner.needs_caller(once.inner) {
+        if caller.is_none() && self.inner.hooks().admitting.needs_caller(once.inner) {
             return;
         }
         if self.is_anothers(caller, requester) {
@@ -366,13 +329,11 @@ impl<M: StateMachine> Sessions<M> {
         }
         if !has_moved && let Some(payload) = &self.held_events(once, requester, command.payload) {
             let operation = once.inner;
-            if let Some(held) = self.inner.held_commands() {
-                held.note_held(Command {
-                    operation,
-                    payload,
-                    ..command
-                });
-            }
+            self.inner.hooks_mut().note_held(Command {
+                operation,
+                payload,
+                ..command
+            });
             return write_verdict(reply, command, 0, NO_ROOM);
         }
         match self.table.find(&request_id, command.index.0) {
@@ -407,9 +368,9 @@ impl<M: StateMachine> Sessions<M> {
         let Ok(batches) = Batches::parse(command.payload, once.event_bytes) else {
             return;
         };
-        let may_be_held = batches.len() > 1 && self.inner.is_unfinished();
-        if may_be_held && let Some(held) = self.inner.held_commands() {
-            held.note_batches(Some(Command {
+        let may_be_held = batches.len() > 1 && self.inner.hooks().waiting.is_unfinished();
+        if may_be_held {
+            self.inner.hooks_mut().note_batches(Some(Command {
                 operation: once.inner,
                 payload: &joined(once, &batches),
                 ..command
@@ -425,15 +386,15 @@ impl<M: StateMachine> Sessions<M> {
                 ..command
             };
             match caller {
-                Some(caller) => self.inner.apply_named(caller, command, reply),
+                Some(caller) => self.inner.hooks_mut().apply_named(caller, command, reply),
                 None => self.inner.apply(command, reply),
             }
             let results = (reply.len() - before) / once.result_bytes;
             counts.push(u16::try_from(results).expect("no batch has more results than events"));
         }
         batches::close(reply, start, &counts, once.result_bytes);
-        if may_be_held && let Some(held) = self.inner.held_commands() {
-            held.note_batches(None);
+        if may_be_held {
+            self.inner.hooks_mut().note_batches(None);
         }
     }
 }
@@ -515,95 +476,6 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         }
     }
 
-    fn admit_for(
-        &self,
-        requester: Asker,
-        operation: u8,
-        payload: &[u8],
-    ) -> Result<Admission, Refusal> {
-        match self.named_once(operation, payload) {
-            Some((once, batches, origin)) if self.has_to_wait(once, origin, requester, batches) => {
-                Err(Refusal::Full)
-            }
-            _ => self.admit(operation, payload),
-        }
-    }
-
-    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
-        if operation != REGISTER && self.once(operation, payload).is_none() {
-            return self.inner.confine(sender, operation, payload);
-        }
-        if sender.only_reads || !self.certifies_origins() {
-            return None;
-        }
-        self.with_origin(origins::of_ledger_client(sender.name), operation, payload)
-    }
-
-    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
-        let Some((once, batches, _)) = self.named_once(operation, payload) else {
-            return self.inner.encrypt(operation, payload);
-        };
-        // The batches lie one after the other at the start of the payload.
-        let (mut copy, mut start) = (None, 0);
-        for batch in Batches::parse(batches, once.event_bytes).ok()?.iter() {
-            if let Some(encrypted) = self.inner.encrypt(once.inner, batch) {
-                let copy = copy.get_or_insert_with(|| payload.to_vec());
-                copy[start..][..batch.len()].copy_from_slice(&encrypted);
-            }
-            start += batch.len();
-        }
-        copy
-    }
-
-    fn renew_secret(&mut self) {
-        self.inner.renew_secret();
-    }
-
-    fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
-        if self.named_once(operation, payload).is_none() {
-            return self.inner.has_executed(requester, operation, payload);
-        }
-        let last = self.table.session_of(requester.client);
-        last.is_some_and(|[session, request, _]| requester.number <= number(session, request))
-    }
-
-    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
-        let inner = self.inner.redactor(after)?;
-        Some(Arc::new(SessionRedactor::new(inner, self.once)))
-    }
-
-    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
-        self.inner.is_early(sender, operation, payload)
-    }
-
-    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        self.inner.has_room(operation, events)
-    }
-
-    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
-        self.inner.is_held(operation, events)
-    }
-
-    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
-        self.inner.held_commands()
-    }
-
-    fn fullest_table(&self) -> Option<TableFill> {
-        self.inner.fullest_table()
-    }
-
-    fn ownership(&self) -> Option<&dyn Ownership> {
-        self.inner.ownership()
-    }
-
-    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
-        self.inner.transfer_rows()
-    }
-
-    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
-        self.inner.tables(each);
-    }
-
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         self.apply_for(Asker::default(), command, reply);
     }
@@ -622,99 +494,6 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         }
     }
 
-    fn needs_caller(&self, operation: u8) -> bool {
-        let once = self.once(operation, &[]);
-        self.inner
-            .needs_caller(once.map_or(operation, |(once, ..)| once.inner))
-    }
-
-    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
-        let payload = &caller.name(command.operation, command.payload);
-        self.apply(
-            Command {
-                operation: NAMED,
-                payload,
-                ..command
-            },
-            reply,
-        );
-    }
-
-    /// Only the requests of sessions are deferred, because only a session is shared with other calls.
-    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
-        let (caller, operation, payload) = self.split(operation, payload);
-        let expected = || {
-            let (once, batches, _) = self.once(operation, payload)?;
-            let events = Batches::parse(batches, once.event_bytes).ok()?.elements();
-            Some(
-                self.inner
-                    .expected_sites(NAMED, &caller?.name(once.inner, events)),
-            )
-        };
-        expected().unwrap_or(0)
-    }
-
-    fn take_sites(&mut self) -> u8 {
-        // A rule may demand copies at several sites before the reply. For a retry it is unknown which
-        // rules the original request matched, so demand the most sites that any rule does. The original
-        // entry precedes this one, so a site that has this entry has the original too.
-        let repeated = std::mem::take(&mut self.has_repeated).then(|| self.inner.residency());
-        let most = repeated.flatten().map_or(0, Residency::sites_max);
-        self.inner.take_sites().max(most)
-    }
-
-    fn residency(&self) -> Option<&dyn Residency> {
-        self.inner.residency()
-    }
-
-    fn assign_group(&mut self, group: u64, groups: u64) {
-        self.inner.assign_group(group, groups);
-    }
-
-    fn raise(&mut self, level: u8) {
-        self.inner.raise(level);
-    }
-
-    fn level(&self) -> u8 {
-        self.inner.level()
-    }
-
-    fn take_back_chapters(&mut self) {
-        self.inner.take_back_chapters();
-    }
-
-    fn hand_over_chapter(&mut self) -> Handover {
-        self.inner.hand_over_chapter()
-    }
-
-    fn due(&self) -> Option<(u64, u8)> {
-        self.inner.due()
-    }
-
-    fn due_body(&self, operation: u8) -> Vec<u8> {
-        self.inner.due_body(operation)
-    }
-
-    fn time(&self) -> u64 {
-        self.inner.time()
-    }
-
-    fn lacks_timestamps(&self, time: u64) -> bool {
-        self.inner.lacks_timestamps(time)
-    }
-
-    fn backup_mark(&self) -> Option<machine::state_machine::BackupMark> {
-        self.inner.backup_mark()
-    }
-
-    fn discards(&self) -> Option<u64> {
-        self.inner.discards()
-    }
-
-    fn is_unfinished(&self) -> bool {
-        self.inner.is_unfinished()
-    }
-
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
         if self.meets_claim(operation, payload) {
             return reply.extend_from_slice(claims::IS_CLAIMED);
@@ -724,7 +503,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         if let Ok(client) = U128::read_from_bytes(payload)
             && let Some(of) = self.table.session_of(client.get())
         {
-            for number in of.into_iter().chain([self.level().into()]) {
+            for number in of.into_iter().chain([self.features().level.into()]) {
                 reply.extend_from_slice(&number.to_le_bytes());
             }
             self.append_setting(reply);
@@ -750,14 +529,6 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
 
     fn digest(&self) -> u128 {
         self.table.digest(self.inner.digest())
-    }
-
-    fn scrub(&mut self, budget: &mut usize) -> bool {
-        self.inner.scrub(budget)
-    }
-
-    fn is_damaged(&self) -> bool {
-        self.inner.is_damaged()
     }
 
     fn begin_snapshot(&mut self) -> bool {
@@ -803,33 +574,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         }
     }
 
-    fn due_chapter(&self) -> Option<u64> {
-        self.inner.due_chapter()
-    }
-
-    fn backlog(&self) -> (u64, u64) {
-        self.inner.backlog()
-    }
-
-    fn next_chapter_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
-        self.inner.next_chapter_piece(budget, piece)
-    }
-
-    fn attach_chapter(
-        &mut self,
-        chapter: u64,
-        bytes: Arc<dyn ChapterBytes>,
-    ) -> Result<(), RestoreError> {
-        self.inner.attach_chapter(chapter, bytes)
-    }
-
-    fn replace_chapter(
-        &mut self,
-        chapter: u64,
-        bytes: Arc<dyn ChapterBytes>,
-    ) -> Result<(), RestoreError> {
-        self.inner.replace_chapter(chapter, bytes)
-    }
+    machine::forward_chapters!(inner);
 
     fn old_history(&self) -> Option<&dyn OldHistory> {
         self.inner.old_history()
@@ -848,7 +593,129 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.recall(once.inner, events, progress)
     }
 
-    fn chapters(&self) -> u64 {
-        self.inner.chapters()
+    fn hooks(&self) -> Hooks<'_> {
+        Hooks {
+            admitting: self,
+            secrets: self,
+            ..self.inner.hooks()
+        }
+    }
+
+    fn hooks_mut(&mut self) -> &mut dyn hooks::Upkeep {
+        self
+    }
+}
+
+impl<M: StateMachine> hooks::Admitting for Sessions<M> {
+    fn wrapped(&self) -> Option<&dyn hooks::Admitting> {
+        Some(self.inner.hooks().admitting)
+    }
+
+    fn admit_for(
+        &self,
+        requester: Asker,
+        operation: u8,
+        payload: &[u8],
+    ) -> Option<Result<Admission, Refusal>> {
+        let (once, batches, origin) = self.named_once(operation, payload)?;
+        self.has_to_wait(once, origin, requester, batches)
+            .then_some(Err(Refusal::Full))
+    }
+
+    fn recognises_repetitions(&self) -> bool {
+        true
+    }
+
+    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        if operation != REGISTER && self.once(operation, payload).is_none() {
+            return self
+                .inner
+                .hooks()
+                .admitting
+                .confine(sender, operation, payload);
+        }
+        if sender.only_reads || !self.certifies_origins() {
+            return None;
+        }
+        self.with_origin(origins::of_ledger_client(sender.name), operation, payload)
+    }
+
+    fn needs_caller(&self, operation: u8) -> bool {
+        let once = self.once(operation, &[]);
+        self.inner
+            .hooks()
+            .admitting
+            .needs_caller(once.map_or(operation, |(once, ..)| once.inner))
+    }
+
+    /// Only the requests of sessions are deferred, because only a session is shared with other calls.
+    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
+        let (caller, operation, payload) = self.split(operation, payload);
+        let expected = || {
+            let (once, batches, _) = self.once(operation, payload)?;
+            let events = Batches::parse(batches, once.event_bytes).ok()?.elements();
+            Some(
+                self.inner
+                    .hooks()
+                    .admitting
+                    .expected_sites(NAMED, &caller?.name(once.inner, events)),
+            )
+        };
+        expected().unwrap_or(0)
+    }
+}
+
+impl<M: StateMachine> hooks::Secrets for Sessions<M> {
+    fn wrapped(&self) -> Option<&dyn hooks::Secrets> {
+        Some(self.inner.hooks().secrets)
+    }
+
+    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        let Some((once, batches, _)) = self.named_once(operation, payload) else {
+            return self.inner.hooks().secrets.encrypt(operation, payload);
+        };
+        // The batches lie one after the other at the start of the payload.
+        let (mut copy, mut start) = (None, 0);
+        for batch in Batches::parse(batches, once.event_bytes).ok()?.iter() {
+            if let Some(encrypted) = self.inner.hooks().secrets.encrypt(once.inner, batch) {
+                let copy = copy.get_or_insert_with(|| payload.to_vec());
+                copy[start..][..batch.len()].copy_from_slice(&encrypted);
+            }
+            start += batch.len();
+        }
+        copy
+    }
+
+    fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
+        if self.named_once(operation, payload).is_none() {
+            return self
+                .inner
+                .hooks()
+                .secrets
+                .has_executed(requester, operation, payload);
+        }
+        let last = self.table.session_of(requester.client);
+        last.is_some_and(|[session, request, _]| requester.number <= number(session, request))
+    }
+
+    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
+        let inner = self.inner.hooks().secrets.redactor(after)?;
+        Some(Arc::new(SessionRedactor::new(inner, self.once)))
+    }
+}
+
+impl<M: StateMachine> hooks::Upkeep for Sessions<M> {
+    fn wrapped(&mut self) -> Option<&mut dyn hooks::Upkeep> {
+        Some(self.inner.hooks_mut())
+    }
+
+    fn take_sites(&mut self) -> u8 {
+        // A rule may demand copies at several sites before the reply. For a retry it is unknown which
+        // rules the original request matched, so demand the most sites that any rule does. The original
+        // entry precedes this one, so a site that has this entry has the original too.
+        let repeated = std::mem::take(&mut self.has_repeated)
+            .then(|| self.inner.hooks().placement.residency());
+        let most = repeated.flatten().map_or(0, Residency::sites_max);
+        self.inner.hooks_mut().take_sites().max(most)
     }
 }

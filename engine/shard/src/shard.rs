@@ -31,7 +31,6 @@ pub(crate) mod splits;
 pub(crate) mod status;
 
 use machine::ids::{GroupId, Time};
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use raft::effects::Role;
 use wal::{Device, Wal};
@@ -83,14 +82,14 @@ pub enum NextTurn {
 
 /// Everything that one core owns: its groups, its log and files, and its connections to peers and
 /// clients.
-pub struct Shard<D: Device, T, M> {
+pub struct Shard<D: Device, T> {
     pub(crate) io: Io<D, T>,
-    pub(crate) shared: SharedState<M>,
+    pub(crate) shared: SharedState,
     pub(crate) clients: Clients,
     pub(crate) replication: Replication,
     pub(crate) members: Members,
-    pub(crate) copies: Copies<M>,
-    pub(crate) splits: Splits<M>,
+    pub(crate) copies: Copies,
+    pub(crate) splits: Splits,
     pub(crate) disk_loss: DiskLoss,
     pub(crate) digest_exchange: DigestExchange,
     pub(crate) sites: Sites,
@@ -108,7 +107,7 @@ pub enum LostState {
     Memory(GroupId),
 }
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Runs one pass of the event loop, with the stages receive, decide, persist, replicate, apply
     /// and reply.
     pub fn turn(&mut self, clock: &impl Clock) -> NextTurn {
@@ -307,7 +306,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 /// one larger write (group commit). They are refused if the log is full and no free space is
 /// expected.
 fn decide_all(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     io: &Io<impl Device, impl Transport>,
     background: &Background,
     shutdown: &mut Shutdown,
@@ -357,7 +356,7 @@ fn decide_all(
         if !replica.waiting.is_empty() {
             turn.waiting.forget(&replica.waiting);
             let time = replica.entry_time(now, wall);
-            if leads && replica.machine.lacks_timestamps(time) {
+            if leads && replica.machine.hooks().schedule.lacks_timestamps(time) {
                 decide::refuse(replica, &mut turn.replies, Status::Busy);
                 continue;
             }
@@ -371,7 +370,7 @@ fn decide_all(
 
 /// Applies committed entries within the turn's budget. Returns true if more are left.
 fn apply_all(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     transport: &impl Transport,
     background: &mut Background,
     clients: &mut Clients,
@@ -405,7 +404,7 @@ fn apply_all(
         if let Some(notice) = replica.look_at_tables(now) {
             shared.turn.notices.tell(notice);
         }
-        let due = replica.machine.due();
+        let due = replica.machine.hooks().schedule.due();
         let due = due.map(|(at, _)| replica.on_wall(at, now, clock.wall()));
         shared.turn.pulses.set(slot, due);
         if std::mem::take(&mut replica.files.has_receipt) {
@@ -445,7 +444,7 @@ fn send_replies(turn: &mut Turn, io: &mut Io<impl Device, impl Transport>) -> Op
 }
 
 /// Prefetches the Raft state of the next groups in the queue into the processor's cache.
-fn look_ahead(groups: &Groups<impl StateMachine>, following: &[u32]) {
+fn look_ahead(groups: &Groups, following: &[u32]) {
     let replica = |at: usize| following.get(at).map(|&slot| &groups[slot]);
     if let Some(third) = replica(2) {
         third.raft.prefetch();
@@ -459,12 +458,7 @@ fn look_ahead(groups: &Groups<impl StateMachine>, following: &[u32]) {
 }
 
 /// Writes the groups' entries and hard states to the log, and submits the log's writes.
-fn persist<D: Device, M: StateMachine>(
-    groups: &mut Groups<M>,
-    turn: &mut Turn,
-    wal: &mut Wal<D>,
-    now: Time,
-) {
+fn persist<D: Device>(groups: &mut Groups, turn: &mut Turn, wal: &mut Wal<D>, now: Time) {
     turn.storage = turn.write_queue.write(wal, &mut groups.replicas, now);
     wal.submit(now.0);
 }

@@ -86,8 +86,8 @@ impl Cluster {
         let group = |group| {
             let ledger = Ledger::new(limits).expect("sound limits");
             let mut machine = with_sessions(GroupId(group), ledger);
-            machine.assign_group(group, groups);
-            machine.raise(level);
+            machine.hooks_mut().assign_group(group, groups);
+            machine.hooks_mut().raise(level);
             machine
         };
         let node = NodeAddress {
@@ -294,15 +294,18 @@ impl Cluster {
             payload,
         };
         let (mut reply, mut body) = (head.reply(Status::Ok), Vec::new());
-        match group.admit_for(sender, operation, payload) {
+        match machine::hooks::admit_for(&*group, sender, operation, payload) {
             Ok(Admission::Read)
-                if operation != SESSION_OF && is_misrouted(head.number, group.ownership()) =>
+                if operation != SESSION_OF
+                    && is_misrouted(head.number, group.hooks().placement.ownership()) =>
             {
                 reply.status = Status::UnknownGroup
             }
             Ok(Admission::Read) => group.query(operation, payload, &mut body),
             Ok(_) => group.apply_for(sender, command, &mut body),
-            Err(Refusal::UnknownOperation) if group.level() < machine::levels::LEVEL_MAX => {
+            Err(Refusal::UnknownOperation)
+                if group.hooks().health.level() < machine::levels::LEVEL_MAX =>
+            {
                 reply.status = Status::UnknownOperation
             }
             Err(refusal) => panic!("operation {operation} is refused: {refusal:?}"),

@@ -1,5 +1,6 @@
 //! Compares several groups with the reference model, on requests that have details.
 
+use machine::state_machine::StateMachine;
 use std::collections::BTreeMap;
 
 use engine::{
@@ -364,7 +365,7 @@ fn damaged_pieces_get_one_result_each_and_leave_no_transaction_open() {
             !run.cluster
                 .groups
                 .iter()
-                .any(engine::StateMachine::is_unfinished),
+                .any(|group| group.hooks().waiting.is_unfinished()),
             "seed {seed}"
         );
     }

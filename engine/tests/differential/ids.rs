@@ -113,7 +113,7 @@ fn ids_from_before_the_upgrade_count_and_their_duplicates_stay_usable() {
     }
     assert_eq!(pay(&mut cluster, &[&[missing]]), [S::CreditAccountNotFound]);
     for group in &mut cluster.groups {
-        group.raise(machine::levels::LEVEL_MAX);
+        group.hooks_mut().raise(machine::levels::LEVEL_MAX);
     }
     for (event, status) in [
         (payment(1, 1), S::Exists),
@@ -221,7 +221,7 @@ fn an_expiry_between_two_batches_makes_no_transfer_answer_pendings_full() {
     ]
     .concat();
     cluster.apply(0, op::RESERVE, &reserve);
-    assert!(cluster.groups[0].is_unfinished());
+    assert!(cluster.groups[0].hooks().waiting.is_unfinished());
     // The debit of 900 fails while the hold is open, and depends on the intent once the hold has expired.
     cluster.wall += 2_000_000_000;
     let statuses = pay(&mut cluster, &[&[payment(4, 1)], &[debit(5, 900)]]);

@@ -58,6 +58,8 @@ impl Splitter {
             (self.directory, self.next_step) = (recorded, next_step);
         }
         if let Some(child) = groups[group]
+            .hooks()
+            .placement
             .ownership()
             .and_then(|own| own.child_at(index))
         {
@@ -86,7 +88,9 @@ impl Splitter {
         );
         assert!(parent.begin_snapshot());
         while !parent.next_snapshot_piece(1 << 20, &mut snapshot) {}
-        child.assign_group(group, self.directory.founding_groups());
+        child
+            .hooks_mut()
+            .assign_group(group, self.directory.founding_groups());
         child.begin_restore();
         child
             .restore_piece(&snapshot)

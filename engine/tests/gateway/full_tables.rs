@@ -54,7 +54,7 @@ fn a_request_whose_room_was_taken_after_its_admission_is_not_remembered() {
         ..Limits::default()
     };
     let mut machine = with_sessions(GroupId(0), Ledger::new(limits).expect("valid limits"));
-    machine.raise(machine::levels::LEVEL_MAX);
+    machine.hooks_mut().raise(machine::levels::LEVEL_MAX);
     let mut apply = |client: u32, request, operation, payload: &[u8]| {
         let sender = Asker {
             client: client.into(),

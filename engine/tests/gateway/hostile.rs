@@ -8,9 +8,9 @@ use engine::Io;
 use engine::gateway::limits::{
     CLIENT_CONNECTIONS_MAX, REGISTERS_PER_CONNECTION, REGISTERS_PER_ORIGIN,
 };
+use machine::sessions::SESSIONS_MAX;
 use net::tigerbeetle::batches;
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, QUERY_ACCOUNTS, REGISTER};
-use shard::limits::SESSIONS_MAX;
 use socket2::{Domain, Socket, Type};
 use zerocopy::{FromZeros, IntoBytes};
 

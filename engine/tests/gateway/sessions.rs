@@ -289,7 +289,7 @@ fn forgets_only_who_is_gone(cores: u16) {
         .shutdown(std::net::Shutdown::Both)
         .expect("it was open");
     // Register more short-lived sessions than a group stores.
-    let most = shard::limits::SESSIONS_MAX as u128;
+    let most = machine::sessions::SESSIONS_MAX as u128;
     for client in 0..most + 44 {
         Caller::registered(address, 1000 + client);
         if client % 50 == 0 {

@@ -146,7 +146,10 @@ fn what_a_lost_region_never_told_the_decider_ends_when_the_map_loses_it() {
     world.execute_from(1, &carrier.asks()[0]);
     let is_open = |world: &mut World| {
         run_payee_resolver(world);
-        world.groups[world.at(PAYEE)].is_unfinished()
+        world.groups[world.at(PAYEE)]
+            .hooks()
+            .waiting
+            .is_unfinished()
     };
     assert!(is_open(&mut world));
     let map = world.map.as_ref().expect("a map").to_toml();

@@ -203,7 +203,10 @@ fn reserve_late() -> (bool, bool) {
     carrier.answered(&[[0; 0]]).expect("silence fits");
     assert!(run(&mut world, &mut carrier, 20, None).is_some());
     world.execute_from(1, &late);
-    let is_open = world.groups[world.at(PAYEE)].is_unfinished();
+    let is_open = world.groups[world.at(PAYEE)]
+        .hooks()
+        .waiting
+        .is_unfinished();
     (world.has_transfer(&events[0]), is_open)
 }
 
@@ -263,7 +266,10 @@ fn closing_waits_for_an_intent_on_the_account() {
         ..transfer(70, (2, 1), 0, events[1].1.ledger.get())
     };
     let close = |world: &mut World| {
-        let is_held = world.groups[1].is_held(operation::CREATE_TRANSFERS, closing.as_bytes());
+        let is_held = world.groups[1]
+            .hooks()
+            .waiting
+            .is_held(operation::CREATE_TRANSFERS, closing.as_bytes());
         let reply = world.send(1, operation::CREATE_TRANSFERS, closing.as_bytes());
         (
             is_held,

@@ -123,7 +123,10 @@ fn compare(seed: u64) -> Result<usize, String> {
         }
     }
     assert!(
-        !many.groups.iter().any(StateMachine::is_unfinished),
+        !many
+            .groups
+            .iter()
+            .any(|group| group.hooks().waiting.is_unfinished()),
         "seed {seed}"
     );
     same_changes(&one, &many).map(|()| created)

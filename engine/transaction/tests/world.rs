@@ -191,7 +191,7 @@ impl World {
         let groups = self.sites.iter().zip(&self.groups);
         for (site, ledger) in groups.filter(|(site, _)| !site.decides()) {
             let group = site.address;
-            if ledger.is_unfinished() {
+            if ledger.hooks().waiting.is_unfinished() {
                 return Err(format!("group {group} has an open transaction"));
             }
             let (mut debits, mut credits) = (0, 0);

@@ -78,7 +78,7 @@ impl Bank {
             },
             Vec::new(),
         );
-        self.ledger.apply_named(
+        self.ledger.hooks_mut().apply_named(
             Caller::new("client/shop").expect("a name"),
             command,
             &mut reply,

@@ -7,6 +7,7 @@
 //! - Each state machine is also checked by itself, so that the unused budget of others hides no
 //!   excess.
 
+use crate::chronicle::Watched;
 use crate::machine::Workload;
 use crate::plan::Plan;
 use crate::verdict::{Broken, Scope};
@@ -50,7 +51,7 @@ impl World {
             for replica in node.replicas() {
                 let group = replica.group.0;
                 let scope = Scope { cluster, group };
-                let bytes = replica.machine.bytes() as u64;
+                let bytes = Watched::of(replica).bytes() as u64;
                 let allowed = of_state(
                     &self.plan,
                     self.plan

@@ -96,9 +96,9 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
     };
     if let Some(kept) = machine
         .kept_mut()
-        .filter(|kept| kept.level() < applied.level)
+        .filter(|kept| kept.hooks().health.level() < applied.level)
     {
-        kept.raise(applied.level);
+        kept.hooks_mut().raise(applied.level);
     }
     machine.apply(requester, command, reply);
 }

@@ -67,10 +67,10 @@ impl Judges {
     ///
     /// # Errors
     /// Fails if a replica lacks something that it knew to be durable.
-    pub(crate) fn restarted<'a, M: 'a>(
+    pub(crate) fn restarted<'a>(
         &mut self,
         judged: Judged,
-        replicas: impl Iterator<Item = &'a Replica<M>>,
+        replicas: impl Iterator<Item = &'a Replica>,
         is_scarred: bool,
     ) -> Result<(), Broken> {
         self.forget(judged);
@@ -156,11 +156,7 @@ impl Judges {
     ///
     /// # Errors
     /// Fails if a replica has changed.
-    pub(crate) fn at_rest<M>(
-        &mut self,
-        judged: Judged,
-        replicas: &[Replica<M>],
-    ) -> Result<(), Broken> {
+    pub(crate) fn at_rest(&mut self, judged: Judged, replicas: &[Replica]) -> Result<(), Broken> {
         for replica in replicas {
             let group = replica.group.0;
             let seen = *self.seen_of(judged.node, group);
@@ -177,10 +173,10 @@ impl Judges {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub(crate) fn turned<'a, M: 'a>(
+    pub(crate) fn turned<'a>(
         &mut self,
         judged: Judged,
-        replicas: impl Iterator<Item = &'a Replica<M>>,
+        replicas: impl Iterator<Item = &'a Replica>,
         now: u64,
         trace: &Trace,
         coverage: &mut Coverage,

@@ -104,7 +104,7 @@ impl Machine {
         let padded_rows = chapter_rows.unwrap_or_else(|| model.chapter_rows());
         let mut machine = Self::with_padding(model, group, padded_rows);
         if let Some(kept) = machine.kept_mut() {
-            kept.assign_group(group, groups);
+            kept.hooks_mut().assign_group(group, groups);
         }
         machine
     }

@@ -2,6 +2,7 @@
 
 use backup::identity::Found;
 use machine::ids::{NodeId, Time};
+use machine::state_machine::StateMachine;
 use net::config::TransportConfig;
 use net::frame::Codec;
 use shard::founding::{FoundingRecord, NodeFounding};
@@ -35,7 +36,7 @@ const SEGMENTS_MAX: u32 = 4096;
 const SCRUB_RATE: u64 = 1 << 20;
 
 /// The production shard on a simulated disk and network.
-pub type WorldShard = Shard<MemoryDevice, SimTransport, Watched>;
+pub type WorldShard = Shard<MemoryDevice, SimTransport>;
 
 /// A simulated node. Its disks and clocks outlive its process.
 pub struct Node {
@@ -303,7 +304,7 @@ impl Node {
         &self,
         plan: &Plan,
         chronicle: &Chronicle,
-    ) -> impl Fn(machine::ids::GroupId) -> Watched + use<> {
+    ) -> impl Fn(machine::ids::GroupId) -> Box<dyn StateMachine> + use<> {
         let Self {
             cluster,
             number,
@@ -312,13 +313,13 @@ impl Node {
         } = *self;
         let (model, chronicle) = (plan.model(), chronicle.clone());
         move |group| {
-            Watched::new(
+            Box::new(Watched::new(
                 model,
                 &chronicle,
                 Scope::new(cluster, group.0),
                 number,
                 flaw,
-            )
+            ))
         }
     }
 
@@ -411,7 +412,7 @@ impl Node {
     pub(crate) fn memory(&mut self) -> u64 {
         let cores = self.cores.iter_mut().map(|core| {
             let machines = core.shard.replicas().iter();
-            let machines: usize = machines.map(|replica| replica.machine.bytes()).sum();
+            let machines: usize = machines.map(|replica| Watched::of(replica).bytes()).sum();
             core.shard.memory().total() + machines + core.shard.transport().memory()
         });
         cores.sum::<usize>() as u64

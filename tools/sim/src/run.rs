@@ -14,6 +14,7 @@ use serde::Serialize;
 use wal::archive::FileKind;
 use wal::archive::memory::MemoryStore;
 
+use crate::chronicle::Watched;
 use crate::coverage::Coverage;
 use crate::finals;
 use crate::jsonl;
@@ -194,7 +195,7 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
                 continue;
             }
             let replica = node.replica(scope).expect("all processes run");
-            if let Some(ledger) = replica.machine.machine().ledger() {
+            if let Some(ledger) = Watched::of(replica).machine().ledger() {
                 let judge = |whole: &_| finals::books(scope, node.number, whole, &world.history);
                 world.chronicle.whole(scope, ledger, judge)?;
             }

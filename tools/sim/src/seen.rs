@@ -30,7 +30,7 @@ pub(crate) struct Seen {
 
 impl Seen {
     /// Samples the current state of a replica.
-    pub(crate) fn of<M>(replica: &Replica<M>) -> Self {
+    pub(crate) fn of(replica: &Replica) -> Self {
         let raft = &replica.raft;
         Self {
             term: raft.term().0,

@@ -19,7 +19,7 @@ use wal::device::memory::{Fault, MemoryDisk};
 use crate::actions::{self, Actions};
 use crate::bit_rot::RottenChapter;
 use crate::chance::Chance;
-use crate::chronicle::{Chronicle, Flaw, Watched};
+use crate::chronicle::{Chronicle, Flaw};
 use crate::client::{Client, ClientSetup};
 use crate::clock::NodeClock;
 use crate::counted::Counted;
@@ -559,7 +559,7 @@ impl World {
         let judged = self.nodes[number].judged(0);
         for core in &self.nodes[number].cores {
             sometimes!(self.coverage, core.has_cut => TornTail, self.now);
-            let is_open = |replica: &&Replica<_>| replica.raft.last_index() > replica.applied;
+            let is_open = |replica: &&Replica| replica.raft.last_index() > replica.applied;
             let open = core.shard.replicas().iter().find(is_open);
             sometimes!(self.coverage, open.is_some() => OpenTail, self.now);
         }
@@ -713,7 +713,7 @@ impl World {
     }
 
     /// Returns the replicas of a group on the nodes that are running.
-    pub(crate) fn replicas_of(&self, scope: Scope) -> impl Iterator<Item = &Replica<Watched>> {
+    pub(crate) fn replicas_of(&self, scope: Scope) -> impl Iterator<Item = &Replica> {
         let nodes = self.nodes.iter();
         let own = nodes.filter(move |node| node.cluster == scope.cluster);
         own.filter_map(move |node| node.replica(scope))
@@ -909,7 +909,7 @@ impl World {
 
 /// Returns the payload bytes of the applied and durable entries that a replica keeps in memory for
 /// followers that lag a little. Other memory is counted elsewhere.
-fn hoard<M>(replica: &Replica<M>) -> u64 {
+fn hoard(replica: &Replica) -> u64 {
     let (window, settled) = (&replica.window, replica.applied.min(replica.durable));
     let indexes = window.first().0..=settled.0.min(window.last().0);
     let entries = indexes.filter_map(|index| window.get(machine::ids::Index(index)));
@@ -936,14 +936,14 @@ pub(crate) fn disk(plan: &Plan, chance: &mut Chance, node: usize, core: u16) -> 
 impl Node {
     /// Returns the node's replica of a group, if its process is running.
     #[must_use]
-    pub fn replica(&self, scope: Scope) -> Option<&Replica<Watched>> {
+    pub fn replica(&self, scope: Scope) -> Option<&Replica> {
         let replicas = self.shard_of(scope.group)?.replicas();
         let slot = replicas.binary_search_by_key(&scope.group, |replica| replica.group.0);
         Some(&replicas[slot.ok()?])
     }
 
     /// Returns the replicas of all cores. There are none while the node is down.
-    pub(crate) fn replicas(&self) -> impl Iterator<Item = &Replica<Watched>> {
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &Replica> {
         self.cores.iter().flat_map(|core| core.shard.replicas())
     }
 

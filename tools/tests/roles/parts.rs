@@ -75,17 +75,26 @@ fn a_ledger_client_with_a_certificate_is_still_told_of_a_full_table() {
     let mut sessions = engine::gateway::with_sessions(GroupId(1), ledger);
     let accounts = [1, 2].map(|id| Account::new(id, 1, 1));
     let (sender, body) = (Sender::new(7, false, 0), batch(accounts.as_bytes(), 128));
-    sessions.raise(net::handshake::LEVEL_MAX);
-    let confined = sessions.confine(sender, CREATE_ACCOUNTS_ONCE, &body);
+    sessions.hooks_mut().raise(net::handshake::LEVEL_MAX);
+    let confined = sessions
+        .hooks()
+        .admitting
+        .confine(sender, CREATE_ACCOUNTS_ONCE, &body);
     let (operation, payload) = confined.expect("it gets an origin");
-    assert_eq!(sessions.confine(sender, operation, &payload), None);
+    assert_eq!(
+        sessions
+            .hooks()
+            .admitting
+            .confine(sender, operation, &payload),
+        None
+    );
     let requester = Asker {
         client: 1,
         number: 1 << 32 | 1,
     };
     let of_gateway = [&body, &0xF000_0007_u32.to_le_bytes()[..]].concat();
     assert_eq!(
-        sessions.admit_for(requester, operation, &of_gateway),
+        machine::hooks::admit_for(&sessions, requester, operation, &of_gateway),
         Err(Refusal::Full)
     );
     let command = Command {

@@ -253,7 +253,12 @@ pub(crate) fn measure(load: &Load, transfers: usize) {
         let mut start = Instant::now();
         if !reserves.is_empty() {
             hand.apply(&mut ledger, RESERVE, &reserves);
-            assert!(!ledger.is_held(CREATE_TRANSFERS, body.as_bytes()));
+            assert!(
+                !ledger
+                    .hooks()
+                    .waiting
+                    .is_held(CREATE_TRANSFERS, body.as_bytes())
+            );
         }
         hand.apply(&mut ledger, CREATE_TRANSFERS, body.as_bytes());
         if !resolves.is_empty() {

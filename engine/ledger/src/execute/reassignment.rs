@@ -477,7 +477,12 @@ fn a_group_stops_sharing_the_files_that_its_parent_has_lost() {
             payload: &next.encode(step as u8),
         };
         child.apply(command, &mut Vec::new());
-        let splits = child.ownership().expect("it was split off").splits();
+        let splits = child
+            .hooks()
+            .placement
+            .ownership()
+            .expect("it was split off")
+            .splits();
         assert_eq!((splits[0].first_chapter, splits[0].time), (shared, 1));
     }
 }

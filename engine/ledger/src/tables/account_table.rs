@@ -427,7 +427,7 @@ impl AccountTable {
         rows + indexes + self.checksums.bytes()
     }
 
-    /// Implements [`machine::state_machine::StateMachine::scrub`] for the rows in memory and their index.
+    /// Implements [`machine::hooks::Upkeep::scrub`] for the rows in memory and their index.
     pub(crate) fn scrub(&mut self, budget: &mut usize) -> bool {
         if self.is_elsewhere() {
             return true;

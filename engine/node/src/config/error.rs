@@ -284,6 +284,14 @@ pub enum EngineError {
         /// The group's number.
         group: u64,
     },
+    /// A state machine has reported that it cannot go on. A restart would not help.
+    #[error("the state machine of group {group} has failed: {reason}")]
+    MachineFailed {
+        /// The group's number.
+        group: u64,
+        /// The state machine's explanation.
+        reason: String,
+    },
     /// A core panicked, which is a bug. The other cores were stopped.
     #[error("core {core} panicked: {report}")]
     Panicked {

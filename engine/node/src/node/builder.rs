@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cold::key::FileKeeper;
 use machine::ids::GroupId;
+use machine::sessions::exactly_once;
 use machine::state_machine::StateMachine;
 use shard::founding::NodeFounding;
 use shard::shard::NodeSplits;
@@ -160,16 +161,32 @@ impl NodeBuilder {
         self,
         machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
     ) -> Result<Node, EngineError> {
-        self.start_cores(&|| Box::new(machine.clone()))
+        self.start_boxed(M::name(), move |group, limits| {
+            Box::new(machine(group, limits))
+        })
     }
 
-    /// Does the work of `start`, and is compiled once for each state machine, not for each closure.
-    /// It starts the helper threads too, because a thread that a core spawns inherits its CPU affinity.
-    fn start_cores<M: StateMachine + 'static>(
+    /// Acts as [`Self::start`] for a state machine whose type is erased. The folder records the `name`.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Self::start`].
+    pub fn start_boxed(
         self,
-        machine: &dyn Fn() -> MakeMachine<M>,
+        name: &'static str,
+        machine: impl Fn(GroupId, Limits) -> Box<dyn StateMachine> + Clone + Send + 'static,
     ) -> Result<Node, EngineError> {
-        let node_founding = self.prepare(M::name())?;
+        let machine = move |group: GroupId, limits: Limits| exactly_once(machine(group, limits));
+        self.start_cores(name, &|| Box::new(machine.clone()))
+    }
+
+    /// Does the work of `start`, and is compiled only once.
+    /// It starts the helper threads too, because a thread that a core spawns inherits its CPU affinity.
+    fn start_cores(
+        self,
+        name: &'static str,
+        machine: &dyn Fn() -> MakeMachine,
+    ) -> Result<Node, EngineError> {
+        let node_founding = self.prepare(name)?;
         let all = self.with_cold_keys()?.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
@@ -192,7 +209,7 @@ impl NodeBuilder {
             options,
             addresses: all.addresses,
             security,
-            machine: M::name(),
+            machine: name,
             application: all.application.clone(),
             counters: Arc::clone(&counters),
             backup: all.backup.clone(),

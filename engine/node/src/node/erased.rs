@@ -1,7 +1,7 @@
 //! A core's log device and transport behind trait objects.
 //!
-//! `Shard` is generic over both, and the compiler would otherwise generate all of it four times for each state
-//! machine. A virtual call for each write or frame costs almost nothing compared with its system call.
+//! `Shard` is generic over both, and the compiler would otherwise generate all of it four times.
+//! A virtual call for each write or frame costs almost nothing compared with its system call.
 
 #![deny(
     clippy::missing_trait_methods,

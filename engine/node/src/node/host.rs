@@ -43,12 +43,12 @@ use crate::telemetry::gateway::Counters;
 use crate::telemetry::notices::{Notices, Severity};
 
 /// Makes the empty state machine of a group.
-pub(super) type MakeMachine<M> = Box<dyn Fn(GroupId, Limits) -> M + Send>;
+pub(super) type MakeMachine = Box<dyn Fn(GroupId, Limits) -> Box<dyn StateMachine> + Send>;
 
-type CoreShard<M> = Shard<ErasedDevice, ErasedTransport, M>;
+type CoreShard = Shard<ErasedDevice, ErasedTransport>;
 
 /// Everything that is needed to build a core's shard on its thread.
-pub(crate) struct Host<M> {
+pub(crate) struct Host {
     pub(crate) node: NodeId,
     pub(crate) core: u16,
     pub(crate) layout: Layout,
@@ -79,7 +79,7 @@ pub(crate) struct Host<M> {
     /// The maximum bytes of old transfers (old history) that stay on the node's disk once the object
     /// store has them.
     pub(crate) old_bytes_max: Option<u64>,
-    pub(crate) machine: MakeMachine<M>,
+    pub(crate) machine: MakeMachine,
     pub(crate) application: Application,
     /// The TLS configuration, or `None` for plain TCP.
     pub(crate) reception: Option<Reception>,
@@ -103,8 +103,8 @@ pub(crate) struct Host<M> {
 }
 
 /// A core's shard, together with the receivers of its notices and reports.
-struct Hosted<M> {
-    shard: Box<CoreShard<M>>,
+struct Hosted {
+    shard: Box<CoreShard>,
     clock: NodeClock,
     reporter: Option<Reporter>,
     core: u16,
@@ -116,7 +116,7 @@ struct Hosted<M> {
     operations_of_backup: &'static [u8],
 }
 
-impl<M: StateMachine> Turn for Hosted<M> {
+impl Turn for Hosted {
     fn turn(&mut self, _: SystemClock) -> NextTurn {
         if let Some(reporter) = &mut self.reporter {
             reporter.between_turns(&mut self.shard);
@@ -129,7 +129,7 @@ impl<M: StateMachine> Turn for Hosted<M> {
             let due = shard
                 .replicas()
                 .iter()
-                .filter_map(|one| Some(one.machine.due()?.0));
+                .filter_map(|one| Some(one.machine.hooks().schedule.due()?.0));
             clock
                 .next_due
                 .store(due.min().unwrap_or(u64::MAX), Ordering::Release);
@@ -154,6 +154,10 @@ impl<M: StateMachine> Turn for Hosted<M> {
         self.shard.lost_state()
     }
 
+    fn failure(&self) -> Option<EngineError> {
+        failure_of(&self.shard)
+    }
+
     fn refusal(&self) -> Option<std::io::Error> {
         let peer = self.shard.lacks_keys_of()?;
         Some(std::io::Error::other(KeysError::ClusterEncrypted(peer.0)))
@@ -169,7 +173,7 @@ impl<M: StateMachine> Turn for Hosted<M> {
     }
 }
 
-impl<M: StateMachine> Hosted<M> {
+impl Hosted {
     /// Logs a change of the cluster's nodes, and follows their host names.
     fn follow_peers(&mut self) {
         let Some(mut peers) = self.shard.take_nodes() else {
@@ -249,18 +253,27 @@ fn random_seed() -> u64 {
 
 /// Returns whether no peer could notice that this node's groups show different times. The cluster was formatted with
 /// `groups` groups, and may have split them.
-fn is_alone_with_several_groups<M: StateMachine>(shard: &CoreShard<M>, groups: u64) -> bool {
+fn is_alone_with_several_groups(shard: &CoreShard, groups: u64) -> bool {
     shard
         .replicas()
         .iter()
         .any(|one| (groups > 1 || one.group.0 > 0) && one.raft.membership().members().len() == 1)
 }
 
+/// Returns the error of a state machine that cannot go on.
+fn failure_of(shard: &CoreShard) -> Option<EngineError> {
+    shard.replicas().iter().find_map(|replica| {
+        let reason = replica.machine.hooks().health.failure()?.to_owned();
+        let group = replica.group.0;
+        Some(EngineError::MachineFailed { group, reason })
+    })
+}
+
 fn is_locked(error: &wal::DeviceError) -> bool {
     *error == wal::DeviceError::Locked
 }
 
-impl<M: StateMachine + 'static> Build for Host<M> {
+impl Build for Host {
     fn may_leave_cpu(&self) -> bool {
         self.options.cpus.is_none()
     }
@@ -297,6 +310,7 @@ impl<M: StateMachine + 'static> Build for Host<M> {
             self.losses.accepted == Accepted::Nothing && last_start::was_copied_in_use(&dir);
         let revocations = self.report.as_ref().map(SecurityReport::revocations);
         let mut shard = Box::new(self.open(device, transport, &io.wake)?);
+        failure_of(&shard).map_or(Ok(()), Err)?;
         if is_refusable && is_alone_with_several_groups(&shard, groups) {
             return Err(EngineError::CopiedInUse { dir });
         }
@@ -320,13 +334,13 @@ impl<M: StateMachine + 'static> Build for Host<M> {
     }
 }
 
-impl<M: StateMachine + 'static> Host<M> {
+impl Host {
     fn open(
         self,
         device: ErasedDevice,
         transport: ErasedTransport,
         wake: &Wake,
-    ) -> Result<CoreShard<M>, EngineError> {
+    ) -> Result<CoreShard, EngineError> {
         let Layout { cores, groups, .. } = self.layout;
         let groups_on_core =
             usize::try_from(groups.div_ceil(u64::from(cores))).unwrap_or(usize::MAX);

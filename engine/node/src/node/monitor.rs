@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 pub use machine::state_machine::TableFill;
 use net::transport::Transport;
 use serde_json::Value;
@@ -281,10 +280,7 @@ pub(crate) struct Reporter {
 impl Reporter {
     /// Refreshes the core's report and applies reloaded options if the last turn had a heartbeat.
     /// Otherwise this costs one comparison.
-    pub(crate) fn between_turns<D: Device, T: Transport, M: StateMachine>(
-        &mut self,
-        shard: &mut Shard<D, T, M>,
-    ) {
+    pub(crate) fn between_turns<D: Device, T: Transport>(&mut self, shard: &mut Shard<D, T>) {
         if shard.next_heartbeat() != self.heartbeat {
             self.heartbeat = shard.next_heartbeat();
             self.exchange(shard);
@@ -292,7 +288,7 @@ impl Reporter {
     }
 
     #[cold]
-    fn exchange<D: Device, T: Transport, M: StateMachine>(&mut self, shard: &mut Shard<D, T, M>) {
+    fn exchange<D: Device, T: Transport>(&mut self, shard: &mut Shard<D, T>) {
         let (inner, now) = (&self.monitor.0, SystemClock.now());
         if let Ok(changed) = inner.retention.try_lock()
             && changed.0 != self.reloads

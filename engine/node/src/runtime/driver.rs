@@ -71,6 +71,11 @@ pub trait Turn {
         None
     }
 
+    /// Returns the error of the state machine that has stopped the shard for good, if one has.
+    fn failure(&self) -> Option<EngineError> {
+        None
+    }
+
     /// Prepares a graceful shutdown. The driver calls this before every turn once a stop has been requested.
     /// Returns `None` when the core may end, and otherwise the deadline for the next turn.
     fn leave(&mut self, _clock: SystemClock) -> Option<Time> {
@@ -81,6 +86,9 @@ pub trait Turn {
 /// Returns the error for a core whose turn has returned `NextTurn::Stop`.
 fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
     const EIO: i32 = 5;
+    if let Some(failure) = turn.failure() {
+        return failure;
+    }
     if let Some(refusal) = turn.refusal() {
         return EngineError::file("write", format!("core-{core:03}"))(refusal);
     }

@@ -53,7 +53,7 @@ pub(crate) struct Announced {
     pub(crate) membership: Membership,
 }
 
-impl<M> Replica<M> {
+impl Replica {
     /// Returns whether the replica has given up its data, because its group lives on other nodes.
     #[must_use]
     pub fn is_vacant(&self) -> bool {
@@ -106,7 +106,7 @@ impl<M> Replica<M> {
     pub(crate) fn by_rank<'a>(
         &'a self,
         setup: &'a Setup,
-    ) -> impl Iterator<Item = NodeId> + use<'a, M> {
+    ) -> impl Iterator<Item = NodeId> + use<'a> {
         let target = self.assigned_target();
         let is_first = move |node: &NodeId| target.is_some_and(|target| target.lets_lead(*node));
         let voters = target.into_iter().flat_map(|target| &target.voters);
@@ -120,7 +120,7 @@ impl<M> Replica<M> {
     pub(crate) fn preferred_leaders<'a>(
         &'a self,
         setup: &'a Setup,
-    ) -> impl Iterator<Item = NodeId> + use<'a, M> {
+    ) -> impl Iterator<Item = NodeId> + use<'a> {
         let leading = |target: &Target| target.voters.len() - target.resting.len();
         self.by_rank(setup)
             .take(self.assigned_target().map_or(setup.founders, leading))

@@ -7,7 +7,7 @@
 //!   tell that it is one, and then without keys.
 
 use machine::ids::{Index, Term, Time};
-use machine::state_machine::{Asker, StateMachine};
+use machine::state_machine::Asker;
 use net::request::RequestHead;
 
 use crate::group::replica::Replica;
@@ -22,13 +22,13 @@ pub(crate) struct SecretUse {
     follows: Option<(Term, Index)>,
 }
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Renews the secret if that is due. It is called at every heartbeat while the state machine has secrets.
     pub(crate) fn tend_secret(&mut self, now: Time) {
         let age = now.since(*self.secret_use.since.get_or_insert(now));
         // A waiting request is encrypted already, and has no index yet.
         if age >= SECRET_LIFETIME_NS && self.waiting.is_empty() {
-            self.machine.renew_secret();
+            self.machine.hooks_mut().renew_secret();
             self.secret_use = SecretUse {
                 since: Some(now),
                 follows: Some((self.raft.term(), self.raft.last_index())),
@@ -52,10 +52,14 @@ impl<M: StateMachine> Replica<M> {
         if !is_ready || open.any(is_same) {
             return None;
         }
-        if !(self.machine).has_executed(Asker { client, number }, operation, &payload) {
+        if !(self.machine).hooks().secrets.has_executed(
+            Asker { client, number },
+            operation,
+            &payload,
+        ) {
             return Some(payload);
         }
-        let redactor = self.machine.redactor(u64::MAX);
+        let redactor = self.machine.hooks().secrets.redactor(u64::MAX);
         let zeroed = redactor.and_then(|it| it.without_keys(self.writes, operation, &payload));
         Some(zeroed.unwrap_or(payload))
     }

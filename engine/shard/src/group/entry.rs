@@ -31,7 +31,7 @@ use crate::limits;
 /// The highest format level that this version can write. Level 0 is the first format version.
 ///
 /// A state machine learns of a higher level from the first entry that carries it
-/// ([`machine::state_machine::StateMachine::raise`]), so all replicas change their formats at the same
+/// ([`machine::hooks::Upkeep::raise`]), so all replicas change their formats at the same
 /// entry.
 pub const LEVEL: u8 = machine::levels::LEVEL_MAX;
 

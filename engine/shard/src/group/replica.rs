@@ -41,13 +41,13 @@ use crate::mutants::{Mutant, is_planted};
 
 /// This node's replica of one Raft group.
 #[derive(Debug)]
-pub struct Replica<M> {
+pub struct Replica {
     /// The group to which the replica belongs.
     pub group: GroupId,
     /// This node's Raft instance for the group.
     pub raft: Raft,
     /// The state machine to which committed entries are applied.
-    pub machine: M,
+    pub machine: Box<dyn StateMachine>,
     /// The newest log entries, which are kept in memory.
     pub window: Window,
     /// Write requests that were admitted but not yet proposed, in order of arrival.
@@ -223,7 +223,7 @@ impl Stamps {
     }
 }
 
-impl<M> Replica<M> {
+impl Replica {
     /// Returns the estimated time that a start would replay this replica's entries, in nanoseconds.
     pub(crate) const fn replay_ns(&self) -> u64 {
         self.replay.estimate_ns(self.apply_ns)
@@ -236,7 +236,7 @@ impl<M> Replica<M> {
     }
 }
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Returns the bytes of state that wait in memory to be written to a chapter (an immutable file),
     /// and their current limit.
     ///
@@ -297,25 +297,25 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the timestamp for entries that are proposed now.
     pub(crate) fn entry_time(&mut self, now: Time, wall: u64) -> u64 {
-        self.time.saw(self.machine.time(), now);
+        self.time.saw(self.machine.hooks().schedule.time(), now);
         self.time.now(now, wall)
     }
 
     /// Estimates the wall-clock time at which the group's time will reach `instant`.
     pub(crate) fn on_wall(&mut self, instant: u64, now: Time, wall: u64) -> u64 {
-        self.time.saw(self.machine.time(), now);
+        self.time.saw(self.machine.hooks().schedule.time(), now);
         self.time.to_wall(instant, now, wall)
     }
 }
 
-impl<M> Replica<M> {
+impl Replica {
     /// Creates a replica that has applied all entries up to `applied`. `window` must hold the rest
     /// of its log.
     #[must_use]
     pub(crate) fn new(
         group: GroupId,
         raft: Raft,
-        machine: M,
+        machine: Box<dyn StateMachine>,
         window: Window,
         applied: Index,
     ) -> Self {
@@ -379,7 +379,7 @@ impl<M> Replica<M> {
 
     /// Resets the replica to a vacant one, which holds no data because the group lives on other nodes.
     /// `raft` and `machine` are its empty replacements.
-    pub(crate) fn vacate(&mut self, raft: Raft, machine: M) {
+    pub(crate) fn vacate(&mut self, raft: Raft, machine: Box<dyn StateMachine>) {
         let window = Window::starting_at(Index(1));
         *self = Self {
             presence: Presence::Vacant,
@@ -544,7 +544,7 @@ impl<M> Replica<M> {
     /// were already proposed, whose outcome this node cannot know.
     pub(crate) fn abandon(
         &mut self,
-    ) -> impl Iterator<Item = (ConnectionId, RequestHead, bool)> + use<M> {
+    ) -> impl Iterator<Item = (ConnectionId, RequestHead, bool)> + use<> {
         self.asked_durable = 0;
         self.asked_committed = 0;
         let proposed = std::mem::take(&mut self.asked);

@@ -35,8 +35,8 @@ pub(crate) struct Child {
 
 /// Returns the group that the entry at `applied` has split off.
 #[inline]
-pub(crate) fn child_at(machine: &impl StateMachine, applied: Index) -> Option<u64> {
-    machine.ownership()?.child_at(applied)
+pub(crate) fn child_at(machine: &dyn StateMachine, applied: Index) -> Option<u64> {
+    machine.hooks().placement.ownership()?.child_at(applied)
 }
 
 /// If the replica has lost its votes, keeps it marked as damaged until every split among these entries
@@ -50,7 +50,7 @@ pub(crate) fn expect_splits<'a>(raft: &mut Raft, entries: impl IntoIterator<Item
     }
 }
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Returns the new group that waits for this replica's state.
     #[inline]
     pub(crate) fn heir(&self) -> Option<u64> {
@@ -59,7 +59,13 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the group from which this one was split off and that split, if the replica's state has them.
     pub(crate) fn origin(&self) -> Option<(u64, Child)> {
-        let splits = self.machine.ownership().filter(|_| !self.is_void)?.splits();
+        let splits = self
+            .machine
+            .hooks()
+            .placement
+            .ownership()
+            .filter(|_| !self.is_void)?
+            .splits();
         let own = splits.iter().find(|one| one.child == self.group.0)?;
         let (split_at, group) = (own.time, own.child);
         Some((own.parent, Child { split_at, group }))
@@ -81,11 +87,12 @@ impl<M: StateMachine> Replica<M> {
     pub(crate) fn halted_child(&self) -> Option<u64> {
         let Child { split_at, group } = self.held_child?;
         let is_halted = self.newest_child < Some(group);
-        (is_halted && self.lacks(group) && self.machine.time() < split_at).then_some(group)
+        (is_halted && self.lacks(group) && self.machine.hooks().schedule.time() < split_at)
+            .then_some(group)
     }
 
     fn lacks(&self, child: u64) -> bool {
-        (self.machine.ownership()).is_none_or(|own| !own.has_split_off(child))
+        (self.machine.hooks().placement.ownership()).is_none_or(|own| !own.has_split_off(child))
     }
 
     /// Returns whether a write must wait for a split that the replica lacks. A payment in one of the
@@ -109,7 +116,12 @@ impl<M: StateMachine> Replica<M> {
         if self.raft.is_unconfirmed() || self.raft.damage() == Damage::Votes {
             self.splits_before = None;
         } else if !self.is_void && self.splits_before.is_none() {
-            let known = self.machine.ownership().map_or(0, |own| own.splits().len());
+            let known = self
+                .machine
+                .hooks()
+                .placement
+                .ownership()
+                .map_or(0, |own| own.splits().len());
             self.splits_before = Some(known - usize::from(self.heir().is_some()));
         }
     }
@@ -119,7 +131,7 @@ impl<M: StateMachine> Replica<M> {
     pub(crate) fn take_skipped_heirs(&mut self) -> Vec<u64> {
         let before = self.splits_before.take_if(|_| !self.is_void);
         let splits = before
-            .zip(self.machine.ownership())
+            .zip(self.machine.hooks().placement.ownership())
             .map(|(before, own)| own.splits().into_iter().skip(before));
         splits
             .into_iter()

@@ -120,13 +120,13 @@ impl ArchivedLogs {
     }
 
     /// Returns whether a group has a gap that this node has yet to backfill from its peers.
-    pub(crate) fn has_gaps<M>(&self, groups: &Groups<M>, wal: &dyn DynWal) -> bool {
+    pub(crate) fn has_gaps(&self, groups: &Groups, wal: &dyn DynWal) -> bool {
         (groups.replicas.iter()).any(|replica| self.gap(replica, wal).is_some())
     }
 
     /// Returns the first range of entries before the group's log that is neither sealed on this
     /// node nor in the object store. Returns `None` if there is no space to backfill it.
-    fn gap<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
+    fn gap(&self, replica: &Replica, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let options = self.sealing.options.as_ref()?;
         // If the group has moved here, its former nodes keep their copies until this backfill ends, so
         // the backfill must not stall. Waive the usual headroom of one full file, which a small
@@ -148,14 +148,14 @@ impl ArchivedLogs {
 
     /// Returns whether this node's archived log of the group has a gap for which it relies on other
     /// nodes. Without an object store, a gap does not count if there is no space to backfill it.
-    pub(crate) fn needs_peers<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> bool {
+    pub(crate) fn needs_peers(&self, replica: &Replica, wal: &dyn DynWal) -> bool {
         match self.offloading.has_store() {
             true => Self::first_gap(replica, wal).is_some(),
             false => self.gap(replica, wal).is_some(),
         }
     }
 
-    fn first_gap<M>(replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
+    fn first_gap(replica: &Replica, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let log = wal.entries(replica.group.0);
         let begins = log.map_or(replica.files.snapshot_index().0 + 1, |(first, _)| first);
         replica.files.sealed.gap_before(begins)

@@ -7,7 +7,6 @@
 //! - While a file waits for the store, later entries stay in the log. They are sealed together
 //!   afterwards, so an outage leaves no pile of small files.
 
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 
 use crate::context::{Context, Interfaces};
@@ -20,9 +19,14 @@ impl Offloading {
     /// Schedules a check for uploads when a leader has applied the first entry of its term, or a
     /// new backup barrier.
     #[inline]
-    pub(crate) fn applied<M: StateMachine>(&mut self, slot: u32, replica: &Replica<M>) {
+    pub(crate) fn applied(&mut self, slot: u32, replica: &Replica) {
         if self.has_store() && replica.raft.role() == Role::Leader {
-            let barrier = replica.machine.backup_mark().map(|barrier| barrier.index);
+            let barrier = replica
+                .machine
+                .hooks()
+                .schedule
+                .backup_mark()
+                .map(|barrier| barrier.index);
             let led = self.led.get(&slot);
             let led = led.filter(|led| led.term == replica.raft.term());
             self.look_again |= led.is_none_or(|led| led.has_passed() && led.barrier != barrier);
@@ -31,9 +35,11 @@ impl Offloading {
 
     /// Tells the object store client how the group has been split. Call it before any command that
     /// concerns chapter files.
-    pub(crate) fn report_splits<M: StateMachine>(&mut self, replica: &mut Replica<M>) {
+    pub(crate) fn report_splits(&mut self, replica: &mut Replica) {
         if let Some(own) = replica
             .machine
+            .hooks()
+            .placement
             .ownership()
             .filter(|_| self.takes_commands())
             && std::mem::replace(&mut replica.version_at_store, own.version()) != own.version()
@@ -43,10 +49,10 @@ impl Offloading {
     }
 
     /// Returns whether this replica can expect its leader to upload the log within seconds.
-    pub(crate) fn expects_receipts<M: StateMachine>(&self, replica: &Replica<M>) -> bool {
+    pub(crate) fn expects_receipts(&self, replica: &Replica) -> bool {
         self.has_store()
             && replica.raft.role() != Role::Leader
-            && replica.machine.backup_mark().is_some()
+            && replica.machine.hooks().schedule.backup_mark().is_some()
     }
 }
 
@@ -66,7 +72,7 @@ impl ArchivedLogs {
         else {
             return;
         };
-        let barrier = replica.machine.backup_mark();
+        let barrier = replica.machine.hooks().schedule.backup_mark();
         let earlier = std::mem::replace(&mut led.barrier, barrier.map(|barrier| barrier.index));
         let moved_at = replica
             .raft

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use machine::ids::{Index, Term, Time};
 use machine::levels::Features;
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 use rustc_hash::FxHashMap;
 use wal::Device;

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use machine::redaction::Redactor;
-use machine::state_machine::StateMachine;
 use sealed::SegmentReader;
 
 use crate::context::{Context, Interfaces};
@@ -69,8 +68,8 @@ impl Redactions {
 
 impl GroupRedaction {
     /// Returns `None` if the group's log has no erased keys.
-    fn of(replica: &Replica<impl StateMachine>) -> Option<Self> {
-        let redactor = replica.machine.redactor(0)?;
+    fn of(replica: &Replica) -> Option<Self> {
+        let redactor = replica.machine.hooks().secrets.redactor(0)?;
         let erased = Erased::of(&*redactor, replica.group.0);
         (!erased.is_empty()).then_some(Self {
             redactor,
@@ -140,7 +139,7 @@ impl ArchivedLogs {
     }
 
     /// Redacts a group's segments again, because a peer may have sent it entries with erased keys.
-    pub(crate) fn redact_backfill(&mut self, replica: &Replica<impl StateMachine>) {
+    pub(crate) fn redact_backfill(&mut self, replica: &Replica) {
         if let Some(redaction) = GroupRedaction::of(replica) {
             (self.sealing.redactions.due).insert(replica.group.0, redaction);
         }

@@ -58,7 +58,7 @@ pub(crate) struct Sealing {
 
 impl Sealing {
     /// Queues the group so that its log is sealed as far as possible.
-    pub(crate) fn want<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
+    pub(crate) fn want(&mut self, slot: u32, replica: &mut Replica) {
         if self.options.is_some() && !replica.files.wants_sealing {
             replica.files.wants_sealing = true;
             self.wanted.push_back(slot);
@@ -129,11 +129,11 @@ impl ArchivedLogs {
     /// # Errors
     /// If the folder cannot be listed. A segment that cannot be opened is added to `faults` and is
     /// no error.
-    pub(crate) fn keep<M>(
+    pub(crate) fn keep(
         &mut self,
         options: History,
         archive: &mut dyn Archive,
-        groups: &mut Groups<M>,
+        groups: &mut Groups,
         faults: &mut Vec<Fault>,
     ) -> Result<(), ArchiveError> {
         self.sealing.options = Some(options);
@@ -169,10 +169,10 @@ impl ArchivedLogs {
 
     /// Returns the index up to which the group's log may be truncated without a gap in the archived
     /// log. Queues the group for sealing if that index is below `last`.
-    pub(crate) fn reaches<M>(
+    pub(crate) fn reaches(
         &mut self,
         slot: u32,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         first: u64,
         last: u64,
     ) -> u64 {

@@ -16,7 +16,6 @@
 //!   forgotten once the other voters have accepted the change of stores.
 
 use machine::ids::{Index, Term, Time};
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 use sealed::OwnedEntry;
 use wal::ReadError;
@@ -86,7 +85,7 @@ impl LedGroup {
 impl Offloading {
     /// Returns whether the replica leads and has applied an entry of its term. Creates the group's
     /// [`LedGroup`] if so, and removes it otherwise.
-    fn leads<M>(&mut self, slot: u32, replica: &Replica<M>) -> bool {
+    fn leads(&mut self, slot: u32, replica: &Replica) -> bool {
         let term = replica.raft.term();
         if replica.raft.role() != Role::Leader
             || replica.raft.term_at(replica.applied) != Some(term)
@@ -274,7 +273,7 @@ fn compared(index: u64, term: u64, head: &[u8], payload: &[u8], payload_crc: u32
 }
 
 /// Returns whether entries after the end of the stored log seem to have been uploaded to another store.
-fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) -> bool {
+fn may_lack_uploads(replica: &Replica, wal: &dyn DynWal, log: &StoredLog) -> bool {
     let (sealed, next) = (&replica.files.sealed, log.last + 1);
     let has_receipt = sealed.last_uploaded() >= next;
     let has_next = (wal.entries(replica.group.0)).is_some_and(|(first, _)| first <= next)
@@ -285,11 +284,7 @@ fn may_lack_uploads<M>(replica: &Replica<M>, wal: &dyn DynWal, log: &StoredLog) 
 }
 
 /// Compares the end of the stored log with the leader's own entry at that index.
-fn mismatch(
-    replica: &Replica<impl StateMachine>,
-    log: &StoredLog,
-    own: Option<&OwnedEntry>,
-) -> Option<Mismatch> {
+fn mismatch(replica: &Replica, log: &StoredLog, own: Option<&OwnedEntry>) -> Option<Mismatch> {
     if log.last > replica.applied.0 {
         let (stored, own) = (log.last, replica.applied.0);
         return Some(Mismatch::Beyond { stored, own });
@@ -310,7 +305,15 @@ fn mismatch(
     let stored = log.entry.as_ref()?;
     let index = stored.index;
     let is_own = match (own, replica.raft.term_at(Index(index))) {
-        (Some(own), _) => are_copies(replica.machine.redactor(u64::MAX).as_deref(), [own, stored]),
+        (Some(own), _) => are_copies(
+            replica
+                .machine
+                .hooks()
+                .secrets
+                .redactor(u64::MAX)
+                .as_deref(),
+            [own, stored],
+        ),
         (None, Some(term)) => term.0 == stored.term,
         (None, None) => stored.term <= replica.raft.term().0,
     };

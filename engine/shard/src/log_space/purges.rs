@@ -4,7 +4,6 @@
 //! that is older than the purge.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 
 use crate::context::{Context, Interfaces};
 use crate::log_archive::ArchivedLogs;
@@ -20,7 +19,7 @@ const AFTER_START_NS: u64 = 5 * MINUTE_NS;
 /// The time for which a purge waits for lagging followers, and for the leader's uploads of the log.
 const PATIENCE_NS: u64 = MINUTE_NS / 2;
 
-/// A summary of what the state machines of a core report in [`StateMachine::discards`].
+/// A summary of what the state machines of a core report in [`machine::hooks::Secrets::discards`].
 #[derive(Clone, Copy, Default)]
 struct Secrets {
     /// The number of groups with secrets, which falls if such a group leaves the node.
@@ -49,7 +48,7 @@ impl Purges {
     ) {
         let mut secrets = Secrets::default();
         for replica in &mut context.groups.replicas {
-            if let Some(discards) = replica.machine.discards() {
+            if let Some(discards) = replica.machine.hooks().secrets.discards() {
                 secrets.groups += 1;
                 secrets.discards = secrets.discards.wrapping_add(discards);
                 replica.tend_secret(now);

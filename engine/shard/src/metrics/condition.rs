@@ -4,7 +4,7 @@
 //! problem appears in the status.
 
 use machine::ids::Time;
-use machine::state_machine::{StateMachine, TableFill};
+use machine::state_machine::TableFill;
 use wal::{Damage, Lsn};
 
 use crate::group::replica::Replica;
@@ -91,12 +91,12 @@ impl StoreHealth {
     }
 }
 
-impl<M: StateMachine> Replica<M> {
+impl Replica {
     /// Checks how full the state machine's tables are. Returns a notice when a table becomes nearly
     /// full, and another when it becomes full.
     pub(crate) fn look_at_tables(&mut self, now: Time) -> Option<Notice> {
         let (mut nth, mut fullest) = (0, None::<TableFill>);
-        self.machine.tables(&mut |table| {
+        self.machine.hooks().health.tables(&mut |table| {
             let is_crowded = self.filling.is_crowded(nth, &table, now);
             if is_crowded && fullest.is_none_or(|other| other.percent() < table.percent()) {
                 fullest = Some(table);

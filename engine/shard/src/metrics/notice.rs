@@ -130,7 +130,7 @@ pub enum Notice {
 impl Notice {
     /// Returns the notice that says what a replica has lost, or that it is complete again.
     #[must_use]
-    pub(crate) fn of_damage<M>(replica: &Replica<M>) -> Self {
+    pub(crate) fn of_damage(replica: &Replica) -> Self {
         let (group, lost) = (replica.group, replica.raft.damage());
         let lacks = replica.missing_entries();
         match lost {

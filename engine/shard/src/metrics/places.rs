@@ -2,7 +2,6 @@
 //! reading them.
 
 use machine::old_history::Report;
-use machine::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
 use crate::group::replica::Replica;
@@ -77,7 +76,7 @@ places! { report;
 
 impl Places {
     /// Returns the statistics summed over the groups of one core.
-    pub(crate) fn of<M: StateMachine>(replicas: &[Replica<M>]) -> Self {
+    pub(crate) fn of(replicas: &[Replica]) -> Self {
         let reports = replicas
             .iter()
             .filter_map(|one| Some(one.machine.old_history()?.report()));

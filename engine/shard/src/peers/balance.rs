@@ -89,9 +89,9 @@ pub(crate) struct Balance {
 impl Balance {
     /// Returns the leadership transfers to request, each as the group's slot and the new leader.
     /// Call it at every heartbeat.
-    pub(crate) fn wanted<M>(
+    pub(crate) fn wanted(
         &mut self,
-        replicas: &[Replica<M>],
+        replicas: &[Replica],
         peers: &Peers,
         setup: &Setup,
         standing: Standing,
@@ -149,10 +149,10 @@ impl Balance {
 
     /// Returns the node that should take over this group according to the measured round-trip
     /// times, if there is one.
-    fn nearer<M>(
+    fn nearer(
         &mut self,
         slot: usize,
-        replica: &Replica<M>,
+        replica: &Replica,
         peers: &Peers,
         setup: &Setup,
         standing: Standing,
@@ -178,7 +178,7 @@ impl Balance {
 
     /// Forgets the transfers that have succeeded or timed out, and sets a long pause for groups
     /// that reached their preferred node.
-    fn settle<M>(&mut self, replicas: &[Replica<M>], setup: &Setup, now: Time) {
+    fn settle(&mut self, replicas: &[Replica], setup: &Setup, now: Time) {
         let resting = &mut self.resting;
         self.moving.retain(|transfer| {
             let slot = transfer.slot as usize;
@@ -193,8 +193,8 @@ impl Balance {
 }
 
 /// Returns the node that should take over this group from this node, if there is one.
-fn target<M>(
-    replica: &Replica<M>,
+fn target(
+    replica: &Replica,
     peers: &Peers,
     setup: &Setup,
     standing: Standing,
@@ -233,7 +233,7 @@ fn is_well(node: NodeId, group: GroupId, peers: &Peers, standing: Standing, now:
 
 /// Returns the node that should lead this group when this node stops. Of the nodes that could take
 /// over now, that is the most up-to-date one.
-pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -> Option<NodeId> {
+pub(crate) fn successor(replica: &Replica, peers: &Peers, setup: &Setup) -> Option<NodeId> {
     let could = |node: &NodeId| {
         may_lead(replica, *node)
             && peers
@@ -246,7 +246,7 @@ pub(crate) fn successor<M>(replica: &Replica<M>, peers: &Peers, setup: &Setup) -
 
 /// Returns whether Raft would hand the group's leadership to a node. During a change of members or a
 /// repair, the preferred node may be one that it would not.
-fn may_lead<M>(replica: &Replica<M>, node: NodeId) -> bool {
+fn may_lead(replica: &Replica, node: NodeId) -> bool {
     let is_whole =
         |peer: PeerStatus| peer.live && !peer.damaged && !matches!(peer.flow, Flow::Snapshot(_));
     let progress = replica.raft.peers().find(|peer| peer.node == node);
@@ -254,7 +254,7 @@ fn may_lead<M>(replica: &Replica<M>, node: NodeId) -> bool {
 }
 
 /// Returns the number of entries that a node lacks, as far as its leader knows.
-fn lag<M>(replica: &Replica<M>, node: NodeId) -> u64 {
+fn lag(replica: &Replica, node: NodeId) -> u64 {
     let last = replica.raft.last_index().0;
     let peer = replica.raft.peers().find(|peer| peer.node == node);
     peer.map_or(u64::MAX, |peer| last.saturating_sub(peer.matched.0))

@@ -7,7 +7,6 @@
 //!   reported as a problem until the clocks have caught up.
 
 use machine::ids::{NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, Transport};
@@ -25,18 +24,18 @@ use crate::setup::Setup;
 /// timestamps that they have seen from group to group.
 pub(crate) const APART_NS: u64 = 1_000_000_000;
 
-fn newest_written<M: StateMachine>(replicas: &[Replica<M>]) -> u64 {
-    let written = |one: &Replica<M>| one.time.written(one.machine.time());
+fn newest_written(replicas: &[Replica]) -> u64 {
+    let written = |one: &Replica| one.time.written(one.machine.hooks().schedule.time());
     replicas.iter().map(written).max().unwrap_or(0)
 }
 
 impl Cluster {
     /// Compares this node's wall clock with the others', and periodically requests new readings
     /// from them. Returns a notice if the clock has become wrong or right. Call it at every heartbeat.
-    pub(crate) fn compare_clocks<M: StateMachine>(
+    pub(crate) fn compare_clocks(
         &mut self,
         setup: &Setup,
-        groups: &mut Groups<M>,
+        groups: &mut Groups,
         transport: &mut dyn Transport,
         now: Time,
         wall: u64,
@@ -70,12 +69,7 @@ impl Cluster {
     }
 
     /// Compares the clocks between two heartbeats, because writes may wait for one that has become known.
-    pub(crate) fn compare_new_clocks<M: StateMachine>(
-        &mut self,
-        groups: &Groups<M>,
-        now: Time,
-        wall: u64,
-    ) {
+    pub(crate) fn compare_new_clocks(&mut self, groups: &Groups, now: Time, wall: u64) {
         if !is_planted(Mutant::OwnClockBelieved) && !is_planted(Mutant::ClockUncheckedAtStart) {
             (self.time).compare(now, wall, || newest_written(&groups.replicas));
         }

@@ -223,7 +223,7 @@ impl ClusterTime {
 
     /// Returns whether this node may write its time into the entries of a replica's group.
     #[inline]
-    pub(crate) fn may_stamp<M>(&self, replica: &Replica<M>) -> bool {
+    pub(crate) fn may_stamp(&self, replica: &Replica) -> bool {
         let agrees = |node| match node == replica.raft.id() {
             true => self.own_agrees,
             false => self.agreeing.contains(&node),

@@ -8,7 +8,6 @@
 
 use bytes::Bytes;
 use machine::ids::{Index, NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Outgoing, Transport};
 
@@ -54,7 +53,7 @@ impl Cluster {
     pub(crate) fn receive_encryption(
         &mut self,
         setup: &Setup,
-        groups: &Groups<impl StateMachine>,
+        groups: &Groups,
         metrics: &mut Metrics,
         connection: ConnectionId,
         head: &FetchHead,

@@ -74,29 +74,37 @@ impl Placements {
 impl Cluster {
     /// Returns whether a peer may receive the entries and files of the group with this state machine.
     #[inline]
-    pub(crate) fn permits_peer(&self, machine: &impl StateMachine, node: NodeId) -> bool {
-        machine.residency().is_none_or(|residency| {
-            let site = self.placements.sites.get(&node).map_or("", String::as_str);
-            let announced = self.encryption.peers.get(&node);
-            let has_keys = announced.is_some_and(|one| one.flags & DISK != 0);
-            // A restored cluster is exempt from its old residency rules. Even so, if they demand
-            // encryption, data that is encrypted here must not go to an unencrypted disk.
-            let would_decrypt =
-                !has_keys && self.encryption.own.of_disk && residency.demands_keys();
-            let address = self.placements.addresses.get(&node).copied();
-            residency.permits_node(site, address, has_keys) && !would_decrypt
-                || is_planted(Mutant::ResidencyIgnored)
-        })
+    pub(crate) fn permits_peer(&self, machine: &dyn StateMachine, node: NodeId) -> bool {
+        machine
+            .hooks()
+            .placement
+            .residency()
+            .is_none_or(|residency| {
+                let site = self.placements.sites.get(&node).map_or("", String::as_str);
+                let announced = self.encryption.peers.get(&node);
+                let has_keys = announced.is_some_and(|one| one.flags & DISK != 0);
+                // A restored cluster is exempt from its old residency rules. Even so, if they demand
+                // encryption, data that is encrypted here must not go to an unencrypted disk.
+                let would_decrypt =
+                    !has_keys && self.encryption.own.of_disk && residency.demands_keys();
+                let address = self.placements.addresses.get(&node).copied();
+                residency.permits_node(site, address, has_keys) && !would_decrypt
+                    || is_planted(Mutant::ResidencyIgnored)
+            })
     }
 
     /// Returns whether this node's object store may receive the files of a group.
-    pub(crate) fn permits_store(&self, machine: &impl StateMachine) -> bool {
-        let both = machine.residency().zip(self.placements.own.store.as_ref());
+    pub(crate) fn permits_store(&self, machine: &dyn StateMachine) -> bool {
+        let both = machine
+            .hooks()
+            .placement
+            .residency()
+            .zip(self.placements.own.store.as_ref());
         both.is_none_or(|(residency, store)| residency.permits_store(store))
     }
 
     /// Returns whether this node may upload the files of a group.
-    pub(crate) fn may_upload(&self, machine: &impl StateMachine) -> bool {
+    pub(crate) fn may_upload(&self, machine: &dyn StateMachine) -> bool {
         !self.encryption.withholds_uploads() && self.permits_store(machine)
     }
 }

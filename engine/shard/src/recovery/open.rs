@@ -68,6 +68,9 @@ use crate::turn::{Turn, decide};
 /// The reason why a shard could not be opened.
 #[derive(Debug, Error)]
 pub enum OpenError {
+    /// The state machine of this group cannot go on, for this reason.
+    #[error("the state machine of group {0} has failed: {1}")]
+    Machine(u64, String),
     /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] WalError),
@@ -104,7 +107,7 @@ struct Disk<D> {
     options: Options,
 }
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Opens a shard, which is then ready to run its event loop. Loads each group's newest valid
     /// snapshot into its state machine, and replays the log after it.
     ///
@@ -126,7 +129,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         archive: Box<dyn Archive>,
         options: Options,
         transport: T,
-        machine: impl FnMut(GroupId) -> M,
+        machine: impl FnMut(GroupId) -> Box<dyn StateMachine>,
         now: Time,
     ) -> Result<(Self, Opening), OpenError> {
         let disk = Disk {
@@ -147,7 +150,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         archive: Box<dyn Archive>,
         options: Options,
         transport: T,
-        machine: impl FnMut(GroupId) -> M,
+        machine: impl FnMut(GroupId) -> Box<dyn StateMachine>,
         meanwhile: Meanwhile<'_>,
     ) -> Result<(Self, Opening), OpenError> {
         let disk = Disk {
@@ -163,7 +166,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         setup: Accepting,
         disk: Disk<D>,
         mut transport: T,
-        mut machine: impl FnMut(GroupId) -> M,
+        mut machine: impl FnMut(GroupId) -> Box<dyn StateMachine>,
         now: Time,
         meanwhile: Option<Meanwhile<'_>>,
     ) -> Result<(Self, Opening), OpenError> {

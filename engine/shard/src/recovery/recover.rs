@@ -36,9 +36,9 @@ use crate::recovery::losses::{GroupLosses, Losses};
 
 /// The state of one group during and after the replay of the log.
 #[derive(Debug)]
-pub(crate) struct Recovering<M> {
+pub(crate) struct Recovering {
     /// The group's state machine, to which all entries up to `applied` have been applied.
-    pub machine: M,
+    pub machine: Box<dyn StateMachine>,
     /// The highest format level that was passed to the state machine.
     pub(crate) level: u8,
     /// The newest hard state that was read.
@@ -118,8 +118,8 @@ pub(crate) enum Overtaken {
 
 /// The state of all groups of a core during the replay of its log.
 #[derive(Debug)]
-pub(crate) struct Recovery<M> {
-    groups: BTreeMap<GroupId, Recovering<M>>,
+pub(crate) struct Recovery {
+    groups: BTreeMap<GroupId, Recovering>,
     losses: Losses,
     error: Option<RecoverError>,
     /// True if the end of the log is lost, so that only the watermarks beside the log record the
@@ -127,7 +127,7 @@ pub(crate) struct Recovery<M> {
     lacks_end: bool,
 }
 
-impl<M: StateMachine> Visit for Recovery<M> {
+impl Visit for Recovery {
     fn shown(&mut self, recovered: &Recovered<'_>) {
         self.take(&recovered.record);
     }
@@ -144,12 +144,12 @@ impl<M: StateMachine> Visit for Recovery<M> {
     }
 }
 
-impl<M: StateMachine> Recovery<M> {
+impl Recovery {
     /// Prepares the replay for these groups. Each state machine is either empty or holds the
     /// snapshot of the given manifest.
     #[must_use]
     pub(crate) fn new<'a>(
-        groups: impl Iterator<Item = (GroupId, M, Option<&'a Manifest>)>,
+        groups: impl Iterator<Item = (GroupId, Box<dyn StateMachine>, Option<&'a Manifest>)>,
     ) -> Self {
         let groups = groups
             .map(|(group, machine, manifest)| (group, Recovering::begin(machine, manifest)))
@@ -177,14 +177,18 @@ impl<M: StateMachine> Recovery<M> {
     }
 
     /// Adds a group that has no snapshot, unless it is known.
-    pub(crate) fn add_group(&mut self, group: GroupId, machine: impl FnOnce() -> M) {
+    pub(crate) fn add_group(
+        &mut self,
+        group: GroupId,
+        machine: impl FnOnce() -> Box<dyn StateMachine>,
+    ) {
         self.groups
             .entry(group)
             .or_insert_with(|| Recovering::begin(machine(), None));
     }
 
-    pub(crate) fn machine_mut(&mut self, group: GroupId) -> Option<&mut M> {
-        Some(&mut self.groups.get_mut(&group)?.machine)
+    pub(crate) fn machine_mut(&mut self, group: GroupId) -> Option<&mut dyn StateMachine> {
+        Some(&mut *self.groups.get_mut(&group)?.machine)
     }
 
     /// Processes the next record of the log. After the first error, further records are ignored and
@@ -205,7 +209,7 @@ impl<M: StateMachine> Recovery<M> {
     }
 
     /// Ends the replay, determines each group's damage, and returns the recovered groups by id.
-    pub(crate) fn finish(mut self) -> Result<BTreeMap<GroupId, Recovering<M>>, RecoverError> {
+    pub(crate) fn finish(mut self) -> Result<BTreeMap<GroupId, Recovering>, RecoverError> {
         if let Some(error) = self.error {
             return Err(error);
         }
@@ -232,7 +236,6 @@ pub(crate) fn worse(one: Damage, other: Damage) -> Damage {
 #[cfg(test)]
 mod tests {
     use machine::ids::{NodeId, Term};
-    use machine::state_machine::{Admission, Command, Refusal};
     use wal::Kind;
     use wal::marks::GroupMark;
     use zerocopy::IntoBytes;
@@ -241,23 +244,6 @@ mod tests {
     use crate::group::entry::EntryHead;
     use crate::group::hard_state::Base;
     use crate::group::manifest::FileId;
-
-    /// A state machine that has no state and does nothing.
-    struct Idle;
-
-    impl StateMachine for Idle {
-        fn admit(&self, _operation: u8, _payload: &[u8]) -> Result<Admission, Refusal> {
-            Err(Refusal::UnknownOperation)
-        }
-
-        fn apply(&mut self, _command: Command<'_>, _reply: &mut Vec<u8>) {}
-
-        fn query(&self, _operation: u8, _payload: &[u8], _reply: &mut Vec<u8>) {}
-
-        fn digest(&self) -> u128 {
-            0
-        }
-    }
 
     const fn id(index: u64, term: u64) -> EntryId {
         EntryId {
@@ -272,7 +258,7 @@ mod tests {
 
     /// Replays these entries and losses on top of a snapshot that ends at index 8 in term 3. Each
     /// entry names its predecessor as the commit index.
-    fn try_read(log: &[Result<(u64, u64), Lost>]) -> Result<Recovering<Idle>, RecoverError> {
+    fn try_read(log: &[Result<(u64, u64), Lost>]) -> Result<Recovering, RecoverError> {
         let manifest = Manifest {
             group: 0,
             last: id(8, 3),
@@ -282,7 +268,8 @@ mod tests {
             chapters: Vec::new(),
             sealed: Vec::new(),
         };
-        let mut recovery = Recovery::new([(GroupId(0), Idle, Some(&manifest))].into_iter());
+        let mut recovery =
+            Recovery::new([(GroupId(0), crate::group::idle(), Some(&manifest))].into_iter());
         for one in log {
             match *one {
                 Ok((index, term)) => recovery.take(&Record {
@@ -300,7 +287,7 @@ mod tests {
         Ok(recovery.finish()?.remove(&GroupId(0)).expect("it is there"))
     }
 
-    fn read(log: &[Result<(u64, u64), Lost>]) -> Recovering<Idle> {
+    fn read(log: &[Result<(u64, u64), Lost>]) -> Recovering {
         try_read(log).expect("the log is this node's")
     }
 

@@ -9,15 +9,14 @@
 //! - A claim needs no timeout, because nobody waits for it: a competitor revokes it.
 //! - The ids of a claim and of a check ascend. A sender that breaks this rule only loses its own protection.
 
-use machine::levels::Features;
+use machine::sessions::table::{Asked, Found};
+use machine::sessions::{CLAIMED, KEPT_BYTES_MAX};
 use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::batches::Batches;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 
-use crate::limits::SESSION_REPLY_MAX;
-use crate::sessions::table::{Asked, Found};
-use crate::sessions::{CLAIMED, MOVED, Once, Outcome, Sessions, Verdict, judge, write_verdict};
+use crate::sessions::{MOVED, Once, Outcome, Sessions, Verdict, judge, write_verdict};
 
 /// The reply to a check that has met a claim. Every other reply has whole ids.
 pub(super) const IS_CLAIMED: &[u8] = &[1];
@@ -47,8 +46,7 @@ impl<M: StateMachine> Sessions<M> {
 
     /// Returns the operations of claims, if the group's level has them.
     pub(super) fn claims(&self) -> Option<&'static Claims> {
-        self.claims
-            .filter(|_| Features::of(self.inner.level()).unique_transfer_ids)
+        self.claims.filter(|_| self.features().unique_transfer_ids)
     }
 
     pub(super) fn is_claim(&self, once: Once) -> bool {
@@ -72,7 +70,7 @@ impl<M: StateMachine> Sessions<M> {
         let ids = batches.as_ref().map_or(&[][..], Batches::elements);
         // Two coordinators that have split a request differently have each checked only their own ids.
         let differs = (self.table.claim_of(requester)).is_some_and(|earlier| earlier != ids);
-        let has_room = ids.len() + size_of::<Verdict>() <= SESSION_REPLY_MAX;
+        let has_room = ids.len() + size_of::<Verdict>() <= KEPT_BYTES_MAX;
         let (mut kept, state) = match ids.is_empty() || differs || !has_room || request.request == 0
         {
             true => (Vec::new(), MOVED),

@@ -1,10 +1,10 @@
 //! Says which commands an entry would pass to the inner state machine, without applying it.
 
 use machine::caller::NAMED;
+use machine::sessions::table::Asked;
 use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::batches::Batches;
 
-use crate::sessions::table::Asked;
 use crate::sessions::{REGISTER, Sessions};
 
 impl<M: StateMachine> Sessions<M> {
@@ -25,7 +25,7 @@ impl<M: StateMachine> Sessions<M> {
             origin,
         };
         if self.table.is_new(&request_id)
-            && (caller.is_some() || !self.inner.needs_caller(once.inner))
+            && (caller.is_some() || !self.inner.hooks().admitting.needs_caller(once.inner))
             && !self.is_anothers(caller, requester)
             && !self.is_claim(once)
             && !self.has_moved(once, requester, payload)

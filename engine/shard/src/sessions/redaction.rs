@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use machine::caller;
 use machine::redaction::{KeyPlace, Redactor, SnapshotRedaction};
+use machine::sessions::SESSIONS_MAX;
+use machine::sessions::snapshot::Restoring;
+use machine::sessions::table::Table;
 use machine::state_machine::RestoreError;
 use net::tigerbeetle::batches::Batches;
 
-use crate::limits::SESSIONS_MAX;
-use crate::sessions::snapshot::Restoring;
-use crate::sessions::table::Table;
 use crate::sessions::{Once, find_once};
 
 /// The redactor for the entries and snapshots of [`Sessions`](crate::sessions::Sessions).

@@ -5,7 +5,6 @@ pub(super) mod callers;
 mod confinement;
 
 use machine::ids::GroupId;
-use machine::state_machine::StateMachine;
 use net::demand::Demand;
 use net::request::RequestHead;
 
@@ -20,10 +19,7 @@ pub(crate) struct Access {
 
 /// Returns the slot of the group that a request addresses, even if the request's group field also
 /// encodes a consistency option.
-pub(super) fn slot_of_request(
-    groups: &Groups<impl StateMachine>,
-    head: &RequestHead,
-) -> Option<usize> {
+pub(super) fn slot_of_request(groups: &Groups, head: &RequestHead) -> Option<usize> {
     let group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
     Some(*groups.slots.get(&GroupId(group))? as usize)
 }

@@ -6,7 +6,6 @@
 //! - Raft validates every request. An unsafe request is refused and changes nothing.
 
 use machine::ids::{GroupId, Index, NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use raft::pool::Assignment;
 use raft::quorum::Quorum;
@@ -18,7 +17,7 @@ use wal::Device;
 use crate::shard::Shard;
 use crate::shard::membership::orders::OrderError;
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Starts a transfer of the group's leadership to another node.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use crate::shard::status::{ShardView, inspect};
 use crate::shard::{Counts, LostState, Shard};
 use crate::turn::reply::ReplyCounts;
 
-impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T> Shard<D, T> {
     /// Keeps this many of the slowest recent writes and of the slowest reads from now on, and brings the
     /// caller's `copy` of them up to date. With 0, which is the default, the core records nothing.
     pub fn slow_requests(&mut self, most: usize, copy: &mut Vec<SlowRequest>, now: Time) {
@@ -51,8 +51,8 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
 
     /// Returns the group's state machine, if this core has the group.
     #[must_use]
-    pub fn machine_of(&self, group: GroupId) -> Option<&M> {
-        Some(&self.shared.groups.replica(group)?.machine)
+    pub fn machine_of(&self, group: GroupId) -> Option<&dyn StateMachine> {
+        Some(&*self.shared.groups.replica(group)?.machine)
     }
 
     /// Returns the group's applied index and the digest of its state.
@@ -65,7 +65,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Returns the replicas of all groups of the core, sorted by group id. It is meant for
     /// invariant checks in tests.
     #[must_use]
-    pub fn replicas(&self) -> &[Replica<M>] {
+    pub fn replicas(&self) -> &[Replica] {
         &self.shared.groups.replicas
     }
 
@@ -190,7 +190,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     }
 }
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Returns the JSON document that answers a status request, with the groups from `from` on.
     #[must_use]
     pub fn status_page(&self, from: u64, now: Time, wall: u64) -> Vec<u8> {

@@ -2,7 +2,6 @@
 //! the clients that do not read their replies.
 
 use machine::ids::{GroupId, Time};
-use machine::state_machine::StateMachine;
 use net::request::RequestHead;
 use net::transport::{ConnectionId, Frame, Transport};
 use wal::Device;
@@ -37,7 +36,7 @@ impl Clients {
     /// Handles a request. Returns false if it is malformed.
     pub(super) fn request(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         io: &mut Io<impl Device, impl Transport>,
         background: &mut Background,
         connection: ConnectionId,
@@ -106,7 +105,7 @@ impl Clients {
     /// replica that has accepted it, if it must be passed on to its next stage.
     fn request_without_slot(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &impl Transport,
         connection: ConnectionId,
         head: RequestHead,
@@ -132,7 +131,7 @@ impl Clients {
     #[inline]
     fn accepted(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &impl Transport,
         old: &mut OldHistories,
         slot: u32,
@@ -156,7 +155,7 @@ impl Clients {
     /// Gives the reads their share of the event-loop turn that started at `began`.
     pub(super) fn read(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         io: &mut Io<impl Device, impl Transport>,
         background: &mut Background,
         began: Time,

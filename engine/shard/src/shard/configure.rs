@@ -23,7 +23,7 @@ use crate::shard::copies::vacating;
 use crate::shard::disk_loss::comparison::SetAside;
 use crate::shard::splits::NodeSplits;
 
-impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T> Shard<D, T> {
     /// Returns the core's measurements, to which components outside the core can add their own.
     pub const fn metrics(&mut self) -> &mut Metrics {
         &mut self.shared.metrics
@@ -61,7 +61,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     }
 }
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Changes the retention options and the transfer rates of a running shard. Snapshots cannot be
     /// turned on or off this way, because chapters and the archived log depend on them.
     pub fn set_retention(&mut self, mut retention: RetentionOptions, now: Time) {
@@ -106,7 +106,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// moves to other nodes or is new. Pass a clone of the same `splits` to all cores of a node.
     pub fn make_machines_with(
         &mut self,
-        make: impl FnMut(GroupId) -> M + 'static,
+        make: impl FnMut(GroupId) -> Box<dyn StateMachine> + 'static,
         splits: NodeSplits,
     ) {
         self.background.snapshots.old.group_count = splits.group_count.clone();

@@ -9,7 +9,6 @@
 use bytes::Bytes;
 use machine::ids::{EntryId, GroupId, Index, NodeId, Term, Time};
 use machine::levels::DIGESTS_LEVEL;
-use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use zerocopy::little_endian::{U64, U128};
@@ -62,7 +61,7 @@ pub(crate) struct DigestExchange {
     pub(super) outvoted: Vec<u32>,
 }
 
-fn takes_part<M: StateMachine>(replica: &Replica<M>) -> bool {
+fn takes_part(replica: &Replica) -> bool {
     replica.is_sound() && !replica.is_outside() && !replica.raft.is_unconfirmed()
 }
 
@@ -71,7 +70,7 @@ impl DigestExchange {
     /// heartbeat.
     pub(super) fn tend(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         clock: &impl Clock,
     ) {
@@ -98,7 +97,7 @@ impl DigestExchange {
         }
         let peers = shared.cluster.peers.iter();
         for peer in peers.filter(|peer| peer.level >= DIGESTS_LEVEL) {
-            let is_shared = |one: &&Replica<_>| peer.runs(one.group);
+            let is_shared = |one: &&Replica| peer.runs(one.group);
             let samples = share.iter().filter(is_shared);
             let samples = Vec::from_iter(samples.filter_map(|one| due_to(one, peer.node)));
             if let Some(connection) = peer.connection {
@@ -110,7 +109,7 @@ impl DigestExchange {
     /// Handles a peer's samples. Returns false if the frame is malformed.
     pub(super) fn receive(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         connection: ConnectionId,
         head: &FetchHead,
@@ -149,7 +148,7 @@ impl DigestExchange {
     }
 
     /// Keeps an outvoted replica from applying, answering, leading and voting.
-    fn stop<M>(&mut self, shared: &mut SharedState<M>, slot: u32, index: Index, now: Time) {
+    fn stop(&mut self, shared: &mut SharedState, slot: u32, index: Index, now: Time) {
         let (replica, turn) = (&mut shared.groups[slot], &mut shared.turn);
         let group = replica.group;
         shared.metrics.report(Incident::Outvoted { group, index });
@@ -166,7 +165,7 @@ impl DigestExchange {
 }
 
 /// Returns what a replica has to tell this node.
-fn due_to<M: StateMachine>(replica: &Replica<M>, node: NodeId) -> Option<WireSample> {
+fn due_to(replica: &Replica, node: NodeId) -> Option<WireSample> {
     if matches!(replica.digests.verdict, Verdict::Outvoted(_)) {
         let is_unnoticed = replica.raft.leader().is_none();
         return is_unnoticed.then(|| WireSample::of(replica.group, EntryId::default(), 0));

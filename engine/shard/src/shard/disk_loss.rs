@@ -7,7 +7,6 @@ pub(crate) mod peer_positions;
 
 use machine::ids::Time;
 use machine::levels::DIGESTS_LEVEL;
-use machine::state_machine::StateMachine;
 use net::fetch::FetchHead;
 use net::transport::{ConnectionId, Transport};
 use wal::marks::Trust;
@@ -44,19 +43,14 @@ impl DiskLoss {
 
     /// Returns whether the operator has declared this node to be a survivor of a loss, and no peer takes it for a
     /// duplicate. It must then name the members even if it may be a copy, because the new disks are formatted from it.
-    pub(super) fn is_of_survivor<M>(&self, groups: &Groups<M>) -> bool {
+    pub(super) fn is_of_survivor(&self, groups: &Groups) -> bool {
         let mut slots = 0..groups.replicas.len() as u32;
         self.admission.was_refused.is_none()
             && slots.any(|slot| self.comparisons.is_accepting(slot))
     }
 
     /// Begins the checks of this node's disk, once all replicas have started.
-    pub(crate) fn begin(
-        &mut self,
-        shared: &mut SharedState<impl StateMachine>,
-        io: &mut DynIo<'_>,
-        now: Time,
-    ) {
+    pub(crate) fn begin(&mut self, shared: &mut SharedState, io: &mut DynIo<'_>, now: Time) {
         self.doubts_cluster = self.positions.trust() == Trust::Copied;
         if self.doubts_cluster {
             shared.cluster.node_founding.doubt(true);
@@ -80,7 +74,7 @@ impl DiskLoss {
     /// before its next frame is read.
     pub(crate) fn hear_founding(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         connection: ConnectionId,
         head: &FetchHead,
@@ -92,7 +86,7 @@ impl DiskLoss {
 
     fn advance_founding(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -105,7 +99,7 @@ impl DiskLoss {
     /// Examines the connections that have ended, and continues the checks. Call it with every heartbeat.
     pub(crate) fn check(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         now: Time,
     ) {

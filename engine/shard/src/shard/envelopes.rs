@@ -1,7 +1,6 @@
 //! Passes the messages in a peer's envelope (a batch of messages) to the groups' Raft instances.
 
 use machine::ids::{GroupId, NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::envelope::{Envelope, GroupMessage};
 use net::transport::{ConnectionId, Frame};
 use raft::message::{Body, Message};
@@ -18,7 +17,7 @@ use crate::turn::decide;
 
 /// Handles an envelope. Returns false if it is malformed or did not come from a peer.
 pub(super) fn receive(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     comparisons: &mut Comparisons,
     wal: &dyn DynWal,
     connection: ConnectionId,
@@ -61,7 +60,7 @@ pub(super) fn receive(
 }
 
 fn receive_packet(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     comparisons: &mut Comparisons,
     wal: &dyn DynWal,
     from: NodeId,
@@ -90,7 +89,7 @@ fn receive_packet(
 /// Passes a message, whose entries are in `turn.stash`, to a group's Raft instance. A follower
 /// that is short of memory drops an append with entries, and its leader sends them again.
 fn step(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     comparisons: &mut Comparisons,
     wal: &dyn DynWal,
     from: NodeId,

@@ -1,7 +1,6 @@
 //! The timed work of a shard: the groups' Raft timers, and the tasks that run at every heartbeat.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use wal::Device;
 
@@ -27,7 +26,7 @@ const SILENT_HEARTBEATS: u64 = 4;
 /// The number of heartbeat intervals without a message after which a peer counts towards an outage.
 const OUTAGE_HEARTBEATS: u64 = 3;
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Fires the Raft timers that have expired, and runs the heartbeat's tasks if it is due.
     pub(super) fn time_passed(&mut self, now: Time, clock: &AgreedClock<'_, impl Clock>) {
         let shared = &mut self.shared;
@@ -114,7 +113,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
 /// Sends heartbeats to the peers, and checks which peers are alive. The groups are informed only
 /// when that changes.
-fn send_heartbeats(shared: &mut SharedState<impl StateMachine>, is_full: bool, now: Time) {
+fn send_heartbeats(shared: &mut SharedState, is_full: bool, now: Time) {
     let (timeout, mut changed) = (shared.setup.election_timeout, false);
     let fitness = shared.metrics.health.fitness();
     for peer in shared.cluster.peers.iter_mut() {
@@ -143,7 +142,7 @@ fn send_heartbeats(shared: &mut SharedState<impl StateMachine>, is_full: bool, n
     }
 }
 
-fn tick(shared: &mut SharedState<impl StateMachine>, slot: u32, now: Time) {
+fn tick(shared: &mut SharedState, slot: u32, now: Time) {
     succession::rank_as_successor(shared, slot as usize);
     let replica = &mut shared.groups[slot];
     replica
@@ -154,7 +153,7 @@ fn tick(shared: &mut SharedState<impl StateMachine>, slot: u32, now: Time) {
 
 /// Measures the health of this core and its links at a heartbeat that came `late` nanoseconds
 /// after it was due.
-fn examine(shared: &mut SharedState<impl StateMachine>, late: u64, is_writing: bool, now: Time) {
+fn examine(shared: &mut SharedState, late: u64, is_writing: bool, now: Time) {
     let interval = shared.setup.heartbeat_interval;
     let replicas = &shared.groups.replicas;
     shared.cluster.peers.find_needed(|peer| {
@@ -201,11 +200,7 @@ fn examine(shared: &mut SharedState<impl StateMachine>, late: u64, is_writing: b
 ///
 /// An entry that is kept in memory pins the entire buffer in which it arrived, which may be many times
 /// its size. With no buffer free, no newer entry could arrive to evict it.
-fn free_receive_buffers(
-    groups: &mut Groups<impl StateMachine>,
-    turn: &mut Turn,
-    transport: &dyn Transport,
-) {
+fn free_receive_buffers(groups: &mut Groups, turn: &mut Turn, transport: &dyn Transport) {
     let starved = transport.counters().starved;
     if std::mem::replace(&mut turn.starved, starved) < starved {
         for replica in &mut groups.replicas {
@@ -215,7 +210,7 @@ fn free_receive_buffers(
 }
 
 /// Starts leadership transfers for the groups that another node should lead.
-fn rebalance(shared: &mut SharedState<impl StateMachine>, is_full: bool, now: Time) {
+fn rebalance(shared: &mut SharedState, is_full: bool, now: Time) {
     let (cluster, metrics) = (&mut shared.cluster, &mut shared.metrics);
     let fitness = metrics.health.measured();
     let others = cluster.peers.nodes().count();

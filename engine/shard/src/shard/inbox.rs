@@ -2,7 +2,6 @@
 //! open or close.
 
 use machine::ids::{GroupId, NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Event, Frame, Remote, Transport};
@@ -28,7 +27,7 @@ use crate::shard::{Shard, envelopes, measuring};
 use crate::turn::decide;
 use crate::turn::reply::Status;
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Handles the events that have arrived. Returns the time after polling, and whether there were any.
     pub(super) fn receive(
         &mut self,

@@ -12,7 +12,6 @@
 //!   long, or at the first failure.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 
 use crate::group::Groups;
@@ -55,7 +54,7 @@ impl Shutdown {
     /// Implements [`crate::Shard::leave`].
     pub(super) fn leave(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         maintenance: &mut Maintenance,
         now: Time,
     ) -> Option<Time> {
@@ -85,7 +84,7 @@ impl Shutdown {
 
     /// Transfers the leaderships and redirects their clients. Returns the latest time for the next
     /// turn, or `None` once that is over.
-    fn advance(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) -> Option<Time> {
+    fn advance(&mut self, shared: &mut SharedState, now: Time) -> Option<Time> {
         let mut leaving = match self.leaving {
             Some(leaving) => leaving,
             None => begin_to_leave(shared, now),
@@ -107,7 +106,7 @@ impl Shutdown {
     /// Implements [`crate::Shard::linger`].
     pub(super) fn linger(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         now: Time,
         operations: &'static [u8],
     ) -> Time {
@@ -128,12 +127,7 @@ impl Shutdown {
 
     /// Refuses a leader's waiting writes, except for the operations still allowed during shutdown.
     /// A follower goes on redirecting its clients.
-    pub(super) fn refuse_late_writes(
-        &mut self,
-        groups: &mut Groups<impl StateMachine>,
-        turn: &mut Turn,
-        slot: u32,
-    ) {
+    pub(super) fn refuse_late_writes(&mut self, groups: &mut Groups, turn: &mut Turn, slot: u32) {
         let Some(operations) = self.leaving.and_then(|leaving| leaving.operations) else {
             return;
         };
@@ -150,7 +144,7 @@ impl Shutdown {
     }
 }
 
-fn begin_to_leave(shared: &mut SharedState<impl StateMachine>, now: Time) -> Leaving {
+fn begin_to_leave(shared: &mut SharedState, now: Time) -> Leaving {
     shared.metrics.health.leaves();
     let fitness = shared.metrics.health.fitness();
     for peer in shared.cluster.peers.iter_mut() {
@@ -170,7 +164,7 @@ fn begin_to_leave(shared: &mut SharedState<impl StateMachine>, now: Time) -> Lea
 
 /// Requests a transfer for each group that this core leads. Returns whether a transfer was
 /// begun, and whether a leadership is left that another node could take.
-fn hand_over(shared: &mut SharedState<impl StateMachine>, now: Time) -> (bool, bool) {
+fn hand_over(shared: &mut SharedState, now: Time) -> (bool, bool) {
     let (mut offered, mut is_waiting) = (false, false);
     for slot in 0..shared.groups.replicas.len() as u32 {
         let replica = &mut shared.groups[slot];

@@ -3,7 +3,6 @@
 
 use machine::caller::Caller;
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::demand::Demand;
 use net::frame::Kind;
 use net::request::{Consistency, RequestHead};
@@ -23,7 +22,7 @@ const CALL_BYTES_MIN: usize = 16;
 /// Takes the waits of its calls out of a request, and counts the request among the busiest.
 #[inline(never)]
 pub(super) fn received(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     transport: &impl Transport,
     event: &mut Event,
     now: Time,
@@ -47,13 +46,20 @@ pub(super) fn received(
     if (replica.raft.role() == Role::Leader
         || head.consistency == Consistency::Local
         || is_fresh_read())
-        && replica.machine.transfer_rows().is_some()
+        && replica.machine.hooks().placement.transfer_rows().is_some()
     {
         let caller = || caller_name(transport, connection, claimed, head.client);
         let busiest = &mut shared.metrics.busiest;
         busiest.count(head.operation, &frame.bulk, waits.calls(), &caller, now);
     }
-    if !waits.is_none() || claimed.is_some() || replica.machine.needs_caller(head.operation) {
+    if !waits.is_none()
+        || claimed.is_some()
+        || replica
+            .machine
+            .hooks()
+            .admitting
+            .needs_caller(head.operation)
+    {
         let origin = Origin {
             operation: head.operation,
             claimed,
@@ -65,7 +71,7 @@ pub(super) fn received(
 
 /// Records the slices for which reads have just run.
 pub(super) fn have_read(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     transport: &impl Transport,
     slices: &mut Vec<Slice>,
 ) {
@@ -84,7 +90,7 @@ pub(super) fn have_read(
 /// Records the latency of the request whose reply has this token, and has left at the time `at`.
 #[inline(never)]
 pub(super) fn sent(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     transport: &impl Transport,
     connection: ConnectionId,
     token: u64,

@@ -21,7 +21,6 @@ use std::net::SocketAddr;
 
 use machine::ids::{NodeId, Time};
 use machine::levels::LEVEL_MIN;
-use machine::state_machine::StateMachine;
 use net::transport::{PeerChange, Transport};
 use raft::membership::Membership;
 use raft::pool::Pool;
@@ -96,7 +95,7 @@ impl Members {
     /// changes. Call it at every heartbeat.
     pub(super) fn tend(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &mut PeerPositions,
         archived_log: &ArchivedLogs,
         io: &mut DynIo<'_>,
@@ -118,7 +117,7 @@ impl Members {
         let replicas = &shared.groups.replicas;
         let held = || replicas.iter().filter(|one| !one.is_vacant()).count() as u64;
         let has_pool =
-            |one: &Replica<_>| one.announced.is_some() || one.raft.membership().pool().is_some();
+            |one: &Replica| one.announced.is_some() || one.raft.membership().pool().is_some();
         shared.cluster.groups_held = replicas.iter().any(has_pool).then(held);
         let is_changing = has_target && !is_leaving && self.steer(shared, positions, now);
         if !is_changing && shared.groups.replicas.len() > GROUPS_FEW {
@@ -134,7 +133,7 @@ impl Members {
     /// Makes the node a peer, unless it already is one or the limit of peers is reached.
     pub(super) fn add_peer(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &mut PeerPositions,
         node: NodeId,
     ) {
@@ -155,7 +154,7 @@ impl Members {
 
     fn follow_round_trips(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -178,7 +177,7 @@ impl Members {
 
     fn follow_configurations(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &mut PeerPositions,
         archived_log: &ArchivedLogs,
         io: &mut DynIo<'_>,
@@ -210,19 +209,14 @@ impl Members {
     }
 
     /// Returns whether the groups of this core and of all other cores have removed the node.
-    fn has_left<M>(&self, replicas: &[Replica<M>], node: NodeId) -> bool {
+    fn has_left(&self, replicas: &[Replica], node: NodeId) -> bool {
         is_removed(replicas, node)
             && (self.removals.is_unanimous(node) || is_planted(Mutant::RefusedTooEarly))
     }
 
     /// Refuses the removed nodes that are not peers, such as those that left before this process
     /// started. Their certificates would otherwise still be accepted.
-    fn refuse_retired(
-        &mut self,
-        shared: &SharedState<impl StateMachine>,
-        transport: &mut dyn Transport,
-        now: Time,
-    ) {
+    fn refuse_retired(&mut self, shared: &SharedState, transport: &mut dyn Transport, now: Time) {
         let replicas = &shared.groups.replicas;
         let Some(first) = replicas.first() else {
             return;
@@ -239,7 +233,7 @@ impl Members {
 
     /// Makes the transport accept refused nodes again if a group may still need them. This happens after a split: this
     /// core may learn of the new group only after all its other groups have removed the node that leads the new group.
-    fn readmit<M>(&mut self, replicas: &[Replica<M>], transport: &mut dyn Transport, now: Time) {
+    fn readmit(&mut self, replicas: &[Replica], transport: &mut dyn Transport, now: Time) {
         let mut refused = std::mem::take(&mut self.refused);
         refused.retain(|node, confirmed_at| {
             if self.has_left(replicas, *node) {
@@ -256,7 +250,7 @@ impl Members {
 
     fn meet(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &mut PeerPositions,
         transport: &mut dyn Transport,
         node: NodeId,
@@ -271,7 +265,7 @@ impl Members {
 
     fn remove_peer(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         archived_log: &ArchivedLogs,
         io: &mut DynIo<'_>,
         node: NodeId,
@@ -322,7 +316,7 @@ impl Members {
 
 /// Returns the members and the target voters of all groups. Also copies their addresses from
 /// the target configurations into the directory.
-fn needed_nodes(groups: &Groups<impl StateMachine>, cluster: &mut Cluster) -> BTreeSet<NodeId> {
+fn needed_nodes(groups: &Groups, cluster: &mut Cluster) -> BTreeSet<NodeId> {
     let mut all: Vec<&Membership> = configurations(&groups.replicas).collect();
     all.dedup();
     all.sort_by_key(|membership| membership.target().map(|target| target.number));
@@ -352,7 +346,7 @@ fn needed_nodes(groups: &Groups<impl StateMachine>, cluster: &mut Cluster) -> BT
 
 /// Recomputes the order of preference for leadership, so that leaders are spread over the nodes
 /// that the target configuration allows to lead.
-fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
+fn rank_nodes(setup: &mut Setup, groups: &mut Groups) {
     let Some(target) = cluster_target(&groups.replicas) else {
         return;
     };
@@ -370,7 +364,7 @@ fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
 }
 
 /// Returns the newest target configuration that any of these groups has committed.
-fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
+fn newest_target(replicas: &[Replica]) -> Option<&Target> {
     let targets = replicas
         .iter()
         .filter_map(|replica| replica.known_membership().target());
@@ -379,7 +373,7 @@ fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
 
 /// Returns the newest pool (the nodes over which the groups are spread) that any of these groups has
 /// committed.
-fn newest_pool<M>(replicas: &[Replica<M>]) -> Option<&Pool> {
+fn newest_pool(replicas: &[Replica]) -> Option<&Pool> {
     let pools = replicas.iter().flat_map(|replica| {
         let announced = replica
             .announced
@@ -395,13 +389,13 @@ fn newest_pool<M>(replicas: &[Replica<M>]) -> Option<&Pool> {
 }
 
 /// Returns the newest target configuration that lists all nodes of the cluster.
-fn cluster_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
+fn cluster_target(replicas: &[Replica]) -> Option<&Target> {
     let of_pool = newest_pool(replicas).map(|pool| &pool.cluster);
     of_pool.or_else(|| newest_target(replicas))
 }
 
 /// Returns the configurations whose nodes these groups may need as peers.
-fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membership> {
+fn configurations(replicas: &[Replica]) -> impl Iterator<Item = &Membership> {
     replicas.iter().flat_map(|replica| {
         let behind_loss = replica.behind_loss.as_deref();
         let logged = std::iter::once(replica.raft.membership())
@@ -411,7 +405,7 @@ fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membershi
 }
 
 /// Returns the nodes that all of these groups have removed, or `None` if there are no groups.
-fn removed_nodes<M>(replicas: &[Replica<M>]) -> Option<Vec<NodeId>> {
+fn removed_nodes(replicas: &[Replica]) -> Option<Vec<NodeId>> {
     let retired = replicas
         .first()?
         .known_membership()
@@ -422,8 +416,8 @@ fn removed_nodes<M>(replicas: &[Replica<M>]) -> Option<Vec<NodeId>> {
 }
 
 /// Returns whether all of these groups have removed the node permanently.
-fn is_removed<M>(replicas: &[Replica<M>], node: NodeId) -> bool {
-    let has_removed = |replica: &Replica<M>| {
+fn is_removed(replicas: &[Replica], node: NodeId) -> bool {
+    let has_removed = |replica: &Replica| {
         let membership = replica.known_membership();
         membership.target().is_some() && membership.retired().contains(&node)
     };

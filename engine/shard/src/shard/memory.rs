@@ -4,7 +4,6 @@
 //!   state machines, which account for themselves, or the buffers of the network and the log.
 //! - Each category has a bound in `limits`.
 
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use wal::Device;
 
@@ -32,7 +31,7 @@ impl Memory {
     }
 }
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+impl<D: Device, T: Transport> Shard<D, T> {
     /// Returns the bytes that this core holds in memory, by purpose.
     #[must_use]
     pub fn memory(&self) -> Memory {

@@ -12,7 +12,6 @@ pub(crate) mod queues;
 mod senders;
 
 use machine::ids::{GroupId, Time};
-use machine::state_machine::StateMachine;
 use net::request::{RequestHead, Status};
 use net::transport::{ConnectionId, Transport};
 
@@ -50,7 +49,7 @@ impl Reads {
     /// Queues a read that the replica in `slot` is fresh enough to answer.
     pub(super) fn queue(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &impl Transport,
         slot: u32,
         read: Request,
@@ -84,7 +83,7 @@ impl Reads {
     /// Answers a request to [`CLAIM`]. With certificates, only nodes may send one.
     pub(super) fn handle_lease_request(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &impl Transport,
         connection: ConnectionId,
         head: &RequestHead,

@@ -2,7 +2,6 @@
 //! which are no longer in memory.
 
 use machine::ids::{EntryId, NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use raft::effects::Role;
 use raft::message::{Body, Message};
@@ -32,7 +31,7 @@ impl Replication {
     /// messages.
     pub(super) fn send(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         io: &mut Io<impl Device, impl Transport>,
         background: &mut Background,
         sites: &mut Sites,
@@ -74,7 +73,7 @@ impl Replication {
 
     fn send_outbound(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         io: &mut Io<impl Device, impl Transport>,
         sites: &mut Sites,
         now: Time,
@@ -117,7 +116,7 @@ impl Replication {
     /// can be started.
     fn catch_up(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         wal: &mut Wal<impl Device>,
         to: NodeId,
         slot: u32,
@@ -146,7 +145,7 @@ impl Replication {
     /// Notifies the groups whose appends were returned to Raft that they may retry, as far as log
     /// reads are available. The groups whose appends are being read must not retry, or a slow disk
     /// would read everything twice.
-    pub(super) fn retry_appends(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
+    pub(super) fn retry_appends(&mut self, shared: &mut SharedState, now: Time) {
         for (to, slot) in self.catch_up.loading() {
             shared.groups[slot].raft.payload_loading(to);
         }
@@ -160,7 +159,7 @@ impl Replication {
     /// Informs Raft that an append was not sent because its entries could not be read.
     fn give_back(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         to: NodeId,
         slot: u32,
         message: &Message,
@@ -179,7 +178,7 @@ impl Replication {
     /// remainder, followed by the appends that waited for it.
     fn caught_up(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         sites: &mut Sites,
         waiting: &Waiting,
         behind: Behind,
@@ -231,7 +230,7 @@ impl Replication {
 
 /// Sends the commit updates for which no envelope has come in time.
 pub(super) fn send_due_commit_updates(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     transport: &mut impl Transport,
     clock: &impl Clock,
 ) {
@@ -249,11 +248,7 @@ pub(super) fn send_due_commit_updates(
 }
 
 /// Adds the delayed commit updates to the envelopes under construction, and sends these.
-fn send_envelopes(
-    shared: &mut SharedState<impl StateMachine>,
-    transport: &mut impl Transport,
-    now: Time,
-) {
+fn send_envelopes(shared: &mut SharedState, transport: &mut impl Transport, now: Time) {
     let counts = &mut shared.metrics.counts;
     for peer in shared.cluster.peers.iter_mut() {
         while peer.building

@@ -1,7 +1,6 @@
 //! The state that the components of a shard share, which does no I/O.
 
 use machine::ids::{GroupId, Time};
-use machine::state_machine::StateMachine;
 use net::transport::{ConnectionId, Transport};
 use raft::raft::Raft;
 use wal::Device;
@@ -15,20 +14,20 @@ use crate::setup::Setup;
 use crate::turn::{Turn, decide};
 
 /// The parts of one shard that most of its components read or change.
-pub(crate) struct SharedState<M> {
+pub(crate) struct SharedState {
     pub(crate) setup: Setup,
-    pub(crate) groups: Groups<M>,
+    pub(crate) groups: Groups,
     pub(crate) cluster: Cluster,
     pub(crate) turn: Turn,
     pub(crate) metrics: Metrics,
 }
 
-impl<M: StateMachine> SharedState<M> {
+impl SharedState {
     /// Lends these parts and the I/O interfaces to a background service.
     pub(crate) fn context<'a, D: Device, T: Transport>(
         &'a mut self,
         io: &'a mut Io<D, T>,
-    ) -> Context<'a, (D, T, M)> {
+    ) -> Context<'a, (D, T)> {
         Context {
             setup: &self.setup,
             io,

@@ -54,7 +54,15 @@ use crate::turn::decide;
 const OFFER_TIMEOUT_NS: u64 = 2_000_000_000;
 
 /// Builds the replica of a new group from the founding configuration, an empty state machine and the inherited files.
-type Build<M> = fn(&Setup, &Membership, GroupId, M, Option<Manifest>, usize, Time) -> Replica<M>;
+type Build = fn(
+    &Setup,
+    &Membership,
+    GroupId,
+    Box<dyn StateMachine>,
+    Option<Manifest>,
+    usize,
+    Time,
+) -> Replica;
 
 /// A core's report to its peers.
 #[derive(Clone, PartialEq, Eq)]
@@ -96,8 +104,8 @@ pub struct NodeSplits {
 }
 
 /// One shard's knowledge of the groups that were added to the cluster.
-pub(crate) struct Splits<M> {
-    build: Build<M>,
+pub(crate) struct Splits {
+    build: Build,
     node: NodeSplits,
     /// This core's groups that were added to [`NodeSplits::held`].
     noted: BTreeSet<u64>,
@@ -119,8 +127,8 @@ pub(crate) struct Splits<M> {
     clock_requests: BTreeMap<ConnectionId, FetchHead>,
 }
 
-impl<M: StateMachine> Splits<M> {
-    pub(crate) fn new(build: Build<M>) -> Self {
+impl Splits {
+    pub(crate) fn new(build: Build) -> Self {
         Self {
             build,
             node: NodeSplits::default(),
@@ -137,7 +145,7 @@ impl<M: StateMachine> Splits<M> {
     }
 
     /// Begins to share this core's knowledge with the other cores of its node.
-    pub(super) fn join(&mut self, node: NodeSplits, shared: &mut SharedState<M>) {
+    pub(super) fn join(&mut self, node: NodeSplits, shared: &mut SharedState) {
         self.node = node;
         self.note_own_children(&shared.groups, shared.cluster.founding_groups);
         self.node.cores_loaded.fetch_add(1, Ordering::Release);
@@ -147,7 +155,7 @@ impl<M: StateMachine> Splits<M> {
     /// Ends the wait for the node's other cores if all have loaded their replicas.
     pub(super) fn hear_other_cores(
         &mut self,
-        shared: &mut SharedState<M>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         wall: u64,
     ) {
@@ -166,7 +174,7 @@ impl<M: StateMachine> Splits<M> {
     /// Handles a peer's request for the clock. The reply follows this core's complete report.
     pub(super) fn reply_with_clock(
         &mut self,
-        shared: &SharedState<M>,
+        shared: &SharedState,
         transport: &mut dyn Transport,
         connection: ConnectionId,
         head: FetchHead,
@@ -180,7 +188,7 @@ impl<M: StateMachine> Splits<M> {
 
     fn answer_clock_requests(
         &mut self,
-        shared: &SharedState<M>,
+        shared: &SharedState,
         transport: &mut dyn Transport,
         wall: u64,
     ) {
@@ -196,11 +204,11 @@ impl<M: StateMachine> Splits<M> {
     }
 
     /// Adds the replicas that are due, and reports them to the peers. Returns whether it has added any.
-    pub(super) fn tend<I: Interfaces<Machine = M>>(
+    pub(super) fn tend<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
-        make: &mut MakeMachine<I::Machine>,
+        make: &mut MakeMachine,
         now: Time,
     ) -> bool {
         let before = context.groups.replicas.len();
@@ -253,7 +261,7 @@ impl<M: StateMachine> Splits<M> {
     }
 
     /// Tells the node's other cores of the split-off groups whose state this core has.
-    fn note_own_children(&mut self, groups: &Groups<M>, founding_groups: u64) {
+    fn note_own_children(&mut self, groups: &Groups, founding_groups: u64) {
         let replicas = groups.replicas.iter().rev();
         for replica in replicas.take_while(|one| one.group.0 >= founding_groups) {
             if !self.noted.contains(&replica.group.0)
@@ -265,7 +273,7 @@ impl<M: StateMachine> Splits<M> {
         }
     }
 
-    fn tell_parents(&self, groups: &mut Groups<M>) {
+    fn tell_parents(&self, groups: &mut Groups) {
         for (parent, child) in &*lock(&self.node.led) {
             if let Some(slot) = groups.slot_of(*parent) {
                 groups[slot].newest_child = Some(*child);
@@ -302,7 +310,7 @@ impl<M: StateMachine> Splits<M> {
     fn report(
         &mut self,
         setup: &Setup,
-        own: &Groups<M>,
+        own: &Groups,
         cluster: &Cluster,
         transport: &mut dyn Transport,
     ) {
@@ -330,7 +338,12 @@ impl<M: StateMachine> Splits<M> {
         let led = running
             .clone()
             .filter(|one| one.raft.role() == Role::Leader);
-        let led = led.filter_map(|one| Some([one.machine.ownership()?.parent()?, one.group.0]));
+        let led = led.filter_map(|one| {
+            Some([
+                one.machine.hooks().placement.ownership()?.parent()?,
+                one.group.0,
+            ])
+        });
         let report = Report {
             groups,
             running: (running.next().map_or(0, |one| one.group.0 + 1)).max(self.accepted),
@@ -363,7 +376,7 @@ impl<M: StateMachine> Splits<M> {
     /// peer has added, because it has dropped all earlier messages for them.
     pub(super) fn receive(
         &mut self,
-        shared: &mut SharedState<M>,
+        shared: &mut SharedState,
         node: NodeId,
         connection: ConnectionId,
         head: &FetchHead,
@@ -440,10 +453,10 @@ fn next_group<I: Interfaces>(context: &Context<'_, I>) -> u64 {
 
 /// Adds the replica of the next group, with the inherited files of this manifest if there is one.
 fn add<I: Interfaces>(
-    splits: &mut Splits<I::Machine>,
+    splits: &mut Splits,
     context: &mut Context<'_, I>,
     snapshots: &mut Snapshots,
-    make: &mut MakeMachine<I::Machine>,
+    make: &mut MakeMachine,
     manifest: Option<Manifest>,
     now: Time,
 ) {
@@ -452,7 +465,9 @@ fn add<I: Interfaces>(
         context.groups.replicas.len() as u32,
     );
     let mut machine = make(group);
-    machine.assign_group(group.0, context.cluster.founding_groups);
+    machine
+        .hooks_mut()
+        .assign_group(group.0, context.cluster.founding_groups);
     splits.empty.extend(manifest.is_none().then_some(group.0));
     let mut replica = (splits.build)(
         context.setup,

@@ -13,7 +13,6 @@ mod stored;
 mod troubles;
 pub mod unfinished;
 
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use wal::{Device, Shortage, Stats};
 
@@ -30,9 +29,9 @@ use crate::snapshot::Snapshots;
 use crate::turn::Turn;
 
 /// A read-only view of a shard, which does not depend on the types of its disk and its transport.
-pub(crate) struct ShardView<'a, M> {
+pub(crate) struct ShardView<'a> {
     setup: &'a Setup,
-    groups: &'a Groups<M>,
+    groups: &'a Groups,
     cluster: &'a Cluster,
     turn: &'a Turn,
     metrics: &'a Metrics,
@@ -49,8 +48,8 @@ pub(crate) struct ShardView<'a, M> {
     is_cut_off: bool,
 }
 
-impl<'a, M: StateMachine> ShardView<'a, M> {
-    pub(super) fn of<D: Device, T: Transport>(shard: &'a Shard<D, T, M>) -> Self {
+impl<'a> ShardView<'a> {
+    pub(super) fn of<D: Device, T: Transport>(shard: &'a Shard<D, T>) -> Self {
         let (shared, io, background) = (&shard.shared, &shard.io, &shard.background);
         let log_limit = io.wal.segments().1 as u64 * io.wal.segment_bytes();
         Self {

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foundation::token_bucket::TokenBucket;
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::fetch::{PartHead, PartStatus};
 use wal::archive::{ArchiveError, Contents, Name};
 use xxhash_rust::xxh3::Xxh3;
@@ -123,7 +122,7 @@ impl Snapshots {
         for _ in 0..=context.groups.replicas.len() + 1 {
             let chapter_scrub = &mut self.chapter_scrub;
             let replica = context.groups.replicas.get(chapter_scrub.slot as usize);
-            let is_steady = |replica: &&crate::group::replica::Replica<_>| {
+            let is_steady = |replica: &&crate::group::replica::Replica| {
                 !replica.is_void && !replica.files.is_fetching
             };
             let chapters = replica.filter(is_steady).map(|one| &one.files.chapters);

@@ -91,7 +91,7 @@ impl FetchedSnapshot {
 
     /// Returns true if this is the replica's own snapshot, from which its log already continues.
     /// Only the state machine has to be restored then.
-    fn is_own<M>(&self, replica: &Replica<M>) -> bool {
+    fn is_own(&self, replica: &Replica) -> bool {
         replica.applied == self.manifest.last.index
             && replica.files.manifest.as_ref() == Some(&self.manifest)
     }
@@ -159,10 +159,10 @@ impl Fetches {
     }
 
     /// Begins to fetch the damaged chapters of a replica that has just started, if it has any.
-    pub(crate) fn complete_state<M>(
+    pub(crate) fn complete_state(
         &mut self,
         slot: u32,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         setup: &Setup,
         now: Time,
     ) {

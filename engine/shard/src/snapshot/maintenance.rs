@@ -26,7 +26,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use machine::ids::{EntryId, Index, Time};
-use machine::state_machine::{ChapterWork, Handover, StateMachine};
+use machine::state_machine::{ChapterWork, Handover};
 use raft::membership::Membership;
 use wal::archive::{Archive, Name, Place};
 use xxhash_rust::xxh3::Xxh3;
@@ -107,7 +107,7 @@ pub(crate) struct Maintenance {
 impl Maintenance {
     /// Queues a group for a snapshot, unless it is already queued or its state machine has no
     /// snapshots.
-    pub(crate) fn want_snapshot<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
+    pub(crate) fn want_snapshot(&mut self, slot: u32, replica: &mut Replica) {
         if !replica.files.is_plain && !replica.files.wants_snapshot {
             replica.files.wants_snapshot = true;
             self.snapshots.push_back(slot);
@@ -115,13 +115,13 @@ impl Maintenance {
     }
 
     /// Queues the groups whose replay is worth a snapshot, if together they would replay for too long.
-    pub(crate) fn bound_replay<M>(&mut self, replicas: &mut [Replica<M>], now: Time) {
+    pub(crate) fn bound_replay(&mut self, replicas: &mut [Replica], now: Time) {
         const LOOK_NS: u64 = 500_000_000;
         if now < self.looks_at_replay {
             return;
         }
         self.looks_at_replay = now.plus(LOOK_NS);
-        let is_worth_it = |replica: &Replica<M>| {
+        let is_worth_it = |replica: &Replica| {
             replica.replay_ns() >= replica.replay.worthwhile_ns()
                 && !replica.files.wants_snapshot
                 && !replica.files.is_snapshot_premature()
@@ -138,7 +138,7 @@ impl Maintenance {
 
     /// Queues all groups that have entries to replay, because the core is about to stop. The longest
     /// replay comes first, as the time may not suffice for all.
-    pub(crate) fn want_final_snapshots<M>(&mut self, replicas: &mut [Replica<M>]) {
+    pub(crate) fn want_final_snapshots(&mut self, replicas: &mut [Replica]) {
         self.is_stopping = true;
         let mut all = Vec::from_iter((0..).zip(replicas));
         all.retain(|(_, replica)| replica.applied > replica.files.snapshot_index());
@@ -159,7 +159,7 @@ impl Maintenance {
 
     /// Queues a group, unless it is already queued, for a check of whether it has a new chapter to write. A *chapter*
     /// is an immutable file with a finished part of the group's state.
-    pub(crate) fn want_chapter<M>(&mut self, slot: u32, replica: &mut Replica<M>) {
+    pub(crate) fn want_chapter(&mut self, slot: u32, replica: &mut Replica) {
         if !replica.files.wants_chapter {
             replica.files.wants_chapter = true;
             self.chapters.push_back(slot);
@@ -178,7 +178,7 @@ impl Maintenance {
 
     /// Returns whether the snapshot in progress is urgent, because a stop or other snapshots wait for it,
     /// its group is halfway to needing the next one, or the replay after a crash is growing too long.
-    pub(crate) fn is_late<M>(&self, replicas: &[Replica<M>], snapshot_bytes: u64) -> bool {
+    pub(crate) fn is_late(&self, replicas: &[Replica], snapshot_bytes: u64) -> bool {
         self.making.as_ref().is_some_and(|making| {
             let replica = &replicas[making.slot as usize];
             matches!(making.what, Content::Snapshot { .. })
@@ -212,10 +212,10 @@ impl Maintenance {
     }
 
     /// Discards the group's files that are being written.
-    pub(crate) fn stop<M: StateMachine>(
+    pub(crate) fn stop(
         &mut self,
         slot: u32,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         archive: &mut dyn Archive,
         now: Time,
     ) {
@@ -237,7 +237,7 @@ impl Maintenance {
         self.recording.push((slot, manifest));
     }
 
-    fn begin<M: StateMachine>(&mut self, replicas: &mut [Replica<M>]) {
+    fn begin(&mut self, replicas: &mut [Replica]) {
         while self.making.is_none() {
             let chapter = self.may_hand_over().then(|| self.chapters.pop_front());
             let making = if let Some(slot) = chapter.flatten() {
@@ -278,10 +278,10 @@ impl Maintenance {
 
     /// Handles a file that could not be written, by queueing its chapter or snapshot again after a
     /// pause.
-    fn fail<M: StateMachine>(
+    fn fail(
         &mut self,
         making: InProgress,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         metrics: &mut Metrics,
         now: Time,
     ) {
@@ -301,11 +301,11 @@ impl Maintenance {
     }
 
     /// Hands a chapter over to the archive's thread, which produces and writes it.
-    fn hand_over<M>(
+    fn hand_over(
         &mut self,
         mut making: InProgress,
         work: Box<dyn ChapterWork>,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         archive: &mut dyn Archive,
         now: Time,
     ) {
@@ -318,19 +318,14 @@ impl Maintenance {
 
     /// Returns the group's next chapter to write, which follows those that were handed to the
     /// archive's thread.
-    fn next_chapter<M: StateMachine>(&self, slot: u32, replica: &Replica<M>) -> Option<InProgress> {
+    fn next_chapter(&self, slot: u32, replica: &Replica) -> Option<InProgress> {
         let handed = self.handed.iter().filter(|making| making.slot == slot);
         begin_chapter(slot, replica, handed.count() as u64)
     }
 
     /// Takes one step towards handing a chapter to the archive's thread while a snapshot is being
     /// written. Returns false if no chapter can be handed over.
-    fn overtake<M: StateMachine>(
-        &mut self,
-        replicas: &mut [Replica<M>],
-        archive: &mut dyn Archive,
-        now: Time,
-    ) -> bool {
+    fn overtake(&mut self, replicas: &mut [Replica], archive: &mut dyn Archive, now: Time) -> bool {
         let what = self.making.as_ref().map(|making| &making.what);
         if !matches!(what, Some(Content::Snapshot { .. }))
             || !self.may_hand_over()
@@ -361,9 +356,9 @@ impl Maintenance {
 
     /// Produces pieces of the queued files and passes them to the archive, until the budget is used
     /// up or the archive is busy.
-    pub(crate) fn make<M: StateMachine>(
+    pub(crate) fn make(
         &mut self,
-        replicas: &mut [Replica<M>],
+        replicas: &mut [Replica],
         archive: &mut dyn Archive,
         metrics: &mut Metrics,
         slice: &mut Slice,

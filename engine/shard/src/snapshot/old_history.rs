@@ -15,7 +15,6 @@ use machine::ids::GroupId;
 use machine::ids::Time;
 use machine::levels::LEVEL_MIN;
 use machine::old_history::{Conditions, FileAnswer, FileError, FileOrder, PEER_READ_BYTES, Source};
-use machine::state_machine::StateMachine;
 use net::fetch::{PartHead, PartStatus};
 use raft::effects::Role;
 use wal::archive::{ArchiveError, FileKind, Name};
@@ -80,19 +79,19 @@ pub(crate) struct OldHistories {
 }
 
 /// Returns whether a replica depends on its peers for some of its old history.
-pub(crate) fn lacks_rows<M: StateMachine>(replica: &Replica<M>) -> bool {
+pub(crate) fn lacks_rows(replica: &Replica) -> bool {
     replica.files.chapters.listed().0 > 0
         && (replica.machine.old_history()).is_some_and(|old| old.report().lacks_rows)
 }
 
 /// Returns the cluster's number if this replica must record when and in which cluster the timeline (the
 /// cluster's line of descent) began. Only group 0 records this *origin*.
-fn origin_in<M>(offloading: &Offloading, replica: &Replica<M>) -> Option<u64> {
+fn origin_in(offloading: &Offloading, replica: &Replica) -> Option<u64> {
     (offloading.cluster).filter(|_| replica.group.0 == 0 && replica.level >= LEVEL_MIN)
 }
 
 /// Returns the number of the first chapter that one of the replica's snapshots needs.
-fn needed_chapter<M>(replica: &Replica<M>) -> u64 {
+fn needed_chapter(replica: &Replica) -> u64 {
     let is_kept =
         |(index, _): &&(u64, u64)| replica.files.retired.iter().any(|one| one.0 == *index);
     let older = replica
@@ -146,7 +145,7 @@ impl OldHistories {
         offloading: &Offloading,
         now: Time,
     ) {
-        let has_history = |replica: &Replica<I::Machine>| {
+        let has_history = |replica: &Replica| {
             replica.machine.old_history().is_some_and(|old| {
                 let has_origin = |cluster| old.report().origin.is_some_and(|it| it.0 == cluster);
                 !replica.files.chapters.is_empty()
@@ -217,7 +216,7 @@ impl OldHistories {
         has_news
     }
 
-    fn deliver<M: StateMachine>(&mut self, replicas: &mut [Replica<M>]) {
+    fn deliver(&mut self, replicas: &mut [Replica]) {
         for (token, answer) in self.answers.drain(..) {
             if let Some(requester) = self.requesters.remove(&token)
                 && let replica = &mut replicas[requester.slot as usize]

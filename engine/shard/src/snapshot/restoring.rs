@@ -29,8 +29,8 @@ use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 
 /// The result of loading one group's files at startup.
-pub(crate) struct Restored<M> {
-    pub(crate) machine: M,
+pub(crate) struct Restored {
+    pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) group_files: GroupFiles,
     /// The index and the error of the newest snapshot whose format version this binary cannot read.
     pub(crate) unread: Option<(u64, Fault)>,
@@ -45,13 +45,13 @@ pub(crate) struct Restored<M> {
 ///
 /// # Errors
 /// Fails if a file cannot be opened because the process lacks a resource.
-pub(crate) fn restore<M: StateMachine>(
+pub(crate) fn restore(
     archive: &mut dyn Archive,
     files: &[Name],
-    make: &mut dyn FnMut() -> M,
+    make: &mut dyn FnMut() -> Box<dyn StateMachine>,
     faults: &mut Vec<Fault>,
     has_read: &mut dyn FnMut(u64),
-) -> Result<Restored<M>, Fault> {
+) -> Result<Restored, Fault> {
     let mut found = Restored {
         machine: make(),
         group_files: GroupFiles::default(),
@@ -72,6 +72,10 @@ pub(crate) fn restore<M: StateMachine>(
             found.group_files.manifest = Some(manifest);
             break;
         };
+        if found.machine.hooks().health.failure().is_some() {
+            // The files may be intact, and the caller ends the start.
+            return Ok(found);
+        }
         found.pass_over(*name, fault, faults)?;
         found.machine = make();
         if fault.name.kind == FileKind::Chapter && found.unread.is_none() {
@@ -93,7 +97,7 @@ pub(crate) fn restore<M: StateMachine>(
     Ok(found)
 }
 
-impl<M> Restored<M> {
+impl Restored {
     /// Records why the snapshot with this manifest could not be loaded.
     fn pass_over(
         &mut self,
@@ -157,10 +161,10 @@ pub(crate) fn read_manifest(archive: &mut dyn Archive, name: Name) -> Result<Man
 ///
 /// # Errors
 /// Returns an error that names the first missing or damaged file.
-pub fn restore_one<M: StateMachine>(
+pub fn restore_one(
     archive: &mut dyn Archive,
     manifest: &Manifest,
-    machine: &mut M,
+    machine: &mut dyn StateMachine,
     has_read: &mut dyn FnMut(u64),
 ) -> Result<(), Fault> {
     let name = manifest.snapshot_name();
@@ -188,12 +192,12 @@ pub(crate) struct Loading {
 
 impl Loading {
     /// Loads one piece of the snapshot or one chapter. Returns true if the restore is finished.
-    pub(crate) fn step<M: StateMachine>(
+    pub(crate) fn step(
         &mut self,
         archive: &mut dyn Archive,
         manifest: &Manifest,
         snapshot: &Contents,
-        machine: &mut M,
+        machine: &mut dyn StateMachine,
         has_read: &mut dyn FnMut(u64),
     ) -> Result<bool, Fault> {
         let name = manifest.snapshot_name();
@@ -250,11 +254,11 @@ fn refuse_longer(archive: &dyn Archive, name: Name, file: FileId) -> Result<(), 
 }
 
 /// Reads and verifies a chapter, and attaches it to a state machine that is being restored.
-fn lend<M: StateMachine>(
+fn lend(
     archive: &mut dyn Archive,
     name: Name,
     file: FileId,
-    machine: &mut M,
+    machine: &mut dyn StateMachine,
     has_read: &mut dyn FnMut(u64),
 ) -> Result<(), Fault> {
     let fault = |why| Fault { name, why };
@@ -268,7 +272,7 @@ fn lend<M: StateMachine>(
 
 /// Finishes a restore, and checks that the state machine has the digest and the chapters that the
 /// manifest lists.
-fn end_restore<M: StateMachine>(machine: &mut M, manifest: &Manifest) -> Result<(), FaultKind> {
+fn end_restore(machine: &mut dyn StateMachine, manifest: &Manifest) -> Result<(), FaultKind> {
     machine.end_restore()?;
     let is_whole = machine.chapters() == manifest.chapters.end();
     if is_whole && machine.digest() == manifest.digest {

@@ -1,7 +1,6 @@
 //! The scrub of the states in memory, which finds damage in rows that no entry touches.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 
 use crate::group::replica::Replica;
 use crate::turn::reply::Replies;
@@ -22,18 +21,13 @@ pub(crate) struct StateScrub {
 
 impl StateScrub {
     /// Has the next state machines verify a part of their states. Call it with every heartbeat.
-    pub(crate) fn advance<M: StateMachine>(
-        &mut self,
-        replicas: &mut [Replica<M>],
-        replies: &mut Replies,
-        now: Time,
-    ) {
+    pub(crate) fn advance(&mut self, replicas: &mut [Replica], replies: &mut Replies, now: Time) {
         if self.slot >= replicas.len() && now >= self.next_pass {
             (self.slot, self.next_pass) = (0, now.plus(PASS_NS));
         }
         let mut budget = HEARTBEAT_BYTES;
         while let Some(replica) = replicas.get_mut(self.slot).filter(|_| budget > 0) {
-            let has_ended = replica.is_void || replica.machine.scrub(&mut budget);
+            let has_ended = replica.is_void || replica.machine.hooks_mut().scrub(&mut budget);
             replies.look_for_damage(replica);
             self.slot += usize::from(has_ended);
             budget = budget.saturating_sub(VISIT_BYTES);

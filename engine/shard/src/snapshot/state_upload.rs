@@ -90,7 +90,7 @@ impl StateUploads {
 }
 
 /// Returns whether the store has the chapters that a snapshot leaves out.
-fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
+fn has_old_history(machine: &dyn StateMachine, manifest: &Manifest) -> bool {
     let stored = machine
         .old_history()
         .map_or(0, |old| old.report().chapters_stored);
@@ -99,7 +99,7 @@ fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
 
 /// Returns whether a majority of the voters is known to have had the state in a snapshot. A running
 /// node whose version compares no digests counts as agreeing, so that the backup goes on during an upgrade.
-fn is_confirmed<M>(replica: &Replica<M>, manifest: &Manifest, peers: &Peers) -> bool {
+fn is_confirmed(replica: &Replica, manifest: &Manifest, peers: &Peers) -> bool {
     let is_older =
         |peer: &Peer| peer.is_up() && peer.level < DIGESTS_LEVEL && replica.writes < DIGESTS_LEVEL;
     let is_exempt = |node| {
@@ -116,9 +116,9 @@ fn is_confirmed<M>(replica: &Replica<M>, manifest: &Manifest, peers: &Peers) -> 
 /// Returns the index of a newer snapshot that was requested while this upload still waits for old
 /// history to reach the store. The newer snapshot is uploaded instead, because an operator may end the
 /// wait by accepting the loss of that history, and the older snapshot would not record that acceptance.
-fn replacement(machine: &impl StateMachine, upload: &StateUpload) -> Option<Index> {
-    let newer =
-        (machine.backup_mark()?.snapshot_at).filter(|at| *at > upload.manifest.last.index)?;
+fn replacement(machine: &dyn StateMachine, upload: &StateUpload) -> Option<Index> {
+    let newer = (machine.hooks().schedule.backup_mark()?.snapshot_at)
+        .filter(|at| *at > upload.manifest.last.index)?;
     (upload.due.is_some() && !has_old_history(machine, &upload.manifest)).then_some(newer)
 }
 
@@ -211,7 +211,7 @@ impl Snapshots {
             let upload = StateUpload {
                 term: led.term,
                 manifest: manifest.clone(),
-                time: replica.machine.time(),
+                time: replica.machine.hooks().schedule.time(),
                 due: Some(Time(0)),
             };
             self.state_uploads.by_slot.insert(slot, upload);
@@ -242,7 +242,7 @@ impl Snapshots {
                 }
                 // The upload may have failed because the snapshot is damaged, so a newer snapshot is
                 // preferred to a retry.
-                let barrier = replica.machine.backup_mark();
+                let barrier = replica.machine.hooks().schedule.backup_mark();
                 let is_requested_again =
                     barrier.and_then(|barrier| barrier.snapshot_at) > Some(Index(index));
                 if is_stored || is_requested_again || replica.files.snapshot_index().0 > index {

@@ -7,6 +7,7 @@
 //! - The result of an entry is sent to its client if the request was proposed on this node and
 //!   still waits.
 
+use machine::batch::Batch;
 use machine::caller;
 use machine::ids::Index;
 use machine::ownership::Ownership;
@@ -71,8 +72,8 @@ impl Default for Budget {
 
 /// Applies the replica's committed entries, as far as the budget allows and they are in memory.
 /// Returns true if more entries are left to apply.
-pub(crate) fn apply_entries<M: StateMachine>(
-    replica: &mut Replica<M>,
+pub(crate) fn apply_entries(
+    replica: &mut Replica,
     replies: &mut Replies,
     budget: &mut Budget,
     scratch: &mut Vec<u8>,
@@ -82,10 +83,9 @@ pub(crate) fn apply_entries<M: StateMachine>(
     if replica.is_void {
         return false;
     }
-    let upto = if is_planted(Mutant::AppliesUncommitted) {
-        replica.raft.last_index()
-    } else {
-        replica.commit
+    let upto = match is_planted(Mutant::AppliesUncommitted) {
+        true => replica.raft.last_index(),
+        false => replica.commit,
     };
     while replica.applied < upto && replica.heir().is_none() {
         let index = replica.applied.next();
@@ -101,7 +101,11 @@ pub(crate) fn apply_entries<M: StateMachine>(
         raise(&mut replica.machine, &mut replica.level, entry.head.level);
         let is_command = entry.head.kind() == EntryKind::Command;
         let is_unnamed = is_command && caller::is_missing(&replica.machine, entry.head.operation);
-        let apply = |plain: &[u8]| execute(&mut replica.machine, entry, plain, scratch);
+        let mut batched = None;
+        let apply = |plain: &[u8]| {
+            batched = Batch::of(entry.head.operation, plain).map(|batch| batch.operation());
+            execute(&mut *replica.machine, entry, plain, scratch)
+        };
         let has_moved = is_command && preparation.with_plain(entry, apply);
         if entry.head.kind() == EntryKind::Receipt
             && let Some(receipt) = Receipt::parse(&entry.payload)
@@ -109,18 +113,19 @@ pub(crate) fn apply_entries<M: StateMachine>(
             replica.files.received(&receipt);
         }
         replica.applied = index;
-        let sites = replica.machine.take_sites();
+        let upkeep = replica.machine.hooks_mut();
+        let (sites, is_forgotten) = (upkeep.take_sites(), upkeep.take_forgotten());
         match replica.take_asked(index) {
+            Some(request) if is_forgotten => {
+                replies.refuse_as_forgotten(request.connection, &request.head)
+            }
             Some(request) if is_unnamed || has_moved => {
                 let status = [Status::Busy, Status::UnknownGroup][usize::from(has_moved)];
-                replies.refuse(
-                    request.connection,
-                    &request.head,
-                    status,
-                    replica.raft.leader(),
-                );
+                let leader = replica.raft.leader();
+                replies.refuse(request.connection, &request.head, status, leader);
             }
             Some(mut request) => {
+                request.head.operation = batched.unwrap_or(request.head.operation);
                 request.stamps.applied = clock.now();
                 answer(replies, replica, request, sites, std::mem::take(scratch));
             }
@@ -142,7 +147,7 @@ pub(crate) fn apply_entries<M: StateMachine>(
 /// moved its data to another group.
 #[inline]
 fn execute(
-    machine: &mut impl StateMachine,
+    machine: &mut dyn StateMachine,
     entry: &Entry,
     plain: &[u8],
     reply: &mut Vec<u8>,
@@ -150,7 +155,7 @@ fn execute(
     let command = entry.command_with(plain);
     machine.apply_for(entry.head.asker(), command, reply);
     let has_moved = |own: &dyn Ownership| own.refuses(command.operation, plain);
-    reply.is_empty() && machine.ownership().is_some_and(has_moved)
+    reply.is_empty() && machine.hooks().placement.ownership().is_some_and(has_moved)
 }
 
 /// Returns whether a replica has a large backlog of committed entries to apply. Such a follower
@@ -158,13 +163,13 @@ fn execute(
 ///
 /// Entries are stored many times faster than they are applied. Without the delay, the follower
 /// would fill its memory, and could become a voter or the leader seconds before it can serve.
-pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
+pub(crate) fn lags(replica: &Replica) -> bool {
     backlog_exceeds(replica, limits::UNAPPLIED_BYTES_MAX)
 }
 
 /// Returns whether the committed entries that the replica is ready to apply count for more than
 /// `bytes_max`.
-pub(crate) fn backlog_exceeds<M>(replica: &Replica<M>, bytes_max: usize) -> bool {
+pub(crate) fn backlog_exceeds(replica: &Replica, bytes_max: usize) -> bool {
     let indexes = replica.applied.0 + 1..=replica.commit.0;
     let mut entries = indexes.map_while(|index| replica.window.get(Index(index)));
     let mut bytes = 0;
@@ -178,13 +183,7 @@ pub(crate) fn backlog_exceeds<M>(replica: &Replica<M>, bytes_max: usize) -> bool
 /// Queues the reply to a write, or holds the reply back if the client or the state machine demands more
 /// copies of the entry than a commit needs.
 #[inline]
-fn answer<M>(
-    replies: &mut Replies,
-    replica: &Replica<M>,
-    request: Asked,
-    sites: u8,
-    body: Vec<u8>,
-) {
+fn answer(replies: &mut Replies, replica: &Replica, request: Asked, sites: u8, body: Vec<u8>) {
     let position = Position {
         index: request.index,
         term: replica.raft.term(),
@@ -216,16 +215,16 @@ fn answer<M>(
 
 /// Raises a state machine's format level if `level` is above `announced`, which tracks the highest level
 /// passed to it so far.
-pub fn raise<M: StateMachine>(machine: &mut M, announced: &mut u8, level: u8) {
+pub fn raise(machine: &mut dyn StateMachine, announced: &mut u8, level: u8) {
     if level > *announced {
         *announced = level;
-        machine.raise(level);
+        machine.hooks_mut().raise(level);
     }
 }
 
 /// Removes and returns the confirmed reads whose index is applied.
 #[inline]
-pub(crate) fn take_reads<M>(replica: &mut Replica<M>) -> Vec<Request> {
+pub(crate) fn take_reads(replica: &mut Replica) -> Vec<Request> {
     if replica.confirmed.is_empty() || replica.is_void {
         return Vec::new();
     }
@@ -238,7 +237,7 @@ pub(crate) fn take_reads<M>(replica: &mut Replica<M>) -> Vec<Request> {
 
 /// Evicts applied and durable entries from the replica's in-memory window of the log until at most
 /// `keep_bytes` remain. Returns the number of bytes freed.
-pub(crate) fn trim<M>(replica: &mut Replica<M>, keep_bytes: usize) -> usize {
+pub(crate) fn trim(replica: &mut Replica, keep_bytes: usize) -> usize {
     if is_planted(Mutant::NothingTrimmed) {
         return 0;
     }

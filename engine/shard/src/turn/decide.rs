@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use machine::ids::{Index, Time};
-use machine::state_machine::StateMachine;
 use raft::config::Damage;
 use raft::effects::{Append, HardState, Made, Role, RoleChange};
 use raft::raft::ProposeError;
@@ -24,13 +23,7 @@ use crate::turn::persist::WriteQueue;
 use crate::turn::reply::{Replies, Status};
 
 /// Proposes as many of the replica's waiting requests as Raft accepts, and refuses the others.
-pub(crate) fn propose<M>(
-    replica: &mut Replica<M>,
-    slot: u32,
-    turn: &mut Turn,
-    now: Time,
-    wall: u64,
-) {
+pub(crate) fn propose(replica: &mut Replica, slot: u32, turn: &mut Turn, now: Time, wall: u64) {
     let bytes = replica
         .waiting
         .iter()
@@ -60,8 +53,8 @@ pub(crate) fn propose<M>(
 
 /// Proposes a receipt, which is an entry that records an upload to the object store. Returns false if
 /// this replica is not the leader, or its group cannot take more entries.
-pub(crate) fn propose_receipt<M>(
-    replica: &mut Replica<M>,
+pub(crate) fn propose_receipt(
+    replica: &mut Replica,
     slot: u32,
     payload: Bytes,
     turn: &mut Turn,
@@ -84,13 +77,7 @@ pub(crate) fn propose_receipt<M>(
 
 /// Proposes the waiting requests one at a time, when Raft cannot take all of them. The rest is
 /// answered with "busy".
-fn propose_one_by_one<M>(
-    replica: &mut Replica<M>,
-    slot: u32,
-    turn: &mut Turn,
-    now: Time,
-    wall: u64,
-) {
+fn propose_one_by_one(replica: &mut Replica, slot: u32, turn: &mut Turn, now: Time, wall: u64) {
     while let Some(request) = replica.waiting.pop_front() {
         match replica.raft.propose(1, request.payload.len() as u64) {
             Ok(range) => {
@@ -107,8 +94,8 @@ fn propose_one_by_one<M>(
 }
 
 /// Turns requests into entries, and records which connection waits for each.
-fn proposed<M>(
-    replica: &mut Replica<M>,
+fn proposed(
+    replica: &mut Replica,
     stash: &mut VecDeque<Entry>,
     first: Index,
     requests: VecDeque<Request>,
@@ -146,20 +133,20 @@ fn proposed<M>(
 
 /// Proposes the operation that the group's state machine has scheduled, such as an expiry. No
 /// client waits for it. If Raft does not accept it now, it stays due.
-pub(crate) fn propose_due<M: StateMachine>(
-    replica: &mut Replica<M>,
+pub(crate) fn propose_due(
+    replica: &mut Replica,
     slot: u32,
     operation: u8,
     turn: &mut Turn,
     now: Time,
     wall: u64,
 ) {
-    let body = replica.machine.due_body(operation);
+    let body = replica.machine.hooks().schedule.due_body(operation);
     crate::turn::prefetch::propose_own(replica, slot, operation, body, turn, now, wall);
 }
 
 /// Requests one read index from Raft for all linearizable reads that wait in the replica.
-pub(crate) fn confirm_reads<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
+pub(crate) fn confirm_reads(replica: &mut Replica, slot: u32, turn: &mut Turn, now: Time) {
     let requests = std::mem::take(&mut replica.waiting_reads);
     match replica.raft.read(now) {
         Ok(id) => replica.reads.push((id, requests)),
@@ -168,12 +155,7 @@ pub(crate) fn confirm_reads<M>(replica: &mut Replica<M>, slot: u32, turn: &mut T
     carry(replica, slot, turn, now);
 }
 
-fn refuse_reads<M>(
-    replica: &Replica<M>,
-    replies: &mut Replies,
-    requests: Vec<Request>,
-    status: Status,
-) {
+fn refuse_reads(replica: &Replica, replies: &mut Replies, requests: Vec<Request>, status: Status) {
     let leader = replica.raft.leader();
     for request in requests {
         replies.refuse(request.connection, &request.head, status, leader);
@@ -189,7 +171,7 @@ fn status(error: ProposeError) -> Status {
 }
 
 /// Refuses all of the replica's requests that wait to be proposed.
-pub(crate) fn refuse<M>(replica: &mut Replica<M>, replies: &mut Replies, status: Status) {
+pub(crate) fn refuse(replica: &mut Replica, replies: &mut Replies, status: Status) {
     let leader = replica.raft.leader();
     for request in replica.waiting.drain(..) {
         replies.refuse(request.connection, &request.head, status, leader);
@@ -198,7 +180,7 @@ pub(crate) fn refuse<M>(replica: &mut Replica<M>, replies: &mut Replies, status:
 
 /// Drains the effects of the replica's Raft instance and queues the work that they call for. Call
 /// it after every change of Raft's state.
-pub(crate) fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now: Time) {
+pub(crate) fn carry(replica: &mut Replica, slot: u32, turn: &mut Turn, now: Time) {
     replica.touch(slot, &mut turn.touched);
     turn.effects.clear();
     replica.raft.drain(&mut turn.effects);
@@ -257,8 +239,8 @@ pub(crate) fn carry<M>(replica: &mut Replica<M>, slot: u32, turn: &mut Turn, now
 /// Reports a change of the replica's `Damage` state, and queues a hard state that records the change. A
 /// loss is thus recorded before new entries replace the lost ones, and the record is cleared only after
 /// those entries are written.
-fn record_damage<M>(
-    replica: &mut Replica<M>,
+fn record_damage(
+    replica: &mut Replica,
     slot: u32,
     write_queue: &mut WriteQueue,
     notices: &mut Notices,
@@ -283,8 +265,8 @@ fn record_damage<M>(
 
 /// Moves the entries that Raft has appended from `stash` into the in-memory window of the log, after
 /// removing any entries that they supersede. It shows each to `taken`.
-fn take_entries<M>(
-    replica: &mut Replica<M>,
+fn take_entries(
+    replica: &mut Replica,
     stash: &mut VecDeque<Entry>,
     append: &Append,
     mut taken: impl FnMut(&Entry),
@@ -312,7 +294,7 @@ fn take_entries<M>(
 }
 
 /// Builds an entry that Raft created itself, which is an empty entry or a configuration.
-fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
+fn made_entry(replica: &Replica, index: Index, made: &Made) -> Entry {
     let (kind, payload) = match made {
         Made::Empty => (EntryKind::Empty, Bytes::new()),
         Made::Configuration(membership) => {
@@ -334,12 +316,7 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
 
 /// Reports a change of the leader as a notice. An election that has produced no leader yet is not
 /// reported.
-fn report_leader<M>(
-    replica: &mut Replica<M>,
-    change: &RoleChange,
-    notices: &mut Notices,
-    now: Time,
-) {
+fn report_leader(replica: &mut Replica, change: &RoleChange, notices: &mut Notices, now: Time) {
     let (group, term) = (replica.group, change.term);
     let leader = change.leader.map(|leader| (term, leader));
     let before = std::mem::replace(&mut replica.led_by, leader);
@@ -360,7 +337,7 @@ fn report_leader<M>(
 
 /// Refuses the unanswered writes of a replica that no longer leads in their term. Those that were
 /// already proposed get "unavailable", because their outcome is unknown.
-fn change_role<M>(replica: &mut Replica<M>, change: RoleChange, replies: &mut Replies) {
+fn change_role(replica: &mut Replica, change: RoleChange, replies: &mut Replies) {
     if change.role == Role::Leader && change.term == replica.asked_term {
         return;
     }

@@ -61,7 +61,7 @@ pub(crate) struct FreshReads {
 impl FreshReads {
     /// Returns whether a read that tolerates a staleness of `age` nanoseconds can be answered now.
     /// Also records the bound, so that rounds are started in advance.
-    pub(crate) fn is_within<M>(&mut self, replica: &Replica<M>, age: u64, now: Time) -> bool {
+    pub(crate) fn is_within(&mut self, replica: &Replica, age: u64, now: Time) -> bool {
         if age >= PAUSE_NS && self.demanded.is_none_or(|(least, _)| age <= least) {
             self.demanded = Some((age, now));
         }
@@ -127,9 +127,9 @@ impl FreshReads {
 
     /// Ends the rounds that have succeeded, have failed, or are older than `timeout` nanoseconds.
     /// Returns the reads that can be answered now, and those that must fall back to the leader.
-    pub(crate) fn settle<M>(
+    pub(crate) fn settle(
         &mut self,
-        replica: &Replica<M>,
+        replica: &Replica,
         timeout: u64,
         now: Time,
     ) -> (Vec<Request>, Vec<Request>) {

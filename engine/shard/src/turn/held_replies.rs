@@ -7,7 +7,6 @@
 
 use machine::ids::Time;
 use machine::residency::Residency;
-use machine::state_machine::StateMachine;
 use net::request::RequestHead;
 use raft::effects::Role;
 
@@ -24,23 +23,33 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 /// Returns whether a leader should defer a write, because its reply would wait for more sites than are alive. The
 /// write would otherwise block its session, which other calls share.
 #[inline]
-pub(crate) fn lacks_sites<M: StateMachine>(
-    replica: &Replica<M>,
+pub(crate) fn lacks_sites(
+    replica: &Replica,
     placements: &Placements,
     head: &RequestHead,
     payload: &[u8],
 ) -> bool {
     let (raft, machine) = (&replica.raft, &replica.machine);
-    let most = machine.residency().map_or(0, Residency::sites_max);
+    let most = machine
+        .hooks()
+        .placement
+        .residency()
+        .map_or(0, Residency::sites_max);
     if most == 0 || raft.role() != Role::Leader {
         return false;
     }
     let alive = live_sites(replica, placements);
-    alive < most.into() && alive < machine.expected_sites(head.operation, payload).into()
+    alive < most.into()
+        && alive
+            < machine
+                .hooks()
+                .admitting
+                .expected_sites(head.operation, payload)
+                .into()
 }
 
 /// Returns the number of sites at which a leader can now have an entry stored.
-pub(crate) fn live_sites<M>(leader: &Replica<M>, placements: &Placements) -> usize {
+pub(crate) fn live_sites(leader: &Replica, placements: &Placements) -> usize {
     let live = leader
         .raft
         .peers()
@@ -50,9 +59,9 @@ pub(crate) fn live_sites<M>(leader: &Replica<M>, placements: &Placements) -> usi
 
 /// Sends the held replies whose entries have enough copies. Answers "unavailable" for those that
 /// have waited `timeout` nanoseconds, exceed the limits, or whose group this node no longer leads.
-pub(crate) fn release<M>(
+pub(crate) fn release(
     replies: &mut Replies,
-    groups: &Groups<M>,
+    groups: &Groups,
     placements: &Placements,
     timeout: u64,
     now: Time,

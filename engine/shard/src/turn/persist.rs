@@ -189,10 +189,10 @@ impl WriteQueue {
     }
 
     /// Appends the queued writes to the log until it accepts no more.
-    pub(crate) fn write<D: Device, M>(
+    pub(crate) fn write<D: Device>(
         &mut self,
         wal: &mut Wal<D>,
-        replicas: &mut [Replica<M>],
+        replicas: &mut [Replica],
         now: Time,
     ) -> Persisted {
         if !self.notes.is_empty()
@@ -235,10 +235,10 @@ impl WriteQueue {
         Persisted::All
     }
 
-    fn write_notes<D: Device, M>(
+    fn write_notes<D: Device>(
         &mut self,
         wal: &mut Wal<D>,
-        replicas: &mut [Replica<M>],
+        replicas: &mut [Replica],
     ) -> Result<(), Persisted> {
         while let Some(&slot) = self.notes.front() {
             let replica = &mut replicas[slot as usize];
@@ -272,10 +272,10 @@ impl WriteQueue {
 impl Job {
     /// Appends the job's remaining records to the log. After an error, the next call continues
     /// where this one stopped.
-    fn write<D: Device, M>(
+    fn write<D: Device>(
         &mut self,
         wal: &mut Wal<D>,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         scratch: &mut Vec<u8>,
     ) -> Result<(), AppendError> {
         if is_planted(Mutant::PromiseUnwritten) {
@@ -336,7 +336,7 @@ pub(crate) fn record_of(group: GroupId, entry: &Entry) -> Record<'_> {
 
 /// Wraps an encoded hard state in a record for the log. If the log has lost entries, the record's index
 /// and term name its former last entry.
-fn hard_state_record<'a, M>(replica: &Replica<M>, head: &'a [u8]) -> Record<'a> {
+fn hard_state_record<'a>(replica: &Replica, head: &'a [u8]) -> Record<'a> {
     let (index, term) = match replica.raft.lost_end() {
         Some(end) if !is_planted(Mutant::LostEndUnwritten) => (end.index, end.term),
         _ if replica.is_vacant() => (VACANT, replica.recorded.term),
@@ -402,7 +402,7 @@ mod tests {
             payload: Bytes::new(),
             payload_crc: 0,
         });
-        let mut replica = Replica::new(GroupId(0), raft, (), window, Index(0));
+        let mut replica = Replica::new(GroupId(0), raft, crate::group::idle(), window, Index(0));
         replica.commit = Index(1);
         replica.durable = Index(0);
         replica

@@ -10,6 +10,7 @@
 //!   so no other entry comes between them.
 
 use bytes::Bytes;
+use machine::hooks;
 use machine::ids::{Index, Time};
 use machine::old_history::{Recall, Wait};
 use machine::state_machine::{Asker, QueryProgress, Refusal, StateMachine};
@@ -24,7 +25,7 @@ use crate::turn::{Turn, decide, receive};
 
 /// Passes the unapplied entries to a new leader's state machine, so that it learns how far earlier
 /// leaders have moved the horizon (the end of old history).
-fn show_tail<M: StateMachine>(replica: &mut Replica<M>) {
+fn show_tail(replica: &mut Replica) {
     let now = (replica.raft.term(), replica.restores);
     if replica.prefetches.shown != now
         && let Some(old) = replica.machine.old_history_mut()
@@ -43,8 +44,8 @@ fn show_tail<M: StateMachine>(replica: &mut Replica<M>) {
 /// Begins the prefetch of a write on the leader. Returns the write if it needs no old history,
 /// `None` if it waits, and otherwise the status of its refusal.
 #[inline]
-pub(crate) fn begin<M: StateMachine>(
-    replica: &mut Replica<M>,
+pub(crate) fn begin(
+    replica: &mut Replica,
     request: Request,
     was_refused: bool,
 ) -> Result<Option<Request>, Status> {
@@ -88,8 +89,8 @@ pub(crate) struct Needs {
 
 /// Continues a group's prefetches, and proposes the writes whose prefetches are complete. No other
 /// write of the group may be waiting to be proposed. `time` is the timestamp for new entries.
-pub(crate) fn advance<M: StateMachine>(
-    replica: &mut Replica<M>,
+pub(crate) fn advance(
+    replica: &mut Replica,
     slot: u32,
     turn: &mut Turn,
     now: Time,
@@ -155,53 +156,45 @@ pub(crate) fn advance<M: StateMachine>(
 }
 
 /// Refuses the writes that wait on a replica which no longer leads.
-fn redirect_all<M>(replica: &mut Replica<M>, turn: &mut Turn) {
+fn redirect_all(replica: &mut Replica, turn: &mut Turn) {
     let leader = replica.raft.leader();
     for request in replica.prefetches.take_all() {
         (turn.replies).refuse(request.connection, &request.head, Status::NotLeader, leader);
     }
 }
 
-fn is_still_full<M: StateMachine>(replica: &Replica<M>, parked: &ParkedWrite) -> bool {
+fn is_still_full(replica: &Replica, parked: &ParkedWrite) -> bool {
     let Request { head, payload, .. } = &parked.request;
     let requester = Asker {
         client: head.client,
         number: head.number,
     };
     parked.was_refused
-        && replica
-            .machine
-            .admit_for(requester, head.operation, payload)
+        && hooks::admit_for(&*replica.machine, requester, head.operation, payload)
             == Err(Refusal::Full)
 }
 
 /// Returns whether the prefetch stage has something to do for this replica.
-pub(crate) fn is_due<M: StateMachine>(replica: &Replica<M>) -> bool {
+pub(crate) fn is_due(replica: &Replica) -> bool {
     let may_go = |parked: &ParkedWrite| wait_of(&replica.machine, &parked.progress()) != Wait::Disk;
     replica.prefetches.parked.iter().any(may_go) || due_horizon(replica).is_some()
 }
 
 /// Returns why the read or the prefetch with this progress is unfinished.
-pub(crate) fn wait_of(machine: &impl StateMachine, progress: &QueryProgress) -> Wait {
+pub(crate) fn wait_of(machine: &dyn StateMachine, progress: &QueryProgress) -> Wait {
     machine
         .old_history()
         .map_or(Wait::None, |old| old.wait_of(progress))
 }
 
-fn due_horizon<M: StateMachine>(replica: &Replica<M>) -> Option<(u8, Vec<u8>)> {
+fn due_horizon(replica: &Replica) -> Option<(u8, Vec<u8>)> {
     let (term, index) = replica.prefetches.moved;
     let is_under_way = term == replica.raft.term() && replica.applied < index;
     (replica.raft.role() == Role::Leader && !is_under_way).then_some(())?;
     replica.machine.old_history()?.due_horizon()
 }
 
-fn move_horizon<M: StateMachine>(
-    replica: &mut Replica<M>,
-    slot: u32,
-    turn: &mut Turn,
-    now: Time,
-    time: u64,
-) {
+fn move_horizon(replica: &mut Replica, slot: u32, turn: &mut Turn, now: Time, time: u64) {
     if let Some((operation, payload)) = due_horizon(replica)
         && propose_own(replica, slot, operation, payload.clone(), turn, now, time)
         && let Some(old) = replica.machine.old_history_mut()
@@ -212,8 +205,8 @@ fn move_horizon<M: StateMachine>(
 }
 
 /// Proposes a command for which no client waits. Returns false if the group does not take it now.
-pub(crate) fn propose_own<M: StateMachine>(
-    replica: &mut Replica<M>,
+pub(crate) fn propose_own(
+    replica: &mut Replica,
     slot: u32,
     operation: u8,
     body: Vec<u8>,

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 
 use crate::clock::Clock;
@@ -77,9 +76,9 @@ impl Turn {
 
     /// Proposes the scheduled operations that are due in the groups that this node leads. Unless the
     /// log `has_room` in this turn, they are postponed.
-    pub(crate) fn pulse<M: StateMachine>(
+    pub(crate) fn pulse(
         &mut self,
-        groups: &mut Groups<M>,
+        groups: &mut Groups,
         cluster_time: &ClusterTime,
         has_room: bool,
         clock: &impl Clock,
@@ -90,7 +89,7 @@ impl Turn {
         let (now, wall) = (clock.now(), clock.wall());
         while let Some(slot) = self.pulses.next(wall) {
             let replica = &mut groups[slot];
-            let Some((at, operation)) = replica.machine.due() else {
+            let Some((at, operation)) = replica.machine.hooks().schedule.due() else {
                 continue;
             };
             let time = replica.entry_time(now, wall);

@@ -9,9 +9,11 @@
 
 use std::collections::VecDeque;
 
+use machine::hooks;
 use machine::ids::Time;
 use machine::levels::Features;
-use machine::state_machine::{Admission, Asker, Refusal, StateMachine};
+use machine::sessions::{WANTS_SESSION, session_number};
+use machine::state_machine::{Admission, Asker, Refusal};
 use net::request::{Consistency, RequestHead};
 use net::transport::{ConnectionId, Frame};
 use raft::effects::Role;
@@ -68,15 +70,15 @@ pub(crate) fn parse(frame: &Frame) -> Option<RequestHead> {
 /// Removes and returns the request that was just accepted, if it is a local read. Such a read needs
 /// no read index.
 #[inline]
-pub(crate) fn take_local<M>(replica: &mut Replica<M>) -> Option<Request> {
+pub(crate) fn take_local(replica: &mut Replica) -> Option<Request> {
     let is_local = |read: &mut Request| read.head.consistency == Consistency::Local;
     replica.waiting_reads.pop_if(is_local)
 }
 
 /// Validates one request for `replica`, and then refuses or queues it. The caller must call
 /// `take_local` next.
-pub(crate) fn accept<M: StateMachine>(
-    replica: &mut Replica<M>,
+pub(crate) fn accept(
+    replica: &mut Replica,
     turn: &mut Turn,
     connection: ConnectionId,
     head: RequestHead,
@@ -131,6 +133,9 @@ pub(crate) fn accept<M: StateMachine>(
         replica.waiting_reads.push(request);
         return Received::Confirm;
     }
+    if head.id & WANTS_SESSION != 0 && offer_session(replica, replies, connection, &head) {
+        return Received::Done;
+    }
     if let Err(status) = queue(replica, waiting, &mut turn.preparation, request, is_full) {
         replies.refuse(connection, &head, status, leader);
         return Received::Done;
@@ -141,8 +146,8 @@ pub(crate) fn accept<M: StateMachine>(
 /// Refuses a request for a group that lives on other nodes, and names the group's leader. A local read
 /// gets a final refusal, because such a read is meant for this node alone.
 #[cold]
-pub(crate) fn redirect<M>(
-    replica: &Replica<M>,
+pub(crate) fn redirect(
+    replica: &Replica,
     replies: &mut Replies,
     connection: ConnectionId,
     head: &RequestHead,
@@ -154,9 +159,31 @@ pub(crate) fn redirect<M>(
     replies.refuse(connection, head, status, replica.known_leader());
 }
 
+/// Refuses a write whose client asks for a [session](machine::sessions), and offers it one. Returns false if the
+/// state machine needs no such sessions.
+fn offer_session(
+    replica: &Replica,
+    replies: &mut Replies,
+    connection: ConnectionId,
+    head: &RequestHead,
+) -> bool {
+    let Some(session) = replica.machine.hooks().admitting.next_session(head.client) else {
+        return false;
+    };
+    let leader = replica.raft.leader();
+    if replica.raft.role() != Role::Leader {
+        replies.refuse(connection, head, Status::NotLeader, leader);
+    } else {
+        // A leader that is behind might offer a session that this client's identity has had before.
+        let offer = replica.is_caught_up().then_some(session_number(session, 0));
+        replies.refuse_as_busy(connection, head, leader, offer.unwrap_or(0));
+    }
+    true
+}
+
 /// Queues a write for its proposal or for its prefetch, or returns the status of its refusal.
-fn queue<M: StateMachine>(
-    replica: &mut Replica<M>,
+fn queue(
+    replica: &mut Replica,
     waiting: &mut Waiting,
     preparation: &mut Preparation,
     request: Request,
@@ -182,14 +209,14 @@ fn queue<M: StateMachine>(
     Ok(())
 }
 
-fn has_horizon<M: StateMachine>(replica: &Replica<M>) -> bool {
+fn has_horizon(replica: &Replica) -> bool {
     (replica.machine.old_history()).is_some_and(|old| old.report().horizon > 0)
 }
 
 /// Lets the state machine validate a request, and records a refusal for a full table so that the
 /// status can report it.
-fn admit<M: StateMachine>(
-    replica: &mut Replica<M>,
+fn admit(
+    replica: &mut Replica,
     head: &RequestHead,
     body: &[u8],
     now: Time,
@@ -198,7 +225,7 @@ fn admit<M: StateMachine>(
         client: head.client,
         number: head.number,
     };
-    let admitted = replica.machine.admit_for(requester, head.operation, body);
+    let admitted = hooks::admit_for(&*replica.machine, requester, head.operation, body);
     if admitted == Err(Refusal::Full) {
         replica.filling.refuses(now);
     }
@@ -207,14 +234,16 @@ fn admit<M: StateMachine>(
 
 /// Lets the state machine encrypt the request's payload, and packs it if that makes it sufficiently smaller.
 /// Returns `None` if the leader [cannot encrypt it yet](crate::group::encryption).
-pub(crate) fn for_log<M: StateMachine>(
-    replica: &Replica<M>,
+pub(crate) fn for_log(
+    replica: &Replica,
     mut request: Request,
     preparation: &mut Preparation,
 ) -> Option<Request> {
     if Features::of(replica.writes).encrypted_attachments
         && let Some(encrypted) = replica
             .machine
+            .hooks()
+            .secrets
             .encrypt(request.head.operation, &request.payload)
     {
         let encrypted = replica.accept_encrypted(&request.head, encrypted)?;
@@ -236,7 +265,7 @@ pub(crate) fn for_log<M: StateMachine>(
 /// as final. So only a leader that has applied all entries of earlier terms may return that status,
 /// unless the client explicitly addressed this replica. A group whose format level is about to rise
 /// returns neither that status nor "full", because a duplicate of the request could succeed a moment later.
-fn refused<M: StateMachine>(replica: &Replica<M>, head: &RequestHead, refusal: Refusal) -> Status {
+fn refused(replica: &Replica, head: &RequestHead, refusal: Refusal) -> Status {
     let raft = &replica.raft;
     let needs_leader =
         head.consistency != Consistency::Local && !is_planted(Mutant::AnyReplicaRefuses);
@@ -251,7 +280,9 @@ fn refused<M: StateMachine>(replica: &Replica<M>, head: &RequestHead, refusal: R
         }
         Refusal::UnknownOperation => Status::UnknownOperation,
         Refusal::MalformedBody => Status::Malformed,
-        Refusal::Full if is_rising && replica.machine.level() < replica.writes => Status::Busy,
+        Refusal::Full if is_rising && replica.machine.hooks().health.level() < replica.writes => {
+            Status::Busy
+        }
         Refusal::Full => Status::StateFull,
         Refusal::Busy => Status::Busy,
     }

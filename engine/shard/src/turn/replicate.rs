@@ -53,9 +53,9 @@ pub(crate) fn entry_of(record: &OwnedRecord) -> Option<Entry> {
 
 /// Adds a message to the peer's envelope, with the payloads of its entries from the in-memory window of
 /// the log. `label` is empty unless the peer is to relay the message.
-pub(crate) fn pack_message<M>(
+pub(crate) fn pack_message(
     peer: &mut Peer,
-    replica: &Replica<M>,
+    replica: &Replica,
     label: &[u8],
     message: &Message,
     now: Time,

@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use machine::ids::{GroupId, Index, NodeId, Term, Time};
-use machine::state_machine::StateMachine;
 use net::demand::Durability;
 use net::frame::Kind;
 pub use net::request::Status;
@@ -76,7 +75,7 @@ pub(crate) struct Position {
 
 impl Position {
     /// Returns the position of the replica's last applied entry.
-    pub(crate) fn applied<M>(replica: &Replica<M>) -> Self {
+    pub(crate) fn applied(replica: &Replica) -> Self {
         Self {
             index: replica.applied,
             term: replica.raft.term(),
@@ -86,10 +85,11 @@ impl Position {
 }
 
 impl Replies {
-    /// Withholds all replies if this replica's state machine has found damage, and returns whether it has.
+    /// Withholds all replies if this replica's state machine has found damage or has failed, and returns whether it has.
     #[inline]
-    pub(crate) fn look_for_damage<M: StateMachine>(&mut self, replica: &Replica<M>) -> bool {
-        let is_damaged = replica.machine.is_damaged();
+    pub(crate) fn look_for_damage(&mut self, replica: &Replica) -> bool {
+        let health = replica.machine.hooks().health;
+        let is_damaged = health.is_damaged() || health.failure().is_some();
         if is_damaged {
             self.damaged = Some(replica.group);
         }
@@ -206,6 +206,13 @@ impl Replies {
         self.queue_refusal(connection, reply, Status::Busy);
     }
 
+    /// Refuses a write whose session the group has forgotten, so that it may or may not have executed it before.
+    pub(crate) fn refuse_as_forgotten(&mut self, connection: ConnectionId, head: &RequestHead) {
+        let mut reply = self.head(head, Status::Unavailable);
+        reply.index = machine::sessions::FORGOTTEN;
+        self.queue_refusal(connection, reply, Status::Unavailable);
+    }
+
     /// Refuses a request that belongs to another core of this node.
     pub(crate) fn redirect(&mut self, connection: ConnectionId, head: &RequestHead, core: u16) {
         let mut reply = self.head(head, Status::WrongCore);
@@ -215,7 +222,7 @@ impl Replies {
 
     fn queue_refusal(&mut self, connection: ConnectionId, reply: ReplyHead, status: Status) {
         match status {
-            Status::Busy if !reply.is_deferred() && !reply.is_impossible() => self.counts.busy += 1,
+            Status::Busy if reply.index == 0 => self.counts.busy += 1,
             _ => self.counts.refused += 1,
         }
         self.origins.take(connection, reply.id);

@@ -9,7 +9,7 @@ use machine::state_machine::StateMachine;
 use shard::shard::unfinished::UNFINISHED;
 
 use crate::accepted_loss::troubles;
-use crate::tally::{ADD, HOLD};
+use crate::tally::{ADD, HOLD, Tally};
 use crate::world::{SECOND, World};
 
 const DAY: u64 = 86_400 * SECOND;
@@ -18,7 +18,10 @@ const MINUTE: u64 = 60 * SECOND;
 fn is_held(world: &World) -> bool {
     let node = (1..=3).find(|&node| world.is_up(node));
     let shard = world.shard(node.expect("somebody runs"));
-    let machine = shard.machine_of(GroupId(0)).expect("it is there");
+    let machine = shard
+        .machine_of(GroupId(0))
+        .map(Tally::of)
+        .expect("it is there");
     machine.held_until.is_some()
 }
 
@@ -41,7 +44,7 @@ fn a_scheduled_operation_is_proposed_although_every_turn_brings_a_command() {
     let until = hold(&mut world, 0) + MINUTE;
     world.run_for(MINUTE - SECOND);
     let is_held = |world: &World| {
-        let machine = world.shard(1).machine_of(GroupId(0));
+        let machine = world.shard(1).machine_of(GroupId(0)).map(Tally::of);
         machine.expect("it is there").held_until == Some(until)
     };
     assert!(is_held(&world));
@@ -120,8 +123,11 @@ fn hold(world: &mut World, group: u64) -> u64 {
     let leader = world.leader(group).expect("somebody leads");
     let id = world.request(leader, group, HOLD, &MINUTE.to_le_bytes(), false);
     world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
-    let machine = world.shard(leader).machine_of(GroupId(group));
-    machine.expect("it is there").time()
+    let machine = world
+        .shard(leader)
+        .machine_of(GroupId(group))
+        .map(Tally::of);
+    machine.expect("it is there").hooks().schedule.time()
 }
 
 /// Returns the time of group 0, as a node reports it to its transaction resolver. The resolver measures

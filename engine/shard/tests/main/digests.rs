@@ -15,7 +15,7 @@ use crate::tally::{ADD, BARRIER, LOOK, Tally};
 use crate::world::{SECOND, World, WorldOptions};
 
 fn machine(world: &World, node: u32) -> &Tally {
-    let machine = world.shard(node).machine_of(GroupId(0));
+    let machine = world.shard(node).machine_of(GroupId(0)).map(Tally::of);
     machine.expect("it is there")
 }
 

@@ -1,7 +1,8 @@
 //! Runs this crate's parsers on random bytes, with the same checks as the fuzz targets in
 //! `tools/fuzz`.
 
-use shard::fuzz::{check_record, check_sessions};
+use machine::sessions::snapshot::check as check_sessions;
+use shard::fuzz::check_record;
 
 /// Returns random bytes that are mostly zero or small, like valid input. Uniform bytes would never
 /// pass a parser's first check.

@@ -7,7 +7,7 @@ use wal::device::memory::Crash;
 
 use shard::metrics::notice::Notice;
 
-use crate::tally::{ADD, SITES};
+use crate::tally::{ADD, SITES, Tally};
 use crate::world::{ELECTION_NS, SECOND, World};
 
 /// Returns a cluster of three nodes in which node 1, the preferred leader, leads.
@@ -301,7 +301,7 @@ fn a_state_machine_with_secrets_renews_them_twice_an_hour() {
     let renewals = [29, 2].map(|minutes| {
         world.run_for(minutes * 60 * SECOND);
         world.add(0, b"personal");
-        world.shard(1).replicas()[0].machine.renewals
+        Tally::of(&*world.shard(1).replicas()[0].machine).renewals
     });
     assert_eq!(renewals, [0, 1]);
 }

@@ -7,12 +7,12 @@ use raft::target::Target;
 use shard::shard::orders::OrderError;
 use wal::device::memory::Crash;
 
-use crate::tally::ADD;
+use crate::tally::{ADD, Tally};
 use crate::world::{SECOND, World};
 
 /// Returns the level at which a node's state machine has applied each payload.
 fn levels(world: &World, node: u32) -> &[u8] {
-    let machine = world.shard(node).machine_of(GroupId(0));
+    let machine = world.shard(node).machine_of(GroupId(0)).map(Tally::of);
     &machine.expect("the group is there").levels
 }
 

@@ -6,7 +6,7 @@ use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
 use crate::snapshots::add_many;
-use crate::tally::{ADD, APPLY_NS, PIECE_NS};
+use crate::tally::{ADD, APPLY_NS, PIECE_NS, Tally};
 use crate::world::{SECOND, World, WorldOptions};
 
 /// Returns a cluster whose log never grows by enough bytes for a snapshot.
@@ -25,7 +25,9 @@ fn replayed_at_start(world: &mut World, node: u32) -> usize {
     world.elect();
     world.run_for(SECOND);
     let replicas = world.shard(node).replicas().iter();
-    replicas.map(|replica| replica.machine.levels.len()).sum()
+    replicas
+        .map(|replica| Tally::of(&*replica.machine).levels.len())
+        .sum()
 }
 
 /// Adds payloads to all groups in turn. Each takes a tenth of a second to apply.
@@ -130,7 +132,7 @@ fn damage_that_a_final_snapshot_finds_does_not_fail_the_stop() {
     let mut world = roomy(1, 2);
     (0..2).for_each(|group| world.add(group, b"payload"));
     for replica in world.shard(1).replicas() {
-        replica.machine.damage_at.set(Some(usize::MAX));
+        Tally::of(&*replica.machine).damage_at.set(Some(usize::MAX));
     }
     stop_within(&mut world, 1, SECOND / 10);
     assert_eq!(replayed_at_start(&mut world, 1), 2);

@@ -2,9 +2,9 @@
 //! to an evicted session.
 
 use machine::ids::Index;
+use machine::sessions::SESSIONS_MAX;
 use machine::state_machine::{Admission, Asker, Command, Refusal, RestoreError, StateMachine};
 use net::tigerbeetle::batches;
-use shard::limits::SESSIONS_MAX;
 use shard::sessions::{Once, Outcome, REGISTER, SESSION_OF, Sessions, number, verdict};
 
 use crate::tally::{ADD, LOOK, Tally};

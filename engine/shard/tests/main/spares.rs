@@ -186,7 +186,7 @@ fn order_voters(world: &mut World, voters: &[u32]) {
 fn a_core_refuses_a_node_only_after_the_other_cores_have_removed_it_too() {
     let (mut cores, shared) = ([0, 0].map(with_spares), NodeSplits::default());
     for core in &mut cores {
-        let make = |_| Tally::with_chapters_of(0);
+        let make = |_| Tally::boxed(0);
         core.shard_mut(1).make_machines_with(make, shared.clone());
         core.run_for(SECOND);
     }

@@ -9,6 +9,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use machine::hooks::{self, Hooks};
 use machine::ids::Index;
 use machine::residency::Residency;
 use machine::sender::Sender;
@@ -195,11 +196,19 @@ impl Residency for Tally {
     }
 }
 
-impl StateMachine for Tally {
-    fn residency(&self) -> Option<&dyn Residency> {
-        (SITES.get() > 0).then_some(self)
+impl Tally {
+    /// Makes a tally for a shard.
+    pub(crate) fn boxed(chapter: usize) -> Box<dyn StateMachine> {
+        Box::new(Self::with_chapters_of(chapter))
     }
 
+    /// Returns the tally that a shard holds.
+    pub(crate) fn of(machine: &dyn StateMachine) -> &Self {
+        machine.downcast_ref().expect("the tests have tallies")
+    }
+}
+
+impl StateMachine for Tally {
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match operation {
             ADD if payload.is_empty() => Err(Refusal::MalformedBody),
@@ -208,30 +217,6 @@ impl StateMachine for Tally {
             HOLD if payload.len() == 8 => Ok(Admission::Write),
             _ => Err(Refusal::UnknownOperation),
         }
-    }
-
-    fn confine(&self, _: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
-        (operation == ADD).then(|| (ADD, payload.to_vec()))
-    }
-
-    fn encrypt(&self, _: u8, payload: &[u8]) -> Option<Vec<u8>> {
-        (payload == b"personal").then(|| payload.to_ascii_uppercase())
-    }
-
-    fn renew_secret(&mut self) {
-        self.renewals += 1;
-    }
-
-    fn discards(&self) -> Option<u64> {
-        let first = self.payloads.first();
-        first.filter(|payload| *payload == b"PERSONAL").map(|_| 0)
-    }
-
-    /// Interprets the first eight bytes of an added payload as the timestamp that the request
-    /// needs.
-    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
-        let needed = payload.first_chunk().copied().map_or(0, u64::from_le_bytes);
-        operation == ADD && needed > sender.latest_time
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
@@ -291,41 +276,8 @@ impl StateMachine for Tally {
         began.downcast_ref().copied()
     }
 
-    fn raise(&mut self, level: u8) {
-        self.level = level;
-    }
-
     fn digest(&self) -> u128 {
         self.chain ^ self.flipped.get()
-    }
-
-    fn scrub(&mut self, budget: &mut usize) -> bool {
-        let Some(left) = self.damage_at.get_mut() else {
-            return true;
-        };
-        *left = left.saturating_sub(std::mem::take(budget));
-        *self.has_found_damage.get_mut() |= *left == 0;
-        false
-    }
-
-    fn is_damaged(&self) -> bool {
-        self.has_found_damage.get()
-    }
-
-    fn time(&self) -> u64 {
-        self.newest
-    }
-
-    fn backup_mark(&self) -> Option<BackupMark> {
-        self.barrier
-    }
-
-    fn is_unfinished(&self) -> bool {
-        self.held_until.is_some()
-    }
-
-    fn due(&self) -> Option<(u64, u8)> {
-        self.held_until.map(|until| (until, LET_GO))
     }
 
     fn begin_snapshot(&mut self) -> bool {
@@ -457,5 +409,95 @@ impl StateMachine for Tally {
 
     fn chapters(&self) -> u64 {
         self.chapters.len() as u64
+    }
+
+    fn hooks(&self) -> Hooks<'_> {
+        Hooks {
+            admitting: self,
+            waiting: self,
+            schedule: self,
+            placement: self,
+            secrets: self,
+            health: self,
+        }
+    }
+
+    fn hooks_mut(&mut self) -> &mut dyn hooks::Upkeep {
+        self
+    }
+}
+
+impl hooks::Admitting for Tally {
+    fn confine(&self, _: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        (operation == ADD).then(|| (ADD, payload.to_vec()))
+    }
+
+    /// Interprets the first eight bytes of an added payload as the timestamp that the request
+    /// needs.
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        let needed = payload.first_chunk().copied().map_or(0, u64::from_le_bytes);
+        operation == ADD && needed > sender.latest_time
+    }
+}
+
+impl hooks::Waiting for Tally {
+    fn is_unfinished(&self) -> bool {
+        self.held_until.is_some()
+    }
+}
+
+impl hooks::Schedule for Tally {
+    fn time(&self) -> u64 {
+        self.newest
+    }
+
+    fn backup_mark(&self) -> Option<BackupMark> {
+        self.barrier
+    }
+
+    fn due(&self) -> Option<(u64, u8)> {
+        self.held_until.map(|until| (until, LET_GO))
+    }
+}
+
+impl hooks::Placement for Tally {
+    fn residency(&self) -> Option<&dyn Residency> {
+        (SITES.get() > 0).then_some(self)
+    }
+}
+
+impl hooks::Secrets for Tally {
+    fn encrypt(&self, _: u8, payload: &[u8]) -> Option<Vec<u8>> {
+        (payload == b"personal").then(|| payload.to_ascii_uppercase())
+    }
+
+    fn discards(&self) -> Option<u64> {
+        let first = self.payloads.first();
+        first.filter(|payload| *payload == b"PERSONAL").map(|_| 0)
+    }
+}
+
+impl hooks::Health for Tally {
+    fn is_damaged(&self) -> bool {
+        self.has_found_damage.get()
+    }
+}
+
+impl hooks::Upkeep for Tally {
+    fn renew_secret(&mut self) {
+        self.renewals += 1;
+    }
+
+    fn raise(&mut self, level: u8) {
+        self.level = level;
+    }
+
+    fn scrub(&mut self, budget: &mut usize) -> bool {
+        let Some(left) = self.damage_at.get_mut() else {
+            return true;
+        };
+        *left = left.saturating_sub(std::mem::take(budget));
+        *self.has_found_damage.get_mut() |= *left == 0;
+        false
     }
 }

@@ -35,7 +35,7 @@ pub(crate) const WALL: u64 = 1_700_000_000_000_000_000;
 const PERIOD_NS: u64 = SECOND / 10;
 const QUOTA_NS: u64 = PERIOD_NS / 20;
 
-type TestShard = Shard<MemoryDevice, WireEnd, Tally>;
+type TestShard = Shard<MemoryDevice, WireEnd>;
 
 /// A clock that consists of the node's monotonic time and the offset by which its wall clock is
 /// ahead.
@@ -248,14 +248,11 @@ impl World {
             Box::new(self.stores[at].archive()),
             self.options(node),
             transport,
-            |_| Tally::with_chapters_of(chapter),
+            |_| Tally::boxed(chapter),
             Time(self.now()),
         )?;
         self.found[at] = opening.damage;
-        shard.make_machines_with(
-            move |_| Tally::with_chapters_of(chapter),
-            Default::default(),
-        );
+        shard.make_machines_with(move |_| Tally::boxed(chapter), Default::default());
         if let Some(archived_log) = self.archived_log {
             shard
                 .open_history(archived_log)
@@ -567,7 +564,7 @@ impl World {
     }
 
     pub(crate) fn payloads(&self, node: u32, group: u64) -> Vec<Vec<u8>> {
-        let machine = self.shard(node).machine_of(GroupId(group));
+        let machine = self.shard(node).machine_of(GroupId(group)).map(Tally::of);
         machine.expect("the group is there").all()
     }
 

@@ -80,7 +80,7 @@ fn refusal(head: &RequestHead, body: &[u8]) -> Vec<u8> {
         ..Limits::default()
     };
     let mut group = with_sessions(GroupId(0), Ledger::new(limits).expect("small limits"));
-    group.raise(machine::levels::LEVEL_MAX);
+    group.hooks_mut().raise(machine::levels::LEVEL_MAX);
     let sender = Asker {
         client: head.client,
         number: head.number,

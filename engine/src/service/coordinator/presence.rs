@@ -15,8 +15,8 @@
 
 use std::collections::BTreeSet;
 
+use machine::sessions::SESSIONS_MAX;
 use rustc_hash::FxHashMap;
-use shard::limits::SESSIONS_MAX;
 
 use crate::service::coordinator::ClientConnectionId;
 use crate::service::gateway::limits;

@@ -4,8 +4,9 @@
 //! within a message, sends too much or does not read loses its own connection, and does not affect
 //! others. A limit holds for each thread of the gateway, unless it says otherwise.
 
+use machine::sessions::SESSIONS_MAX;
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
-use shard::limits::{SESSIONS_MAX, WAITING_BYTES_MAX};
+use shard::limits::WAITING_BYTES_MAX;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1000 * MILLISECOND;

@@ -7,7 +7,7 @@ use ledger::status::CreateResult;
 use ledger::transfer::{Transfer, TransferFlags};
 use machine::ids::Index;
 use machine::levels::LEVEL_MAX;
-use machine::state_machine::{Command, HeldCommands, StateMachine};
+use machine::state_machine::{Command, StateMachine};
 use transaction::resolver::{PATIENCE_NS, Resolver};
 use transaction::sequence::{Chain, IntentCoordinator, Member};
 use transaction::{Ask, numbers};
@@ -40,14 +40,18 @@ impl Cluster {
 
     /// Executes a batch as a client session does. Returns `None` if it must wait.
     pub(crate) fn write(&mut self, group: u64, operation: u8, payload: &[u8]) -> Option<Vec<u32>> {
-        if self.groups[group as usize].is_held(operation, payload) {
+        if self.groups[group as usize]
+            .hooks()
+            .waiting
+            .is_held(operation, payload)
+        {
             let command = Command {
                 index: Index(self.log.len() as u64),
                 time: self.now,
                 operation,
                 payload,
             };
-            self.groups[group as usize].note_held(command);
+            self.groups[group as usize].hooks_mut().note_held(command);
             return None;
         }
         let reply = self.send(group, operation, payload);

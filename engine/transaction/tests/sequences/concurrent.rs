@@ -107,7 +107,13 @@ fn concurrent_requests_and_plain_batches_have_the_results_of_one_order() {
         while is_busy.contains(&true) || plain_results.is_none() {
             match random.below(5) as usize {
                 4 if plain_results.is_some() => {}
-                4 if many.groups[0].is_held(CREATE_TRANSFERS, plain.as_bytes()) => waits += 1,
+                4 if many.groups[0]
+                    .hooks()
+                    .waiting
+                    .is_held(CREATE_TRANSFERS, plain.as_bytes()) =>
+                {
+                    waits += 1
+                }
                 4 => plain_results = Some(statuses(&many.create(0, &plain))),
                 turn => is_busy[turn % 2] = running[turn % 2].step(&mut many),
             }
@@ -152,7 +158,7 @@ fn large_requests_end_with_whole_chains_although_they_collide_and_resolvers_inte
         }
         (0..3).for_each(|group| many.resolve(group));
         for group in &many.groups {
-            assert!(!group.is_unfinished(), "seed {seed}");
+            assert!(!group.hooks().waiting.is_unfinished(), "seed {seed}");
             stored += group.audit().transfers.get();
         }
         assert_eq!(stored, created, "seed {seed}");

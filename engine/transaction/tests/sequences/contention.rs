@@ -65,5 +65,10 @@ fn long_requests_on_hot_accounts_take_turns() {
         at_once <= 3 * in_turn,
         "they take {at_once} rounds at once, and {in_turn} one after another"
     );
-    assert!(!contended.groups.iter().any(StateMachine::is_unfinished));
+    assert!(
+        !contended
+            .groups
+            .iter()
+            .any(|group| group.hooks().waiting.is_unfinished())
+    );
 }

@@ -49,7 +49,12 @@ fn a_balancing_transfer_waits_although_its_amount_is_more_than_it_can_move() {
     // Give the account debits of 8, so that a balancing credit to it takes 8 from the customer.
     bank.create(1, &[pay(5, 1_009, 1_002, 8, F::NONE)]);
     let balancing = [pay(6, CUSTOMER, 1_009, u128::MAX, F::BALANCING_CREDIT)];
-    assert!(bank.groups[1].is_held(CREATE_TRANSFERS, balancing.as_bytes()));
+    assert!(
+        bank.groups[1]
+            .hooks()
+            .waiting
+            .is_held(CREATE_TRANSFERS, balancing.as_bytes())
+    );
     first.finish(&mut bank);
     let results = statuses(&bank.create(1, &balancing));
     assert_eq!(results, [S::ExceedsCredits.number()]);
@@ -61,7 +66,12 @@ fn an_expiry_does_not_hold_a_request_that_was_found_not_to_wait() {
     bank.create(1, &[pay(4, CUSTOMER, 1_001, 5, F::NONE).pending(1)]);
     bank.now += 2_000_000_000;
     let events: [Transfer; 1] = [pay(5, CUSTOMER, 1_001, 8, F::NONE)];
-    assert!(!bank.groups[1].is_held(CREATE_TRANSFERS, events.as_bytes()));
+    assert!(
+        !bank.groups[1]
+            .hooks()
+            .waiting
+            .is_held(CREATE_TRANSFERS, events.as_bytes())
+    );
     let results = statuses(&bank.create(1, &events));
     assert_eq!(results, [S::ExceedsCredits.number()]);
     assert!(bank.groups[1].next_expiry().is_some());
@@ -77,5 +87,10 @@ fn a_chain_cannot_count_on_what_a_balancing_transfer_may_pay_in() {
         pay(4, 1_002, CUSTOMER, 5, F::BALANCING_DEBIT | F::LINKED),
         pay(5, CUSTOMER, 1_001, 10, F::NONE),
     ];
-    assert!(bank.groups[1].is_held(CREATE_TRANSFERS, chain.as_bytes()));
+    assert!(
+        bank.groups[1]
+            .hooks()
+            .waiting
+            .is_held(CREATE_TRANSFERS, chain.as_bytes())
+    );
 }

@@ -49,7 +49,12 @@ fn cost_of(failing: &[usize]) -> Option<(u32, usize)> {
     let mut one = Cluster::new(1, &Vec::from_iter(accounts));
     let mut coordinator = many.coordinator(1, &events);
     let results = statuses(&coordinator.finish(&mut many));
-    assert!(!many.groups.iter().any(StateMachine::is_unfinished));
+    assert!(
+        !many
+            .groups
+            .iter()
+            .any(|group| group.hooks().waiting.is_unfinished())
+    );
     let requests = many.log.iter().map(|(_, _, request)| request);
     let sent = requests
         .filter(|request| (request.group, request.operation) == (1, RESERVE))

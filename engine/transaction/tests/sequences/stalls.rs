@@ -85,5 +85,10 @@ fn a_chain_fails_as_in_one_group_if_a_table_is_full() {
     let mut coordinator = bank.coordinator(1, &chain);
     let expected = [S::LinkedEventFailed, S::PendingsFull].map(S::number);
     assert_eq!(statuses(&coordinator.finish(&mut bank)), expected);
-    assert!(!bank.groups.iter().any(StateMachine::is_unfinished));
+    assert!(
+        !bank
+            .groups
+            .iter()
+            .any(|group| group.hooks().waiting.is_unfinished())
+    );
 }

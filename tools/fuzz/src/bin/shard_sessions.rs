@@ -6,5 +6,6 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: (u16, &[u8])| {
     let (cut, bytes) = input;
-    shard::fuzz::check_sessions(bytes, usize::from(cut));
+    machine::sessions::snapshot::check(bytes, usize::from(cut));
+    machine::batch::check(bytes);
 });

@@ -111,7 +111,14 @@ impl Chronicle {
             .retain(|other, _| other.cluster != scope.cluster || other.group < scope.group);
         let digest = machine.digest();
         let hashes = super::Hashes { reply: 0, digest };
-        self.note(scope, usize::MAX, 0, machine.level(), command, hashes);
+        self.note(
+            scope,
+            usize::MAX,
+            0,
+            machine.hooks().health.level(),
+            command,
+            hashes,
+        );
         self.note_books(scope, index, machine.inner());
     }
 }

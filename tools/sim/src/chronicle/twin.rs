@@ -90,14 +90,14 @@ impl Twin {
     fn splits(&self) -> usize {
         self.machine
             .kept()
-            .and_then(|kept| kept.ownership())
+            .and_then(|kept| kept.hooks().placement.ownership())
             .map_or(0, |own| own.splits().len())
     }
 
     /// Returns the twin of the group that the entry at this index has split off.
     fn child_at(&mut self, index: Index) -> Option<Self> {
         let (kept, mut base) = (self.machine.kept_mut()?, Vec::new());
-        let group = kept.ownership()?.child_at(index)?;
+        let group = kept.hooks().placement.ownership()?.child_at(index)?;
         kept.begin_snapshot();
         while !kept.next_snapshot_piece(1 << 20, &mut base) {}
         Some(Self::new(
@@ -115,8 +115,11 @@ impl Twin {
 
     fn apply(&mut self, step: TwinEntry) -> Vec<u8> {
         let (mut reply, machine) = (Vec::new(), &mut self.machine);
-        if let Some(kept) = machine.kept_mut().filter(|kept| kept.level() < step.level) {
-            kept.raise(step.level);
+        if let Some(kept) = machine
+            .kept_mut()
+            .filter(|kept| kept.hooks().health.level() < step.level)
+        {
+            kept.hooks_mut().raise(step.level);
         }
         let command = Command {
             index: step.index,

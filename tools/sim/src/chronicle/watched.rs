@@ -3,18 +3,15 @@
 
 use std::sync::Arc;
 
-use machine::caller::{Caller, NAMED};
+use machine::hooks::{self, Hooks};
 use machine::ids::Index;
 use machine::old_history::{OldHistory, Recall};
-use machine::ownership::Ownership;
-use machine::redaction::Redactor;
-use machine::residency::Residency;
-use machine::sender::Sender;
 use machine::state_machine::QueryProgress;
 use machine::state_machine::{
-    Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
-    Refusal, RestoreError, StateMachine, TableFill, TransferRows,
+    Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
+    RestoreError, StateMachine,
 };
+use shard::group::replica::Replica;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::twin::TwinSetup;
@@ -89,6 +86,12 @@ impl Watched {
         }
     }
 
+    /// Returns the state machine of a replica.
+    #[must_use]
+    pub(crate) fn of(replica: &Replica) -> &Self {
+        (replica.machine.downcast_ref()).expect("every state machine of a run is watched")
+    }
+
     /// Returns the size of the state in memory, in bytes.
     #[must_use]
     pub(crate) fn bytes(&self) -> usize {
@@ -107,148 +110,6 @@ impl Watched {
 impl StateMachine for Watched {
     fn name() -> &'static str {
         <ledger::Ledger as StateMachine>::name()
-    }
-
-    fn admit_for(
-        &self,
-        requester: Asker,
-        operation: u8,
-        payload: &[u8],
-    ) -> Result<Admission, Refusal> {
-        match self.machine.kept() {
-            Some(kept) => kept.admit_for(requester, operation, payload),
-            None => self.machine.admit(operation, payload),
-        }
-    }
-
-    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
-        self.machine.kept()?.confine(sender, operation, payload)
-    }
-
-    fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
-        self.machine.kept()?.encrypt(operation, payload)
-    }
-
-    fn has_executed(&self, requester: Asker, operation: u8, payload: &[u8]) -> bool {
-        let kept = self.machine.kept();
-        kept.is_some_and(|kept| kept.has_executed(requester, operation, payload))
-    }
-
-    fn lacks_timestamps(&self, time: u64) -> bool {
-        let kept = self.machine.kept();
-        kept.is_some_and(|kept| kept.lacks_timestamps(time))
-    }
-
-    fn renew_secret(&mut self) {
-        if let Some(kept) = self.machine.kept_mut() {
-            kept.renew_secret();
-        }
-    }
-
-    fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
-        self.machine.kept()?.redactor(after)
-    }
-
-    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
-        self.machine
-            .kept()
-            .is_some_and(|kept| kept.is_early(sender, operation, payload))
-    }
-
-    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        self.machine
-            .kept()
-            .is_none_or(|kept| kept.has_room(operation, events))
-    }
-
-    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
-        self.machine
-            .kept()
-            .is_some_and(|kept| kept.is_held(operation, events))
-    }
-
-    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
-        self.machine.kept_mut()?.held_commands()
-    }
-
-    fn assign_group(&mut self, group: u64, groups: u64) {
-        if let Some(kept) = self.machine.kept_mut() {
-            kept.assign_group(group, groups);
-        }
-        if self.has_horizon {
-            let setup = TwinSetup {
-                group,
-                groups,
-                chapter_rows: self.model.chapter_rows(),
-            };
-            self.chronicle.add_twin(self.scope, setup);
-        }
-    }
-
-    fn needs_caller(&self, operation: u8) -> bool {
-        self.machine
-            .kept()
-            .is_some_and(|kept| kept.needs_caller(operation))
-    }
-
-    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
-        let (operation, payload) = (NAMED, &caller.name(command.operation, command.payload));
-        self.apply(
-            Command {
-                operation,
-                payload,
-                ..command
-            },
-            reply,
-        );
-    }
-
-    fn expected_sites(&self, operation: u8, payload: &[u8]) -> u8 {
-        (self.machine.kept()).map_or(0, |kept| kept.expected_sites(operation, payload))
-    }
-
-    fn take_sites(&mut self) -> u8 {
-        self.machine.kept_mut().map_or(0, |kept| kept.take_sites())
-    }
-
-    fn residency(&self) -> Option<&dyn Residency> {
-        self.machine.kept()?.residency()
-    }
-
-    fn due_body(&self, operation: u8) -> Vec<u8> {
-        self.machine
-            .kept()
-            .map_or(Vec::new(), |kept| kept.due_body(operation))
-    }
-
-    fn backup_mark(&self) -> Option<machine::state_machine::BackupMark> {
-        self.machine.kept()?.backup_mark()
-    }
-
-    fn discards(&self) -> Option<u64> {
-        self.machine.kept().and_then(StateMachine::discards)
-    }
-
-    fn is_unfinished(&self) -> bool {
-        self.machine.kept().is_some_and(StateMachine::is_unfinished)
-    }
-
-    fn fullest_table(&self) -> Option<TableFill> {
-        self.machine.kept()?.fullest_table()
-    }
-
-    fn ownership(&self) -> Option<&dyn Ownership> {
-        self.machine.kept()?.ownership()
-    }
-
-    fn transfer_rows(&self) -> Option<&dyn TransferRows> {
-        self.machine.kept()?.transfer_rows()
-    }
-
-    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
-        if let Some(kept) = self.machine.kept() {
-            kept.tables(each);
-        }
     }
 
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
@@ -286,7 +147,7 @@ impl StateMachine for Watched {
             _ => self.machine.apply(requester, command, reply),
         }
         let (reply, digest) = (xxh3_64(reply), self.machine.digest());
-        let (level, hashes) = (self.level(), Hashes { reply, digest });
+        let (level, hashes) = (self.hooks().health.level(), Hashes { reply, digest });
         (self.chronicle).note(
             self.scope,
             self.node,
@@ -298,16 +159,6 @@ impl StateMachine for Watched {
         (self.chronicle).compare_write(self.scope, requester, level, command, hashes);
         if let Some(ledger) = self.machine.ledger().filter(|_| self.notes_books) {
             self.chronicle.note_books(self.scope, command.index, ledger);
-        }
-    }
-
-    fn level(&self) -> u8 {
-        self.machine.kept().map_or(0, StateMachine::level)
-    }
-
-    fn raise(&mut self, level: u8) {
-        if let Some(kept) = self.machine.kept_mut() {
-            kept.raise(level);
         }
     }
 
@@ -352,22 +203,6 @@ impl StateMachine for Watched {
 
     fn digest(&self) -> u128 {
         self.machine.digest()
-    }
-
-    fn scrub(&mut self, budget: &mut usize) -> bool {
-        self.machine.kept_mut().is_none_or(|it| it.scrub(budget))
-    }
-
-    fn is_damaged(&self) -> bool {
-        self.machine.kept().is_some_and(StateMachine::is_damaged)
-    }
-
-    fn due(&self) -> Option<(u64, u8)> {
-        self.machine.kept()?.due()
-    }
-
-    fn time(&self) -> u64 {
-        self.machine.kept().map_or(0, StateMachine::time)
     }
 
     fn begin_snapshot(&mut self) -> bool {
@@ -415,6 +250,8 @@ impl StateMachine for Watched {
         };
         let is_inherited = self.notes_books
             && self
+                .hooks()
+                .placement
                 .ownership()
                 .is_some_and(|own| own.splits().iter().any(is_birth));
         if let Some(ledger) = self.machine.ledger().filter(|_| is_inherited) {
@@ -493,5 +330,33 @@ impl StateMachine for Watched {
 
     fn chapters(&self) -> u64 {
         self.machine.kept().map_or(0, |kept| kept.chapters())
+    }
+
+    fn hooks(&self) -> Hooks<'_> {
+        self.machine.kept().map_or(Hooks::NONE, StateMachine::hooks)
+    }
+
+    fn hooks_mut(&mut self) -> &mut dyn hooks::Upkeep {
+        self
+    }
+}
+
+impl hooks::Upkeep for Watched {
+    fn wrapped(&mut self) -> Option<&mut dyn hooks::Upkeep> {
+        Some(self.machine.kept_mut()?.hooks_mut())
+    }
+
+    fn assign_group(&mut self, group: u64, groups: u64) {
+        if let Some(kept) = self.machine.kept_mut() {
+            kept.hooks_mut().assign_group(group, groups);
+        }
+        if self.has_horizon {
+            let setup = TwinSetup {
+                group,
+                groups,
+                chapter_rows: self.model.chapter_rows(),
+            };
+            self.chronicle.add_twin(self.scope, setup);
+        }
     }
 }

@@ -19,6 +19,7 @@ use shard::group::redaction::{Erased, Owners};
 use transaction::Ask;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::chronicle::Watched;
 use crate::stack::backup_judge::broken;
 use crate::stack::bank::{CLOSED_ACCOUNT, account_id};
 use crate::stack::restore::{Restorer, empty_stores};
@@ -81,6 +82,8 @@ impl World {
         let mut erased_at = BTreeMap::<u128, u64>::new();
         for (group, ledger) in (0..).zip(&running) {
             for (account, time) in ledger
+                .hooks()
+                .secrets
                 .redactor(0)
                 .expect("a ledger has one")
                 .erasures(group)
@@ -122,7 +125,7 @@ impl World {
                 .iter()
                 .filter_map(|node| node.replica(Scope { cluster, group }));
             let replica = replicas.max_by_key(|replica| replica.applied)?;
-            replica.machine.machine().ledger()
+            Watched::of(replica).machine().ledger()
         };
         Vec::from_iter((0..nodes[0].groups).map_while(newest))
     }
@@ -136,6 +139,8 @@ impl World {
         for (manifest, files) in stored.map_err(unreadable)? {
             let group = manifest.group;
             let redactor = ledgers[group as usize]
+                .hooks()
+                .secrets
                 .redactor(0)
                 .expect("a ledger has one");
             let erased = Erased::of(&*redactor, group);

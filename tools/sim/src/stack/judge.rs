@@ -41,6 +41,7 @@ use self::compliance::Compliance;
 use self::isolation::Requests;
 use self::lookups::Lookups;
 use crate::chance::Chance;
+use crate::chronicle::Watched;
 use crate::ledger_reads::{changes, open_transactions, read};
 use crate::node::cluster_id;
 use crate::stack::bank::{CLOSED_ACCOUNT, Events, account_id, payment_of};
@@ -695,7 +696,7 @@ impl World {
     pub(super) fn newest<T>(&self, scope: Scope, look: impl FnOnce(&Ledger) -> T) -> Option<T> {
         let scope = self.holder(scope);
         let newest = self.replicas_of(scope).max_by_key(|one| one.applied)?;
-        Some((self.chronicle).whole(scope, newest.machine.machine().ledger()?, look))
+        Some((self.chronicle).whole(scope, Watched::of(newest).machine().ledger()?, look))
     }
 
     fn stored(&self, scope: Scope, event: &Transfer) -> Option<Transfer> {

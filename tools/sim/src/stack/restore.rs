@@ -108,7 +108,9 @@ impl Restorer {
             let core = placement::core_of(manifest.group, restored.stores.len() as u16);
             let archive = &mut restored.stores[usize::from(core)].archive();
             let mut machine = self.machine(manifest.group);
-            machine.assign_group(manifest.group, restored.route.moment.groups_at(0));
+            machine
+                .hooks_mut()
+                .assign_group(manifest.group, restored.route.moment.groups_at(0));
             let loaded = restore_one(archive, manifest, &mut machine, &mut |_| {});
             loaded.map(|()| machine).map_err(|fault| fault.to_string())
         };

@@ -104,7 +104,8 @@ impl World {
             .iter()
             .filter(|node| node.cluster == 0)
             .flat_map(Node::replicas);
-        let last = replicas.filter_map(|one| one.machine.ownership()?.splits().pop());
+        let last =
+            replicas.filter_map(|one| one.machine.hooks().placement.ownership()?.splits().pop());
         last.map(|split| split.child + 1)
             .fold(self.plan.founding_groups(0), u64::max)
     }
@@ -131,7 +132,7 @@ impl World {
     pub(crate) fn has_all_groups(&self, node: &Node) -> bool {
         let splits = node
             .replicas()
-            .filter_map(|one| one.machine.ownership()?.splits().pop());
+            .filter_map(|one| one.machine.hooks().placement.ownership()?.splits().pop());
         node.replicas().count() as u64
             >= splits
                 .map(|split| split.child + 1)
@@ -145,7 +146,7 @@ impl World {
             self.plan.parent_of(one.group).is_none()
                 || self
                     .replicas_of(*one)
-                    .any(|it| it.machine.ownership().is_some())
+                    .any(|it| it.machine.hooks().placement.ownership().is_some())
         };
         self.plan.lineage(scope).find(has_begun).unwrap_or(scope)
     }

@@ -47,7 +47,7 @@ impl Adoption {
     pub(super) fn go_on(
         &mut self,
         group: GroupId,
-        machine: &mut impl StateMachine,
+        machine: &mut dyn StateMachine,
         archive: &mut dyn Archive,
     ) {
         let Some(Following { left, attached }) = self.0.get_mut(&group) else {
@@ -68,7 +68,7 @@ impl Adoption {
     }
 
     /// Moves the chapters that were attached during the replay into the replica's list of chapters.
-    pub(super) fn record<M>(&self, replica: &mut Replica<M>) {
+    pub(super) fn record(&self, replica: &mut Replica) {
         let (following, files) = (self.0.get(&replica.group), &mut replica.files);
         for file in following.into_iter().flat_map(|it| &it.attached) {
             let name = chapter_name(replica.group.0, files.chapters.end());

@@ -40,29 +40,29 @@ use crate::setup::{Accepting, Setup};
 use crate::snapshot::restoring;
 
 /// The open log and the replicas that were restored from it and from the archive.
-pub(super) struct Recovered<D: Device, M> {
+pub(super) struct Recovered<D: Device> {
     pub(super) wal: Wal<D>,
     pub(super) opening: Opening,
     /// The log sequence number of the last record that was found in the log.
     pub(super) found_upto: u64,
     /// The repairs for replicas that lost entries and know where their logs ended.
     pub(super) gap_repairs: GapRepairs,
-    pub(super) replicas: Vec<Replica<M>>,
+    pub(super) replicas: Vec<Replica>,
     pub(super) slots: FxHashMap<GroupId, u32>,
     pub(super) faults: Vec<Fault>,
 }
 
 /// The visitor that receives the log's records during the replay.
-struct Replay<'a, M> {
-    recovery: &'a mut Recovery<M>,
+struct Replay<'a> {
+    recovery: &'a mut Recovery,
     setup: &'a Setup,
-    machine: &'a mut dyn FnMut(GroupId) -> M,
+    machine: &'a mut dyn FnMut(GroupId) -> Box<dyn StateMachine>,
     adoption: &'a mut Adoption,
     archive: &'a mut dyn Archive,
     has_read: &'a mut dyn FnMut(u64),
 }
 
-impl<M: StateMachine> Visit for Replay<'_, M> {
+impl Visit for Replay<'_> {
     fn shown(&mut self, recovered: &wal::Recovered<'_>) {
         let group = GroupId(recovered.record.group);
         if self.recovery.machine_mut(group).is_none() && later_groups::may_have(&recovered.record) {
@@ -84,17 +84,17 @@ impl<M: StateMachine> Visit for Replay<'_, M> {
 
 /// Loads each group's newest valid snapshot and then replays the log. Reports the bytes that it
 /// reads to `has_read`.
-pub(super) fn recover<D: Device, M: StateMachine>(
+pub(super) fn recover<D: Device>(
     Accepting {
         setup, accepted, ..
     }: &Accepting,
     device: D,
     archive: &mut dyn Archive,
     options: Options,
-    machine: &mut impl FnMut(GroupId) -> M,
+    machine: &mut impl FnMut(GroupId) -> Box<dyn StateMachine>,
     now: Time,
     has_read: &mut dyn FnMut(u64),
-) -> Result<Recovered<D, M>, OpenError> {
+) -> Result<Recovered<D>, OpenError> {
     let machine = &mut |group| assigned(machine(group), group, setup);
     let (mut faults, mut replicas, mut gap_repairs) = (vec![], vec![], GapRepairs::default());
     let found = snapshots(setup, archive, machine, &mut faults, has_read)?;
@@ -156,15 +156,15 @@ pub(super) fn recover<D: Device, M: StateMachine>(
 }
 
 /// Builds the replica of a group whose log was replayed, and begins to repair the entries that it has lost.
-fn finish<D: Device, M: StateMachine>(
+fn finish<D: Device>(
     setup: &Setup,
     slot: usize,
     group: GroupId,
-    mut recovering: Recovering<M>,
+    mut recovering: Recovering,
     wal: &mut Wal<D>,
     gap_repairs: &mut GapRepairs,
     now: Time,
-) -> Result<Replica<M>, OpenError> {
+) -> Result<Replica, OpenError> {
     give_up(wal, group, recovering.overtaken());
     recovering.is_told(setup.is_rejoining, false);
     let trusts_log = !recovering.is_ambiguous;
@@ -189,13 +189,13 @@ fn finish<D: Device, M: StateMachine>(
 /// Discards the replayed state of a vacant replica (one whose group lives on other nodes), except for
 /// its term and vote. Its files stay until the group's voters have again confirmed that they have
 /// complete copies.
-fn vacant<D: Device, M: StateMachine>(
+fn vacant<D: Device>(
     wal: &mut Wal<D>,
     group: GroupId,
-    found: &Recovering<M>,
-    empty: M,
+    found: &Recovering,
+    empty: Box<dyn StateMachine>,
     files: &mut GroupFiles,
-) -> Recovering<M> {
+) -> Recovering {
     wal.restart(group.0);
     files.detach_state(group.0);
     let mut vacant = Recovering::begin(empty, None);
@@ -207,8 +207,8 @@ fn vacant<D: Device, M: StateMachine>(
 
 /// Compares a group's replayed log with its watermark, which records how far that log was durable. A
 /// watermark that may be outdated can prove a loss, but not its extent.
-fn compare_with_watermark<M: StateMachine>(
-    recovering: &mut Recovering<M>,
+fn compare_with_watermark(
+    recovering: &mut Recovering,
     watermark: Option<GroupMark>,
     opening: &Opening,
     is_later: bool,
@@ -224,24 +224,24 @@ fn compare_with_watermark<M: StateMachine>(
 }
 
 /// The files that were found for one group, kept while the log is replayed.
-struct State<M> {
+struct State {
     files: GroupFiles,
     unread: Option<(u64, Fault)>,
-    incomplete: Option<Incomplete<M>>,
+    incomplete: Option<Incomplete>,
 }
 
 /// A group's newest snapshot, which cannot be loaded because some of its chapters are damaged.
-struct Incomplete<M> {
+struct Incomplete {
     manifest: Manifest,
     /// The state machine with the newest state that could be loaded, which may be the empty state.
-    older: M,
+    older: Box<dyn StateMachine>,
 }
 
 /// Chooses the state on top of which each group's log is read.
-fn begin<M: StateMachine>(
-    found: BTreeMap<GroupId, restoring::Restored<M>>,
-    machine: &mut impl FnMut(GroupId) -> M,
-) -> (Recovery<M>, Adoption, BTreeMap<GroupId, State<M>>) {
+fn begin(
+    found: BTreeMap<GroupId, restoring::Restored>,
+    machine: &mut impl FnMut(GroupId) -> Box<dyn StateMachine>,
+) -> (Recovery, Adoption, BTreeMap<GroupId, State>) {
     let (mut machines, mut states) = (Vec::new(), BTreeMap::new());
     for (group, mut one) in found {
         let manifest = (one.incomplete).filter(|_| !is_planted(Mutant::StartRemovesSnapshot));
@@ -270,7 +270,7 @@ fn begin<M: StateMachine>(
     (recovery, adoption, states)
 }
 
-impl<M: StateMachine> Incomplete<M> {
+impl Incomplete {
     /// Handles a newest snapshot that has damaged chapters. If the log covers the range from the
     /// older snapshot to this incomplete one, rebuilds the state by replaying it. Otherwise adopts
     /// the incomplete snapshot, whose chapters must then be fetched. `unapplied` is the log as it
@@ -278,10 +278,10 @@ impl<M: StateMachine> Incomplete<M> {
     fn rebuild_or_adopt<D: Device>(
         self,
         wal: &mut Wal<D>,
-        unapplied: Recovering<M>,
+        unapplied: Recovering,
         files: &mut GroupFiles,
         now: Time,
-    ) -> Result<Recovering<M>, OpenError> {
+    ) -> Result<Recovering, OpenError> {
         let (group, last) = (GroupId(self.manifest.group), self.manifest.last);
         let needed = files.snapshot_index().next().0;
         if wal
@@ -302,7 +302,7 @@ impl<M: StateMachine> Incomplete<M> {
 }
 
 /// Returns whether a replica has damaged files, and does not merely wait for the chapters of its snapshot.
-fn has_unusable_files<M>(replica: &Replica<M>, faults: &[Fault]) -> bool {
+fn has_unusable_files(replica: &Replica, faults: &[Fault]) -> bool {
     !replica.is_void && (faults.iter()).any(|fault| fault.name.group == replica.group.0)
 }
 
@@ -314,15 +314,19 @@ fn set_aside_strays(files: &mut GroupFiles, archive: &mut dyn Archive) -> Result
     Ok(strays.try_for_each(|name| archive.set_aside_now(name))?)
 }
 
-fn assigned<M: StateMachine>(mut machine: M, group: GroupId, setup: &Setup) -> M {
-    machine.assign_group(group.0, setup.groups);
+fn assigned(
+    mut machine: Box<dyn StateMachine>,
+    group: GroupId,
+    setup: &Setup,
+) -> Box<dyn StateMachine> {
+    machine.hooks_mut().assign_group(group.0, setup.groups);
     machine
 }
 
 /// Returns the last entry that the log had before a loss, if the replica knows it and has to
 /// recover entries up to it.
-fn end_to_repair<D: Device, M>(
-    replica: &mut Replica<M>,
+fn end_to_repair<D: Device>(
+    replica: &mut Replica,
     wal: &Wal<D>,
     trusts_log: bool,
 ) -> Option<EntryId> {
@@ -343,12 +347,12 @@ fn end_to_repair<D: Device, M>(
 }
 
 /// Loads the group's snapshot into a new state machine, in order to replay the log a second time.
-fn from_snapshot<M: StateMachine>(
-    mut machine: M,
+fn from_snapshot(
+    mut machine: Box<dyn StateMachine>,
     files: &GroupFiles,
     archive: &mut dyn Archive,
     has_read: &mut dyn FnMut(u64),
-) -> Result<Recovering<M>, OpenError> {
+) -> Result<Recovering, OpenError> {
     if let Some(manifest) = &files.manifest {
         let restored = restoring::restore_one(archive, manifest, &mut machine, has_read);
         restored.map_err(OpenError::Changed)?;
@@ -358,13 +362,13 @@ fn from_snapshot<M: StateMachine>(
 
 /// Replays a group's log a second time, because the result of the first replay cannot be used. The
 /// parameter `anew` is the freshly restored snapshot on which the second replay starts.
-fn begin_again<D: Device, M: StateMachine>(
+fn begin_again<D: Device>(
     wal: &mut Wal<D>,
     group: GroupId,
-    before: &Recovering<M>,
-    mut anew: Recovering<M>,
+    before: &Recovering,
+    mut anew: Recovering,
     now: Time,
-) -> Result<Recovering<M>, OpenError> {
+) -> Result<Recovering, OpenError> {
     // Release only the superseded prefix, because the end of the log is not known until it has been
     // read again.
     give_up(wal, group, before.overtaken_upto().map(Overtaken::Upto));
@@ -387,13 +391,13 @@ fn can_do_without(unread: Option<&(u64, Fault)>, base: Option<Base>) -> Result<(
 }
 
 /// Loads the newest valid snapshot of each group into a new state machine.
-fn snapshots<M: StateMachine>(
+fn snapshots(
     setup: &Setup,
     archive: &mut dyn Archive,
-    machine: &mut impl FnMut(GroupId) -> M,
+    machine: &mut impl FnMut(GroupId) -> Box<dyn StateMachine>,
     faults: &mut Vec<Fault>,
     has_read: &mut dyn FnMut(u64),
-) -> Result<BTreeMap<GroupId, restoring::Restored<M>>, OpenError> {
+) -> Result<BTreeMap<GroupId, restoring::Restored>, OpenError> {
     let files = later_groups::files_with_offers(archive)?;
     // A split-off group may have chapters and no manifest, if its first fetch was interrupted.
     let last = files.iter().map(|(name, _)| name.group).max();
@@ -403,7 +407,11 @@ fn snapshots<M: StateMachine>(
         let of_group: Vec<Name> = names.filter(|name| name.group == group.0).collect();
         let make = &mut || machine(group);
         let one = restoring::restore(archive, &of_group, make, faults, has_read);
-        found.insert(group, one.map_err(OpenError::Changed)?);
+        let one = one.map_err(OpenError::Changed)?;
+        if let Some(reason) = one.machine.hooks().health.failure() {
+            return Err(OpenError::Machine(group.0, reason.to_owned()));
+        }
+        found.insert(group, one);
     }
     Ok(found)
 }
@@ -420,11 +428,11 @@ fn give_up<D: Device>(wal: &mut Wal<D>, group: GroupId, overtaken: Option<Overta
 
 /// Replays a group's entries from the log, and stops before the index `lost` or at the first
 /// unreadable entry. Returns `Damage::Entries` if an entry that is needed was unreadable.
-fn read_again<D: Device, M: StateMachine>(
+fn read_again<D: Device>(
     wal: &mut Wal<D>,
     group: GroupId,
     lost: Option<Index>,
-    recovering: &mut Recovering<M>,
+    recovering: &mut Recovering,
     now: Time,
 ) -> Result<Damage, OpenError> {
     let Some((first, count)) = wal.entries(group.0) else {
@@ -488,15 +496,15 @@ fn read_on<D: Device>(
 
 /// Builds a group's replica and its Raft instance from the result of the replay.
 /// `held` is the index of the group's first entry in the log, and `again_room` is [`Wal::again_room`].
-pub(super) fn restore<M: StateMachine>(
+pub(super) fn restore(
     setup: &Setup,
     founding: &Membership,
     group: GroupId,
-    mut recovering: Recovering<M>,
+    mut recovering: Recovering,
     held: Option<Index>,
     again_room: usize,
     now: Time,
-) -> Result<Replica<M>, OpenError> {
+) -> Result<Replica, OpenError> {
     let restored = recovering.restored(founding, held);
     let applied = restored.applied;
     let (recorded, base) = (restored.hard_state, recovering.hard_state.base);
@@ -534,7 +542,9 @@ pub(super) fn restore<M: StateMachine>(
     if is_restated {
         raft.persist_hard_state_again();
     }
-    let level = recovering.level.max(recovering.machine.level());
+    let level = recovering
+        .level
+        .max(recovering.machine.hooks().health.level());
     let mut replica = Replica::new(group, raft, recovering.machine, window, applied);
     replica.reach(level);
     replica.behind_loss = recovering.behind_loss.map(Box::new);

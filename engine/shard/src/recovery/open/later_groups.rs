@@ -55,7 +55,7 @@ pub(super) fn may_have(record: &Record<'_>) -> bool {
 /// Gives a split-off group its first hard state, unless the log already has one that names a snapshot.
 /// A replica without the snapshot inherited from the parent group counts as damaged, because this node
 /// may have voted in the group before.
-pub(super) fn found<M>(recovering: &mut Recovering<M>, manifest: Option<&Manifest>) {
+pub(super) fn found(recovering: &mut Recovering, manifest: Option<&Manifest>) {
     let hard_state = &mut recovering.hard_state;
     match manifest.filter(|manifest| manifest.last == FIRST_ENTRY) {
         _ if hard_state.base.is_some() => return,
@@ -74,15 +74,15 @@ pub(super) fn found<M>(recovering: &mut Recovering<M>, manifest: Option<&Manifes
 }
 
 /// Builds the replica of a group that is added to a running shard. Its state machine is still empty.
-pub(super) fn replica<M: StateMachine>(
+pub(super) fn replica(
     setup: &Setup,
     founding: &Membership,
     group: GroupId,
-    machine: M,
+    machine: Box<dyn StateMachine>,
     manifest: Option<Manifest>,
     again_room: usize,
     now: Time,
-) -> Replica<M> {
+) -> Replica {
     let mut recovering = Recovering::begin(machine, manifest.as_ref());
     found(&mut recovering, manifest.as_ref());
     let replica = restore(setup, founding, group, recovering, None, again_room, now);

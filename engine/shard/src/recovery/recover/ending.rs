@@ -6,13 +6,12 @@ use crate::group::shown_terms::ShownTerms;
 use crate::group::splitting::FIRST_ENTRY;
 use crate::mutants::{Mutant, is_planted};
 use machine::ids::{EntryId, Index, NodeId, Term};
-use machine::state_machine::StateMachine;
 use raft::config::{Damage, Restored};
 use raft::effects::HardState;
 use raft::membership::Membership;
 use wal::marks::{GroupLoss, GroupMark};
 
-impl<M: StateMachine> Recovering<M> {
+impl Recovering {
     /// Returns the index of the first lost entry, from which on the group's entries are unusable.
     #[must_use]
     pub(crate) fn first_lost(&self) -> Option<Index> {

@@ -20,8 +20,8 @@ use raft::term_log::TermLog;
 use std::collections::VecDeque;
 use wal::{Kind, Record};
 
-impl<M: StateMachine> Recovering<M> {
-    pub(crate) fn begin(machine: M, manifest: Option<&Manifest>) -> Self {
+impl Recovering {
+    pub(crate) fn begin(machine: Box<dyn StateMachine>, manifest: Option<&Manifest>) -> Self {
         let snapshot = manifest.map_or(EntryId::default(), |manifest| manifest.last);
         let mut log = TermLog::default();
         log.reset(snapshot);

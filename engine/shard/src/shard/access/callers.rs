@@ -6,7 +6,6 @@
 //! - Every other request comes from [`Caller::LOCAL`].
 
 use machine::caller::{Caller, NAMED};
-use machine::state_machine::StateMachine;
 use net::request::{RequestHead, Status};
 use net::transport::{ConnectionId, Frame, Transport};
 
@@ -18,7 +17,7 @@ use crate::shard::sites::residency;
 /// Also refuses the request if those rules forbid this node's site.
 #[inline]
 pub(crate) fn name_caller(
-    shared: &SharedState<impl StateMachine>,
+    shared: &SharedState,
     transport: &impl Transport,
     connection: ConnectionId,
     head: &mut RequestHead,
@@ -27,6 +26,8 @@ pub(crate) fn name_caller(
     let needs_name = |slot: &usize| {
         shared.groups.replicas[*slot]
             .machine
+            .hooks()
+            .admitting
             .needs_caller(head.operation)
     };
     let Some(slot) = super::slot_of_request(&shared.groups, head).filter(needs_name) else {

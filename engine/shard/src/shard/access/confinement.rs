@@ -5,7 +5,7 @@
 //! deals with what the permitted operations could do beyond their purpose.
 //!
 //! - The state machine corrects a request's claims about its sender, such as the session's client
-//!   identity or the latest timestamp that the sender has seen ([`StateMachine::confine`]).
+//!   identity or the latest timestamp that the sender has seen ([`machine::hooks::Admitting::confine`]).
 //! - A request gets "busy" while it needs a later timestamp than its sender is allowed to use yet.
 //! - An auditor's write is refused, unless the state machine has made it harmless by such a correction.
 //! - An auditor gets a session that no group stores, because reads can safely be repeated.
@@ -16,7 +16,7 @@
 use bytes::Bytes;
 use machine::ids::Time;
 use machine::sender::Sender;
-use machine::state_machine::{Admission, Refusal, StateMachine};
+use machine::state_machine::{Admission, Refusal};
 use net::frame::Kind;
 use net::request::{RequestHead, Status};
 use net::tls::name::Holder;
@@ -80,7 +80,7 @@ impl Access {
     #[inline]
     pub(crate) fn confine(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &impl Transport,
         mut event: Event,
         now: Time,
@@ -113,7 +113,7 @@ impl Access {
     /// request must not be passed on.
     fn confine_request(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         request: Incoming,
         frame: &mut Frame,
         now: Time,
@@ -142,11 +142,18 @@ impl Access {
         let sender = Sender::new(origins::hash(&holder), only_reads, latest_time);
         if replica
             .machine
+            .hooks()
+            .admitting
             .is_early(sender, head.operation, &frame.bulk)
         {
             return Some(Err(Status::Busy));
         }
-        let replaced = replica.machine.confine(sender, head.operation, &frame.bulk);
+        let replaced =
+            replica
+                .machine
+                .hooks()
+                .admitting
+                .confine(sender, head.operation, &frame.bulk);
         let is_harmless = replaced.is_some();
         if let Some((operation, payload)) = replaced {
             if payload.len() > PAYLOAD_BYTES_MAX {

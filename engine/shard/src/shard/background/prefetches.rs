@@ -2,7 +2,6 @@
 //! prefetches and the reads that wait for its pages.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use wal::device::Device;
 
@@ -20,7 +19,7 @@ impl Background {
     #[inline]
     pub(crate) fn prefetch(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         io: &Io<impl Device, impl Transport>,
         has_room: bool,
         clock: &impl Clock,

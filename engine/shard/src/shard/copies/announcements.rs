@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use machine::ids::{GroupId, Index, NodeId, Term, Time};
-use machine::state_machine::StateMachine;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
 use raft::membership::Membership;
@@ -76,7 +75,7 @@ impl Announcer {
     /// theirs. Call it at every heartbeat.
     pub(crate) fn tend(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         comparisons: &Comparisons,
         transport: &mut dyn Transport,
         now: Time,
@@ -145,7 +144,7 @@ impl Announcer {
     /// they have only the groups whose configuration the peer lacks.
     fn bodies(
         &mut self,
-        shared: &SharedState<impl StateMachine>,
+        shared: &SharedState,
         connection: ConnectionId,
         runs: &dyn Fn(GroupId) -> bool,
         is_due: bool,
@@ -176,14 +175,14 @@ impl Announcer {
 
 /// Returns whether the replica leads a group that is placed on a pool of nodes, and knows which
 /// configuration is committed.
-fn may_announce<M>(replica: &Replica<M>) -> bool {
+fn may_announce(replica: &Replica) -> bool {
     let raft = &replica.raft;
     raft.role() == Role::Leader
         && raft.term_at(raft.commit()) == Some(raft.term())
         && replica.committed_membership().pool().is_some()
 }
 
-fn is_voter_without_leader<M>(replica: &Replica<M>) -> bool {
+fn is_voter_without_leader(replica: &Replica) -> bool {
     let raft = &replica.raft;
     raft.leader().is_none()
         && !replica.is_absent()
@@ -191,15 +190,10 @@ fn is_voter_without_leader<M>(replica: &Replica<M>) -> bool {
         && raft.membership().is_voter(raft.id())
 }
 
-fn head(
-    setup: &Setup,
-    replica: &Replica<impl StateMachine>,
-    membership_bytes: usize,
-    now: Time,
-) -> Head {
+fn head(setup: &Setup, replica: &Replica, membership_bytes: usize, now: Time) -> Head {
     let mut tables = [[U64::ZERO; 2]; TABLES_MAX];
     let mut entries = tables.iter_mut();
-    replica.machine.tables(&mut |table| {
+    replica.machine.hooks().health.tables(&mut |table| {
         if let Some(entry) = entries.next() {
             *entry = [table.rows, table.rows_max].map(U64::new);
         }
@@ -217,7 +211,7 @@ fn head(
         commit: replica.raft.commit().0.into(),
         tables,
         membership_bytes: (membership_bytes as u32).into(),
-        is_unfinished: replica.machine.is_unfinished().into(),
+        is_unfinished: replica.machine.hooks().waiting.is_unfinished().into(),
         is_stalled: condition::stalled_since(setup, replica, now)
             .is_some()
             .into(),
@@ -249,7 +243,7 @@ pub(crate) fn parse(mut body: &[u8]) -> Option<Vec<(Head, Option<Membership>)>> 
 /// Records a peer's announcements. Returns whether they have a new configuration, or `None` if the
 /// frame is malformed.
 pub(crate) fn receive(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     from: NodeId,
     body: &[u8],
     now: Time,

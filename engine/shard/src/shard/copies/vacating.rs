@@ -69,7 +69,7 @@ impl Vacating {
         &mut self,
         context: &mut Context<'_, I>,
         background: &mut Background,
-        make_machine: &mut Option<MakeMachine<I::Machine>>,
+        make_machine: &mut Option<MakeMachine>,
         now: Time,
     ) {
         if context.cluster.groups_held.is_none() && self.stages.is_empty() {
@@ -164,7 +164,7 @@ impl Vacating {
 /// Replies with the generation of the group's configuration if this node has a complete copy of the
 /// group, and otherwise with the status `Missing`.
 pub(crate) fn confirm_copy(
-    shared: &SharedState<impl StateMachine>,
+    shared: &SharedState,
     archived_log: &ArchivedLogs,
     io: &mut DynIo<'_>,
     connection: ConnectionId,
@@ -345,12 +345,14 @@ fn discard<I: Interfaces>(
     context: &mut Context<'_, I>,
     background: &mut Background,
     slot: u32,
-    mut machine: I::Machine,
+    mut machine: Box<dyn StateMachine>,
     now: Time,
 ) {
     let (old, setup) = (&mut context.groups[slot], context.setup);
     let (group, mut raft) = (old.group, old.raft.clone());
-    machine.assign_group(group.0, context.cluster.founding_groups);
+    machine
+        .hooks_mut()
+        .assign_group(group.0, context.cluster.founding_groups);
     raft.discard_log(context.cluster.founding.clone(), setup.seed ^ now.0);
     raft.persist_hard_state_again();
     let sealed = old.files.sealed.files().iter();

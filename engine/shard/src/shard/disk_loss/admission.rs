@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use machine::ids::{NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::connection::End;
 use net::ended::Ended;
 use net::transport::{OwnAddress, PeerChange, Transport};
@@ -75,7 +74,7 @@ impl Admission {
     /// layout; see [`crate::Shard::listens_apart_from`].
     pub(crate) fn check_own_address(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &PeerPositions,
         transport: &mut dyn Transport,
         address: SocketAddr,
@@ -100,7 +99,7 @@ impl Admission {
     /// requests if its data folder is a copy.
     pub(super) fn begin(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &PeerPositions,
         transport: &mut dyn Transport,
     ) {
@@ -113,7 +112,7 @@ impl Admission {
     /// leader.
     pub(super) fn check(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -128,7 +127,7 @@ impl Admission {
         }
     }
 
-    fn withhold(&mut self, shared: &mut SharedState<impl StateMachine>, is_withheld: bool) {
+    fn withhold(&mut self, shared: &mut SharedState, is_withheld: bool) {
         // A core without groups never sees a leader, so it leaves the decision to the other cores.
         if is_withheld != self.is_withheld && !shared.groups.replicas.is_empty() {
             self.is_withheld = is_withheld;

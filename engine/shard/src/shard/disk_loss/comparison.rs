@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use machine::ids::{EntryId, Index, NodeId, Term, Time};
-use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::config::Damage;
@@ -121,7 +120,7 @@ impl Comparisons {
     /// Continues the open comparisons. Call it with every heartbeat.
     pub(crate) fn advance(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         background: &mut Background,
         io: &mut DynIo<'_>,
         now: Time,
@@ -192,7 +191,7 @@ impl Comparisons {
     /// false if the request is malformed.
     pub(crate) fn reply_with_standings(
         &mut self,
-        shared: &SharedState<impl StateMachine>,
+        shared: &SharedState,
         io: &mut DynIo<'_>,
         connection: ConnectionId,
         head: &FetchHead,
@@ -229,12 +228,7 @@ impl Comparisons {
 
     /// Records a peer's reply with its log summaries. Returns false if the frame is the reply to
     /// another request.
-    pub(crate) fn standings_came(
-        &mut self,
-        groups: &Groups<impl StateMachine>,
-        head: &PartHead,
-        bulk: &[u8],
-    ) -> bool {
+    pub(crate) fn standings_came(&mut self, groups: &Groups, head: &PartHead, bulk: &[u8]) -> bool {
         if self.request_id != Some(head.id) {
             return false;
         }
@@ -256,7 +250,7 @@ impl Comparisons {
     #[cold]
     pub(crate) fn may_follow(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         wal: &dyn DynWal,
         from: NodeId,
         slot: u32,
@@ -284,7 +278,7 @@ impl Comparisons {
     /// all of the replica's committed entries.
     fn continue_with_new_leader(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         wal: &dyn DynWal,
         slot: u32,
         comparison: &mut Comparison,
@@ -319,12 +313,7 @@ impl Comparisons {
 
     /// Saves a copy of the core's data before a replica discards part of it, and returns whether
     /// that succeeded. One copy serves all replicas of the core whose logs have not changed since.
-    pub(crate) fn set_aside(
-        &mut self,
-        groups: &Groups<impl StateMachine>,
-        slot: u32,
-        now: Time,
-    ) -> bool {
+    pub(crate) fn set_aside(&mut self, groups: &Groups, slot: u32, now: Time) -> bool {
         let replicas = &groups.replicas;
         let last = replicas[slot as usize].raft.last_id();
         let Some(set_aside) = &mut self.set_aside else {
@@ -344,7 +333,7 @@ impl Comparisons {
     }
 }
 
-fn standing<M>(groups: &Groups<M>, slot: u32, comparison: Option<&Comparison>) -> Standing {
+fn standing(groups: &Groups, slot: u32, comparison: Option<&Comparison>) -> Standing {
     let replica = &groups[slot];
     let raft = &replica.raft;
     let acceptance = comparison.and_then(|one| one.acceptance.as_ref());
@@ -384,12 +373,7 @@ fn standing<M>(groups: &Groups<M>, slot: u32, comparison: Option<&Comparison>) -
 /// Lets a replica from a copied data folder vote once all members have sent their log
 /// summaries. The log positions that peers remember are slightly out of date, so a member may
 /// still have entries that this node acknowledged after the copy was made.
-fn continue_confirmation(
-    groups: &mut Groups<impl StateMachine>,
-    slot: u32,
-    comparison: &mut Comparison,
-    now: Time,
-) {
+fn continue_confirmation(groups: &mut Groups, slot: u32, comparison: &mut Comparison, now: Time) {
     let raft = &mut groups[slot].raft;
     comparison.is_copy &= raft.is_unconfirmed();
     if !comparison.is_copy {
@@ -411,11 +395,7 @@ fn continue_confirmation(
 
 /// Returns whether the disk holds entries or files of a group that its replica cannot use,
 /// because something that they depend on is lost.
-fn stores_more_than_log(
-    shared: &SharedState<impl StateMachine>,
-    wal: &dyn DynWal,
-    slot: u32,
-) -> bool {
+fn stores_more_than_log(shared: &SharedState, wal: &dyn DynWal, slot: u32) -> bool {
     let replica = &shared.groups[slot];
     let (group, last) = (replica.group.0, replica.raft.last_index());
     let entries = wal.entries(group);

@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 
 use machine::ids::{Index, NodeId, Time};
 use machine::levels::{LEVEL_MAX, LEVEL_MIN};
-use machine::state_machine::StateMachine;
 use net::connection::End;
 use net::ended::Ended;
 use net::fetch::FetchHead;
@@ -138,7 +137,7 @@ impl Default for Founders {
     }
 }
 
-fn statement(shared: &SharedState<impl StateMachine>, positions: &PeerPositions) -> Statement {
+fn statement(shared: &SharedState, positions: &PeerPositions) -> Statement {
     let (node_founding, replicas) = (&shared.cluster.node_founding, &shared.groups.replicas);
     let (record, is_blank) = (node_founding.record(), positions.is_blank());
     let consents = is_blank && node_founding.stored_history() == StoredHistory::Absent;
@@ -154,7 +153,7 @@ fn statement(shared: &SharedState<impl StateMachine>, positions: &PeerPositions)
 
 /// Sends this core's statement on a new connection, before anything else.
 pub(crate) fn greet(
-    shared: &SharedState<impl StateMachine>,
+    shared: &SharedState,
     positions: &PeerPositions,
     transport: &mut dyn Transport,
     connection: ConnectionId,
@@ -167,7 +166,7 @@ impl Founders {
     /// Records a peer's statement, and adopts what this node lacks.
     pub(super) fn receive(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &PeerPositions,
         connection: ConnectionId,
         head: &FetchHead,
@@ -194,7 +193,7 @@ impl Founders {
     /// other foundings.
     pub(super) fn advance(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &mut PeerPositions,
         transport: &mut dyn Transport,
         now: Time,
@@ -227,11 +226,7 @@ impl Founders {
     }
 
     /// Passes the founding id to the transport, and raises the groups to the founding's level.
-    pub(super) fn apply(
-        &mut self,
-        shared: &mut SharedState<impl StateMachine>,
-        transport: &mut dyn Transport,
-    ) {
+    pub(super) fn apply(&mut self, shared: &mut SharedState, transport: &mut dyn Transport) {
         let node_founding = &shared.cluster.node_founding;
         if self.applied_id == node_founding.id() {
             return;
@@ -263,7 +258,7 @@ impl Founders {
         (self.statements.values()).any(|(from, it)| *from == node && it.may_found)
     }
 
-    fn draw(&self, shared: &SharedState<impl StateMachine>, positions: &PeerPositions, now: Time) {
+    fn draw(&self, shared: &SharedState, positions: &PeerPositions, now: Time) {
         let (setup, node_founding) = (&shared.setup, &shared.cluster.node_founding);
         let first = shared.groups.replicas.first();
         let Some(first) = first.filter(|_| setup.core == 0 && node_founding.id() == 0) else {
@@ -296,7 +291,7 @@ impl Founders {
     /// Takes note of a handshake that has failed because the other node belongs to another founding.
     pub(super) fn connection_ended(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &mut PeerPositions,
         ended: &Ended,
         now: Time,
@@ -325,7 +320,7 @@ impl Founders {
     /// for a member. That happens if a cluster has grown from one node, which is then formatted again.
     fn withdraw_if_alone(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &mut PeerPositions,
         now: Time,
     ) {

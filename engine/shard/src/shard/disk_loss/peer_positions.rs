@@ -37,7 +37,6 @@ mod settling;
 use bytes::Bytes;
 use machine::ids::{GroupId, NodeId, Term, Time};
 use machine::levels::{LEVEL_MAX, LEVEL_MIN};
-use machine::state_machine::StateMachine;
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::placement::NodeCore;
@@ -218,9 +217,9 @@ impl PeerPositions {
     }
 
     /// Finds out whether the core is blank. Call it once, before any replica is confirmed.
-    pub(super) fn note_blank<M>(&mut self, groups: &Groups<M>) {
+    pub(super) fn note_blank(&mut self, groups: &Groups) {
         // The replicas of a restored cluster have terms from the start.
-        let is_blank = |one: &Replica<M>| {
+        let is_blank = |one: &Replica| {
             one.raft.vote().is_none() && (!self.found.was_settled || one.raft.term() == Term(0))
         };
         self.began_blank = groups.replicas.iter().all(is_blank);
@@ -315,7 +314,7 @@ impl PeerPositions {
     /// the peer's node had another number of cores.
     pub(crate) fn record_report(
         &mut self,
-        shared: &SharedState<impl StateMachine>,
+        shared: &SharedState,
         wal: &mut dyn DynWal,
         node: NodeId,
         core: NodeCore,
@@ -367,11 +366,7 @@ impl PeerPositions {
     /// Returns whether this node's disk is newer than the cluster, and records that in the
     /// watermarks. That is the case if the node lost its votes before its log was ever known to be
     /// complete.
-    fn note_newer_disk(
-        &mut self,
-        shared: &SharedState<impl StateMachine>,
-        wal: &mut dyn DynWal,
-    ) -> bool {
+    fn note_newer_disk(&mut self, shared: &SharedState, wal: &mut dyn DynWal) -> bool {
         let mut replicas = shared.groups.replicas.iter();
         let is_young = !self.found.was_settled
             && !self.is_sure
@@ -408,7 +403,7 @@ impl PeerPositions {
     /// if the frame is the reply to another request.
     pub(crate) fn record_reply(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         comparisons: &mut Comparisons,
         wal: &mut dyn DynWal,
         head: &PartHead,
@@ -449,7 +444,7 @@ impl PeerPositions {
     /// once enough members have replied.
     pub(super) fn confirm_replicas(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         comparisons: &mut Comparisons,
         now: Time,
     ) {
@@ -481,9 +476,9 @@ impl PeerPositions {
 
     /// Periodically sends this log's position to the peers. Each report also requests the position
     /// that the peer remembers.
-    pub(crate) fn exchange<M: StateMachine>(
+    pub(crate) fn exchange(
         &mut self,
-        shared: &mut SharedState<M>,
+        shared: &mut SharedState,
         io: &mut DynIo<'_>,
         old: &mut OldHistories,
         now: Time,
@@ -506,7 +501,7 @@ impl PeerPositions {
             self.is_blank = (shared.groups.replicas.iter()).all(|one| one.raft.term() == Term(0));
         }
         let was_lacking = old.is_lacking;
-        let lacks = |one: &Replica<M>| one.is_void && was_lacking || old_history::lacks_rows(one);
+        let lacks = |one: &Replica| one.is_void && was_lacking || old_history::lacks_rows(one);
         old.is_lacking = (shared.groups.replicas.iter()).any(|one| !one.is_outside() && lacks(one));
         self.report_lacking(shared, io, old);
         for at in 0..self.peers.len() {
@@ -522,7 +517,7 @@ impl PeerPositions {
     /// A leader must learn that before this node acknowledges a snapshot.
     pub(crate) fn report_lacking(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         io: &mut DynIo<'_>,
         old: &OldHistories,
     ) {
@@ -537,7 +532,7 @@ impl PeerPositions {
     /// Sends this log's position to the peer whose record has this index.
     pub(crate) fn send_report(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         io: &mut DynIo<'_>,
         old: &OldHistories,
         index: usize,
@@ -590,7 +585,7 @@ fn index_of(peers: &mut Vec<PeerPosition>, node: NodeId, core: NodeCore) -> usiz
 
 /// Marks all unconfirmed replicas as having lost their votes, because the disk was replaced or
 /// rolled back.
-fn lose_votes_everywhere(groups: &mut Groups<impl StateMachine>, turn: &mut Turn, now: Time) {
+fn lose_votes_everywhere(groups: &mut Groups, turn: &mut Turn, now: Time) {
     for slot in 0..groups.replicas.len() as u32 {
         let replica = &mut groups[slot];
         if replica.raft.is_unconfirmed() {

@@ -37,8 +37,8 @@ pub struct GroupVoters {
 
 /// Returns each distinct set of voters with the groups that have it. Only groups that have a copy on
 /// this core or have no leader are included.
-pub(super) fn group_voters<M>(replicas: &[Replica<M>]) -> Vec<(GroupVoters, Vec<u64>)> {
-    let is_reported = |one: &&Replica<M>| match one.announcement() {
+pub(super) fn group_voters(replicas: &[Replica]) -> Vec<(GroupVoters, Vec<u64>)> {
+    let is_reported = |one: &&Replica| match one.announcement() {
         Some(announced) => announced.leader.is_none(),
         None => one.raft.commit().0 > 0,
     };

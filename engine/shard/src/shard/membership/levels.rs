@@ -12,7 +12,6 @@
 
 use bytes::Bytes;
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::transport::{PeerChange, Transport};
 use raft::effects::Role;
 
@@ -24,11 +23,7 @@ use crate::turn::{Turn, decide};
 impl Members {
     /// Raises each group to the level of its target configuration, and makes the transport refuse
     /// peers that do not support it.
-    pub(super) fn follow_levels(
-        &mut self,
-        groups: &mut Groups<impl StateMachine>,
-        transport: &mut dyn Transport,
-    ) {
+    pub(super) fn follow_levels(&mut self, groups: &mut Groups, transport: &mut dyn Transport) {
         let mut highest = 0;
         for replica in &mut groups.replicas {
             if let Some(target) = replica.known_membership().target() {
@@ -48,7 +43,7 @@ impl Members {
 ///
 /// A state machine learns the level from an entry, and refuses the operations of that level
 /// until then. Without the empty entry, a client could never send the first such operation.
-pub(super) fn announce_levels(groups: &mut Groups<impl StateMachine>, turn: &mut Turn, now: Time) {
+pub(super) fn announce_levels(groups: &mut Groups, turn: &mut Turn, now: Time) {
     for (slot, replica) in (0..).zip(&mut groups.replicas) {
         let is_due = replica.is_rising()
             && replica.raft.role() == Role::Leader

@@ -16,7 +16,6 @@ use std::net::SocketAddr;
 
 use machine::ids::{GroupId, NodeId, Time};
 use machine::levels::{LEVEL_MAX, LEVEL_MIN};
-use machine::state_machine::StateMachine;
 pub use net::request::CORE;
 use raft::config::Damage;
 use raft::effects::Role;
@@ -177,7 +176,7 @@ impl Members {
     /// Implements [`crate::Shard::order`].
     pub(crate) fn propose_target(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         group: GroupId,
         target: &Target,
         assignment: Option<&Assignment>,
@@ -228,7 +227,7 @@ impl Members {
     /// Implements [`crate::Shard::assign`].
     pub(crate) fn propose_assignment(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         group: GroupId,
         assignment: &Assignment,
         now: Time,
@@ -247,7 +246,7 @@ impl Members {
     /// Proposes the change in a request's body. Returns `None` if that is malformed.
     fn propose_change(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         body: &[u8],
         now: Time,
     ) -> Option<Result<(), OrderError>> {
@@ -274,7 +273,7 @@ impl Members {
     /// Carries out an [`ORDER`] request, and returns its reply, or `None` if its body is malformed.
     pub(crate) fn handle_change(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &PeerPositions,
         archived_log: &ArchivedLogs,
         wal: &dyn DynWal,
@@ -326,11 +325,11 @@ impl Members {
         })
     }
 
-    fn count<M: StateMachine>(
+    fn count(
         &self,
-        shared: &SharedState<M>,
+        shared: &SharedState,
         positions: &PeerPositions,
-        replica: &Replica<M>,
+        replica: &Replica,
         progress: &mut Progress,
         now: Time,
     ) {
@@ -369,14 +368,14 @@ impl Members {
 }
 
 /// Returns the reply to a [`NODES`] request.
-pub(crate) fn listing(shared: &SharedState<impl StateMachine>) -> Listing {
+pub(crate) fn listing(shared: &SharedState) -> Listing {
     Listing {
         nodes: nodes(shared),
         copies: newest_pool(&shared.groups.replicas).map(|pool| pool.copies),
     }
 }
 
-fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
+fn nodes(shared: &SharedState) -> Nodes {
     let target = cluster_target(&shared.groups.replicas);
     let wanted = target.map_or(&shared.setup.nodes[..shared.setup.founders], |target| {
         &target.voters
@@ -402,9 +401,9 @@ fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
 
 /// Checks that an assignment of groups to nodes uses no removed node and satisfies the residency rules,
 /// as `replica` knows them.
-fn check_assignment<M: StateMachine>(
-    shared: &SharedState<M>,
-    replica: &Replica<M>,
+fn check_assignment(
+    shared: &SharedState,
+    replica: &Replica,
     assignment: &Assignment,
 ) -> Result<(), OrderError> {
     let mut retired = replica.raft.membership().retired().iter();
@@ -415,16 +414,13 @@ fn check_assignment<M: StateMachine>(
     all.try_for_each(|voters| check_residency(shared, replica, voters, &BTreeMap::new()))
 }
 
-fn leader_of_group_0<M>(shared: &SharedState<M>) -> Option<&Replica<M>> {
+fn leader_of_group_0(shared: &SharedState) -> Option<&Replica> {
     let replica = shared.groups.replica(GroupId(0));
     replica.filter(|replica| replica.raft.role() == Role::Leader)
 }
 
 /// Checks a change against the data residency rules, if this core leads group 0.
-fn check_dry_run(
-    shared: &SharedState<impl StateMachine>,
-    change: &DryRun,
-) -> Result<(), OrderError> {
+fn check_dry_run(shared: &SharedState, change: &DryRun) -> Result<(), OrderError> {
     let Some(replica) = leader_of_group_0(shared) else {
         return Ok(());
     };
@@ -436,13 +432,16 @@ fn check_dry_run(
 
 /// Checks a target's voters against the data residency rules, as far as their sites are known.
 /// `stated` has the answers that new nodes have given to the operator's command.
-fn check_residency<M: StateMachine>(
-    shared: &SharedState<M>,
-    replica: &Replica<M>,
+fn check_residency(
+    shared: &SharedState,
+    replica: &Replica,
     voters: &[NodeId],
     stated: &BTreeMap<u32, Placement>,
 ) -> Result<(), OrderError> {
-    let (Some(residency), known) = (replica.machine.residency(), &shared.cluster.placements) else {
+    let (Some(residency), known) = (
+        replica.machine.hooks().placement.residency(),
+        &shared.cluster.placements,
+    ) else {
         return Ok(());
     };
     let site_of = |node: &NodeId| match stated.get(&node.0) {

@@ -4,7 +4,6 @@
 //! is used only if it is measurably faster, and if the group still survives the loss of any one site.
 
 use machine::ids::NodeId;
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 use raft::target::Sizes;
 
@@ -14,11 +13,7 @@ use crate::peers::distances::{SITE_NS, margin_ns};
 use crate::setup::Setup;
 
 /// Returns whether a group that this node leads is better off with its smaller automatic commit quorum.
-pub(super) fn gains_by_smaller_commit<M: StateMachine>(
-    setup: &Setup,
-    cluster: &Cluster,
-    replica: &Replica<M>,
-) -> bool {
+pub(super) fn gains_by_smaller_commit(setup: &Setup, cluster: &Cluster, replica: &Replica) -> bool {
     let membership = replica.raft.membership();
     let target = membership
         .target()
@@ -46,12 +41,7 @@ pub(super) fn gains_by_smaller_commit<M: StateMachine>(
 
 /// Returns the measured time in which a voter acknowledges an entry, or `None` if that is unknown
 /// or the residency rules forbid the voter to hold the group's data.
-fn copy_ns<M: StateMachine>(
-    setup: &Setup,
-    cluster: &Cluster,
-    replica: &Replica<M>,
-    node: NodeId,
-) -> Option<u64> {
+fn copy_ns(setup: &Setup, cluster: &Cluster, replica: &Replica, node: NodeId) -> Option<u64> {
     if node == setup.node {
         return Some(0);
     }
@@ -65,12 +55,7 @@ fn copy_ns<M: StateMachine>(
 /// Returns the largest number of voters at one site. A node that names no site counts as sharing
 /// one with another node if the round trip between them is short. If the group has residency rules
 /// it always counts as sharing, because the rules count only named sites.
-fn largest_site<M: StateMachine>(
-    setup: &Setup,
-    cluster: &Cluster,
-    replica: &Replica<M>,
-    voters: &[NodeId],
-) -> usize {
+fn largest_site(setup: &Setup, cluster: &Cluster, replica: &Replica, voters: &[NodeId]) -> usize {
     let (own, trips) = (setup.node, &cluster.balance.distances.trips);
     let site = |node| cluster.placements.named_site_of(own, node);
     let trip = |one: NodeId, other: NodeId| match one == own {
@@ -79,7 +64,7 @@ fn largest_site<M: StateMachine>(
     };
     let share = |one: NodeId, other: NodeId| match site(one).zip(site(other)) {
         Some((one, other)) => one == other,
-        None if one == other || replica.machine.residency().is_some() => true,
+        None if one == other || replica.machine.hooks().placement.residency().is_some() => true,
         None => trip(one, other).is_some_and(|trip| trip < SITE_NS),
     };
     let size = |one: &NodeId| voters.iter().filter(|other| share(*one, **other)).count();

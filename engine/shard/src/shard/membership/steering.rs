@@ -5,7 +5,6 @@
 //! - Only a fraction of the core's groups takes a step at the same heartbeat.
 
 use machine::ids::{NodeId, Term, Time};
-use machine::state_machine::StateMachine;
 use raft::steering::Step;
 
 use crate::group::chapter_list::ChapterList;
@@ -34,7 +33,7 @@ impl Members {
     /// has not reached its target configuration.
     pub(super) fn steer(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         positions: &PeerPositions,
         now: Time,
     ) -> bool {
@@ -78,11 +77,11 @@ impl Members {
         is_changing
     }
 
-    pub(super) fn next_step<M: StateMachine>(
+    pub(super) fn next_step(
         &self,
-        shared: &SharedState<M>,
+        shared: &SharedState,
         positions: &PeerPositions,
-        replica: &Replica<M>,
+        replica: &Replica,
         now: Time,
     ) -> Step {
         let (own, peers, raft) = (shared.setup.node, &shared.cluster.peers, &replica.raft);
@@ -124,7 +123,7 @@ impl Members {
 /// Returns how far a follower lags in nanoseconds, as the difference between the timestamps of the
 /// last committed entry and of the first entry that the follower lacks. Returns `None` unless both
 /// are in memory and have timestamps.
-fn lag_ns<M>(replica: &Replica<M>, node: NodeId) -> Option<u64> {
+fn lag_ns(replica: &Replica, node: NodeId) -> Option<u64> {
     let peer = replica.raft.peers().find(|peer| peer.node == node)?;
     let time = |index| Some(replica.window.get(index)?.head.time.get()).filter(|time| *time > 0);
     time(replica.commit)?.checked_sub(time(peer.matched.next())?)

@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 use machine::ids::{GroupId, Index, NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::demand::{Demand, Durability, Freshness};
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
@@ -28,7 +27,7 @@ impl Reads {
     /// the request, if it must be passed on to its next stage.
     pub(crate) fn demanded(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &impl Transport,
         connection: ConnectionId,
         mut head: RequestHead,
@@ -93,7 +92,7 @@ impl Reads {
     /// otherwise queues it for a quorum read.
     fn read_fresh(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &impl Transport,
         slot: u32,
         freshness: Freshness,
@@ -118,7 +117,7 @@ impl Reads {
     /// quorum reads that are due. Call it after entries were applied.
     pub(crate) fn meet_demands(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut impl Transport,
         now: Time,
     ) {
@@ -164,12 +163,7 @@ fn is_possible(durability: Durability, membership: &Membership) -> bool {
 
 /// Requests the last log index from the other live voters of a group. Returns the number of
 /// requests that were sent.
-fn query_voters(
-    shared: &SharedState<impl StateMachine>,
-    transport: &mut dyn Transport,
-    slot: u32,
-    id: u64,
-) -> usize {
+fn query_voters(shared: &SharedState, transport: &mut dyn Transport, slot: u32, id: u64) -> usize {
     let replica = &shared.groups[slot];
     let peers = shared.cluster.peers.running(replica.group);
     let voters = peers.filter(|peer| peer.alive && replica.raft.membership().is_voter(peer.node));
@@ -184,7 +178,7 @@ fn query_voters(
 /// Replies to a peer's quorum read with the group's last log index and membership on this node.
 /// The read then waits for the commit of that index, so a leader announces it without delay.
 pub(crate) fn reply_with_log_end(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     transport: &mut dyn Transport,
     connection: ConnectionId,
     head: &FetchHead,

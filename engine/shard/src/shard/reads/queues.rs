@@ -24,7 +24,7 @@ use bytes::Bytes;
 use machine::ids::{Index, NodeId, Time};
 use machine::old_history::Wait;
 use machine::ownership::is_misrouted;
-use machine::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
+use machine::state_machine::{QueryCost, QueryProgress, QuerySlice};
 use net::request::{Consistency, RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::ConnectionId;
@@ -100,7 +100,7 @@ impl Read {
         (self.cost.reply_bytes_max).clamp(REPLY_BYTES_MIN, limits::READ_QUEUE_BYTES_MAX)
     }
 
-    fn wait<M: StateMachine>(&self, replica: &Replica<M>) -> Wait {
+    fn wait(&self, replica: &Replica) -> Wait {
         let work = self.work.as_ref();
         work.map_or(Wait::None, |work| {
             prefetch::wait_of(&replica.machine, &work.progress)
@@ -109,9 +109,9 @@ impl Read {
 
     /// Runs the read for one time slice, unless its reply is complete. Once the reply is complete,
     /// returns the log index of the state that it reflects.
-    fn advance<M: StateMachine>(
+    fn advance(
         &mut self,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         spend: &mut dyn FnMut(usize) -> bool,
     ) -> Option<Index> {
         let work = self.work.as_mut().expect("it has begun");
@@ -190,8 +190,8 @@ impl KindTimers {
 }
 
 /// The parts of the shard that reads borrow while they run at the end of a turn.
-pub(crate) struct Serving<'a, M> {
-    pub(crate) replicas: &'a mut [Replica<M>],
+pub(crate) struct Serving<'a> {
+    pub(crate) replicas: &'a mut [Replica],
     pub(crate) replies: &'a mut Replies,
     /// Receives the connections that must be closed, because their unread replies keep other reads
     /// from beginning.
@@ -225,9 +225,9 @@ pub(crate) struct Reads {
 impl Reads {
     /// Queues a read that its replica may answer now, or refuses it if too many reads wait.
     /// `holder` is the holder of the connection's certificate.
-    pub(crate) fn push<M: StateMachine>(
+    pub(crate) fn push(
         &mut self,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         slot: u32,
         request: Request,
         holder: Option<Holder>,
@@ -247,7 +247,7 @@ impl Reads {
             + SCANS * usize::from(cost.is_scan)
             + READERS * usize::from(!may_write);
         let is_linearizable = head.consistency == Consistency::Linearizable;
-        let held = replica.machine.held_commands().filter(|_| is_linearizable);
+        let held = is_linearizable.then(|| replica.machine.hooks().waiting);
         let mut read = Read {
             awaited: held.map_or_default(|it| it.awaited_by(head.operation, &request.payload)),
             request,
@@ -293,14 +293,17 @@ impl Reads {
     }
 
     /// Lets the held reads begin whose transactions have ended, and those that must be refused.
-    fn release<M: StateMachine>(&mut self, replicas: &mut [Replica<M>], now: Time) {
+    fn release(&mut self, replicas: &mut [Replica], now: Time) {
         let mut next = None;
         for queue in self.queues.values_mut() {
             for _ in 0..queue.held.len() {
                 let (until, mut read) = queue.held.pop_front().expect("it was counted");
-                let machine = replicas[read.slot as usize].machine.held_commands();
-                let is_open = |number| machine.as_ref().is_some_and(|it| it.is_open(number));
-                while read.awaited.pop_if(|number| !is_open(*number)).is_some() {}
+                let waiting = replicas[read.slot as usize].machine.hooks().waiting;
+                while read
+                    .awaited
+                    .pop_if(|number| !waiting.is_open(*number))
+                    .is_some()
+                {}
                 if read.awaited.is_empty() || until <= now || self.cancelled.contains(&read.id()) {
                     queue.waiting.push_back(read);
                     self.stuck = 0;
@@ -357,7 +360,7 @@ impl Reads {
     }
 
     /// Lets the reads continue that no longer wait for old history. Returns true if there are any.
-    pub(crate) fn unblock<M: StateMachine>(&mut self, replicas: &[Replica<M>]) -> bool {
+    pub(crate) fn unblock(&mut self, replicas: &[Replica]) -> bool {
         let mut is_any = false;
         for queue in self.queues.values_mut() {
             for read in std::mem::take(&mut queue.blocked) {
@@ -414,9 +417,9 @@ impl Reads {
 
     /// Runs slices for the reads' share of a turn that started at `began`. `written` is a number
     /// that changes whenever the core writes to its log.
-    pub(crate) fn serve<M: StateMachine>(
+    pub(crate) fn serve(
         &mut self,
-        serving: &mut Serving<'_, M>,
+        serving: &mut Serving<'_>,
         began: Time,
         written: u64,
         clock: &impl Clock,
@@ -459,12 +462,12 @@ impl Reads {
     }
 
     /// Sends one reply of a queue, or runs one slice. Returns false if the queue has to wait.
-    fn step<M: StateMachine>(
+    fn step(
         &mut self,
         connection: ConnectionId,
         kind: usize,
         queue: &mut Queue,
-        serving: &mut Serving<'_, M>,
+        serving: &mut Serving<'_>,
         meter: &mut Meter<'_, impl Clock>,
         now: Time,
     ) -> bool {
@@ -519,17 +522,15 @@ impl Reads {
     }
 
     /// Returns the status with which a read must be refused now, and the leader to name.
-    fn refusal<M: StateMachine>(
-        &self,
-        read: &Read,
-        replica: &Replica<M>,
-    ) -> Option<(Status, Option<NodeId>)> {
+    fn refusal(&self, read: &Read, replica: &Replica) -> Option<(Status, Option<NodeId>)> {
         let (head, leader) = (read.request.head, replica.raft.leader());
         let is_lost = replica.is_void || replica.restores != read.restores;
         if is_lost || !read.awaited.is_empty() || self.cancelled.contains(&read.id()) {
             return Some((Status::Unavailable, leader));
         }
-        if head.operation != SESSION_OF && is_misrouted(head.number, replica.machine.ownership()) {
+        if head.operation != SESSION_OF
+            && is_misrouted(head.number, replica.machine.hooks().placement.ownership())
+        {
             // Without a leader, this status would mean that the node lacks the group.
             return Some((Status::UnknownGroup, leader.or(Some(replica.raft.id()))));
         }
@@ -597,12 +598,7 @@ impl Reads {
 }
 
 /// Answers a read without queueing it, because its work and reply cost no more than a refusal.
-fn answer_at_once<M: StateMachine>(
-    replica: &Replica<M>,
-    read: &Request,
-    replies: &mut Replies,
-    now: Time,
-) {
+fn answer_at_once(replica: &Replica, read: &Request, replies: &mut Replies, now: Time) {
     let mut body = Vec::new();
     (replica.machine).query(read.head.operation, &read.payload, &mut body);
     let position = Position::applied(replica);

@@ -9,7 +9,6 @@
 //!   has stepped down.
 
 use machine::ids::{GroupId, Index, NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::envelope::GroupMessage;
 use raft::message::{Body, Message};
 use raft::progress::Flow;
@@ -22,7 +21,7 @@ use crate::turn::replicate::{pack_message, push_packet};
 /// Removes the appends that go through relays from `outbound`, and sends identical ones to
 /// their relay as a single packet.
 pub(crate) fn pack_relayed(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     outbound: &mut Vec<(NodeId, u32, Message)>,
     now: Time,
 ) {
@@ -53,7 +52,7 @@ pub(crate) fn pack_relayed(
 /// Returns the relay for a message and the index of the message's first entry, or `None` if the
 /// message must be sent directly.
 fn relay_for(
-    shared: &SharedState<impl StateMachine>,
+    shared: &SharedState,
     to: NodeId,
     slot: u32,
     message: &Message,
@@ -85,7 +84,7 @@ fn relay_for(
 /// Forwards a relayed packet, whose entries are in `turn.stash`, to its receivers if it came
 /// directly from the leader.
 pub(crate) fn forward(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     from: NodeId,
     slot: u32,
     received: &GroupMessage,

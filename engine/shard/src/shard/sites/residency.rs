@@ -9,7 +9,6 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use machine::ids::{NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
 use raft::message::{Body, Message};
@@ -63,7 +62,7 @@ impl Sites {
     /// Records the site that a peer has reported. Returns false if the frame is malformed.
     pub(crate) fn receive_site(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         node: NodeId,
         site: &[u8],
         now: Time,
@@ -85,7 +84,7 @@ impl Sites {
     #[inline]
     pub(crate) fn withholds(
         &mut self,
-        shared: &SharedState<impl StateMachine>,
+        shared: &SharedState,
         to: NodeId,
         slot: u32,
         message: &Message,
@@ -103,7 +102,7 @@ impl Sites {
 
     /// Restarts the replication to the peers that the residency rules permit again, and stops tracking
     /// the peers that are no longer this node's followers.
-    fn resume_permitted(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
+    fn resume_permitted(&mut self, shared: &mut SharedState, now: Time) {
         for (node, slot) in Vec::from_iter(self.withheld.keys().copied()) {
             let replica = &mut shared.groups[slot];
             let is_follower = replica.raft.role() == Role::Leader
@@ -122,7 +121,7 @@ impl Sites {
     /// heartbeat.
     pub(crate) fn tend(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -130,7 +129,7 @@ impl Sites {
         // Only residency rules need a node's site. A configured site is sent even if no rules are
         // known, because a node with a new disk cannot tell whether there are any.
         if !shared.cluster.placements.own.site.is_empty()
-            || replicas.any(|one| one.machine.residency().is_some())
+            || replicas.any(|one| one.machine.hooks().placement.residency().is_some())
         {
             self.send_site(&shared.cluster, transport);
         }
@@ -156,7 +155,7 @@ impl Sites {
         }
     }
 
-    fn leave_forbidden_groups(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
+    fn leave_forbidden_groups(&mut self, shared: &mut SharedState, now: Time) {
         self.outside.clear();
         for slot in 0..shared.groups.replicas.len() {
             let replica = &shared.groups.replicas[slot];
@@ -178,7 +177,7 @@ impl Sites {
     pub(crate) fn residency_troubles(
         &self,
         setup: &Setup,
-        groups: &Groups<impl StateMachine>,
+        groups: &Groups,
         cluster: &Cluster,
         now: Time,
     ) -> Vec<Trouble> {
@@ -208,7 +207,9 @@ impl Sites {
                 CHANGE_STORE,
             ));
         }
-        let mut residencies = replicas.iter().filter_map(|one| one.machine.residency());
+        let mut residencies = replicas
+            .iter()
+            .filter_map(|one| one.machine.hooks().placement.residency());
         let lacks_keys = !cluster.encryption.own.of_disk && self.outside.is_empty();
         if lacks_keys && residencies.any(|one| one.demands_keys()) {
             let text = "the rules demand encrypted disks, and this node has no keys";
@@ -219,7 +220,7 @@ impl Sites {
             ));
         }
         found.extend(replicas.iter().find_map(|replica| {
-            let demanded = replica.machine.residency()?.sites_max();
+            let demanded = replica.machine.hooks().placement.residency()?.sites_max();
             let is_settled = replica.raft.role() == Role::Leader && is_lasting(&replica.led_since);
             let sites = is_settled.then(|| held_replies::live_sites(replica, known))?;
             let text = || format!("a rule demands copies at {demanded} sites and {sites} are alive, so the payments that it matches wait");
@@ -229,11 +230,11 @@ impl Sites {
     }
 }
 
-fn own_address(shared: &SharedState<impl StateMachine>) -> Option<IpAddr> {
+fn own_address(shared: &SharedState) -> Option<IpAddr> {
     Some(shared.cluster.directory.address(shared.setup.node, 0)?.ip())
 }
 
-pub(crate) fn placement(shared: &SharedState<impl StateMachine>) -> Placement {
+pub(crate) fn placement(shared: &SharedState) -> Placement {
     Placement {
         has_keys: shared.cluster.encryption.own.of_disk,
         address: own_address(shared),
@@ -244,19 +245,21 @@ pub(crate) fn placement(shared: &SharedState<impl StateMachine>) -> Placement {
 }
 
 /// Returns whether a group's residency rules forbid this node itself to hold the group's data.
-pub(super) fn is_forbidden<M: StateMachine>(shared: &SharedState<M>, replica: &Replica<M>) -> bool {
-    replica.machine.residency().is_some_and(|residency| {
-        let own = &shared.cluster.placements.own;
-        let encryption = &shared.cluster.encryption.own;
-        !residency.permits_node(&own.site, own_address(shared), encryption.of_disk)
-    })
+pub(super) fn is_forbidden(shared: &SharedState, replica: &Replica) -> bool {
+    replica
+        .machine
+        .hooks()
+        .placement
+        .residency()
+        .is_some_and(|residency| {
+            let own = &shared.cluster.placements.own;
+            let encryption = &shared.cluster.encryption.own;
+            !residency.permits_node(&own.site, own_address(shared), encryption.of_disk)
+        })
 }
 
 /// Returns a live voter at a permitted site, if this node leads the group and there is one.
-fn permitted_successor<M: StateMachine>(
-    shared: &SharedState<M>,
-    replica: &Replica<M>,
-) -> Option<NodeId> {
+fn permitted_successor(shared: &SharedState, replica: &Replica) -> Option<NodeId> {
     let (raft, own) = (&replica.raft, shared.setup.node);
     let peers = raft
         .peers()
@@ -270,7 +273,7 @@ fn permitted_successor<M: StateMachine>(
 /// Returns whether this leader must refuse a group's requests, because the residency rules forbid
 /// this node and it is about to hand the group over. If all live voters are known to be forbidden
 /// too, it keeps serving, because the rules could otherwise never be changed.
-pub(crate) fn is_handing_over(shared: &SharedState<impl StateMachine>, slot: usize) -> bool {
+pub(crate) fn is_handing_over(shared: &SharedState, slot: usize) -> bool {
     let (replica, cluster) = (&shared.groups.replicas[slot], &shared.cluster);
     let may_be_permitted = |node| {
         !cluster.placements.sites.contains_key(&node)
@@ -285,13 +288,13 @@ pub(crate) fn is_handing_over(shared: &SharedState<impl StateMachine>, slot: usi
 
 /// Returns whether this node reaches fewer sites than the number at which a rule demands copies. As
 /// a leader, it could not answer the payments that the rule matches.
-pub(crate) fn lacks_sites(shared: &SharedState<impl StateMachine>) -> bool {
+pub(crate) fn lacks_sites(shared: &SharedState) -> bool {
     let (own, known) = (shared.setup.node, &shared.cluster.placements);
     if known.own.site.is_empty() {
         return false;
     }
     let replicas = shared.groups.replicas.iter();
-    let rules = replicas.filter_map(|one| one.machine.residency());
+    let rules = replicas.filter_map(|one| one.machine.hooks().placement.residency());
     let reachable = shared.cluster.peers.nodes().filter(|peer| peer.is_up());
     rules
         .map(|rules| rules.sites_max())

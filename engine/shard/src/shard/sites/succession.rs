@@ -4,7 +4,6 @@
 //! views differ, two may campaign together, which costs time but never safety.
 
 use machine::ids::{NodeId, Time};
-use machine::state_machine::StateMachine;
 use net::placement::NodeCore;
 
 use crate::metrics::health::lacks_links;
@@ -14,7 +13,7 @@ use crate::turn::decide;
 
 /// Starts the short election timers of the groups whose leader's connection has closed.
 pub(crate) fn lose_leader(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     node: NodeId,
     core: Option<NodeCore>,
     now: Time,
@@ -37,7 +36,7 @@ pub(crate) fn lose_leader(
 /// The followers are reordered within the ranks that they hold in the group's order of preference.
 /// Those that are fit to lead come first. Among these, nodes outside the leader's site come first,
 /// because that entire site may be failing.
-pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slot: usize) {
+pub(crate) fn rank_as_successor(shared: &mut SharedState, slot: usize) {
     let (own, replica) = (shared.setup.node, &shared.groups.replicas[slot]);
     let Some(leader) = replica.raft.leader().filter(|leader| *leader != own) else {
         return;

@@ -1,7 +1,6 @@
 //! Checks with every heartbeat whether a problem has begun or ended.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::transport::Transport;
 use raft::effects::Role;
 use wal::{Device, Shortage};
@@ -32,7 +31,7 @@ const STORE_FAILS_NS: u64 = 30_000_000_000;
 /// Checks the log's space, the disk and the object store, and reports the changes since the last
 /// heartbeat as notices.
 pub(crate) fn check_storage(
-    shared: &mut SharedState<impl StateMachine>,
+    shared: &mut SharedState,
     io: &Io<impl Device, impl Transport>,
     background: &Background,
     is_full: bool,
@@ -75,18 +74,14 @@ pub(crate) fn check_storage(
 
 /// Returns whether the core can take no writes in some group. It then hands over its leaderships, and
 /// reports its log as full. Its peers thus give it none, and do not mistake its groups for idle.
-pub(crate) fn cannot_write(shared: &SharedState<impl StateMachine>, now: Time) -> bool {
+pub(crate) fn cannot_write(shared: &SharedState, now: Time) -> bool {
     let condition = &shared.metrics.condition;
     condition.is_blocked
         || condition.room == SpaceLeft::HeldUp && now.since(condition.room_since) >= HELD_UP_NS
 }
 
 /// Returns whether the core fails at a part of a leader's work, although it may still take writes.
-pub(crate) fn is_impaired(
-    shared: &SharedState<impl StateMachine>,
-    background: &Background,
-    now: Time,
-) -> bool {
+pub(crate) fn is_impaired(shared: &SharedState, background: &Background, now: Time) -> bool {
     let store_fails_since = shared.metrics.condition.store.failing_since();
     shared.cluster.time.away().is_some()
         || shared.metrics.space.has_failed
@@ -95,7 +90,7 @@ pub(crate) fn is_impaired(
 }
 
 /// Checks the next batch of replicas for stalls.
-pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Time) {
+pub(crate) fn check_stalls(shared: &mut SharedState, now: Time) {
     let (replicas, condition) = (&mut shared.groups.replicas, &mut shared.metrics.condition);
     let snapshot_bytes = shared.turn.write_queue.snapshot_bytes;
     let files_fail = snapshot_bytes > 0 && shared.metrics.space.has_failed;
@@ -128,11 +123,7 @@ pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Tim
 }
 
 /// Returns since when a replica has made no progress, if an election cannot explain that.
-pub(crate) fn stalled_since<M: StateMachine>(
-    setup: &Setup,
-    replica: &Replica<M>,
-    now: Time,
-) -> Option<Time> {
+pub(crate) fn stalled_since(setup: &Setup, replica: &Replica, now: Time) -> Option<Time> {
     let limit = STALL_NS_MIN.max(3 * setup.election_timeout);
     (replica.stall.since(replica.applied, limit, now))
         .filter(|_| !is_planted(Mutant::StallUnnoticed))

@@ -2,7 +2,6 @@
 //! file is damaged, a snapshot lacks one of its chapter files, or files of old transfers (old history) are missing.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use wal::Shortage;
 use wal::archive::{FileKind, Name};
 
@@ -36,7 +35,7 @@ const REPAIR_STORE: &str = "keep all nodes and their disks, and read the store's
     files again as soon as the store takes them";
 
 /// Returns the troubles of a group whose old history is not where it should be.
-fn history_troubles<M: StateMachine>(replica: &Replica<M>) -> Vec<Trouble> {
+fn history_troubles(replica: &Replica) -> Vec<Trouble> {
     let Some(report) = replica.machine.old_history().map(|old| old.report()) else {
         return Vec::new();
     };
@@ -68,13 +67,13 @@ fn history_troubles<M: StateMachine>(replica: &Replica<M>) -> Vec<Trouble> {
     found
 }
 
-impl<M: StateMachine> ShardView<'_, M> {
+impl ShardView<'_> {
     /// Adds the troubles with files to `found`. If the log is reported as full although the node
     /// lacks descriptors, memory or permissions, that report is rewritten to name the true cause.
     pub(super) fn add_file_troubles(
         &self,
         found: &mut Vec<Trouble>,
-        replicas: &[Replica<M>],
+        replicas: &[Replica],
         since: &impl Fn(Time) -> Option<u64>,
     ) {
         let is_full = self.metrics.condition.room == SpaceLeft::Full;
@@ -123,12 +122,12 @@ impl<M: StateMachine> ShardView<'_, M> {
 
     /// Returns the damaged files that these replicas still need, each with the time of its discovery
     /// unless that was the start.
-    fn damaged_files(&self, replicas: &[Replica<M>]) -> impl Iterator<Item = (Name, Option<Time>)> {
+    fn damaged_files(&self, replicas: &[Replica]) -> impl Iterator<Item = (Name, Option<Time>)> {
         let chapters = self.snapshots.chapter_scrub.damaged.iter();
         let faults = self.metrics.faults.iter();
         let segments =
             faults.filter(|it| it.name.kind == FileKind::Sealed && it.why.shortage().is_none());
-        let is_needed = |replica: &Replica<M>, Name { kind, number, .. }| match kind {
+        let is_needed = |replica: &Replica, Name { kind, number, .. }| match kind {
             FileKind::Chapter => replica.files.chapters.chapter(number).is_some(),
             _ => {
                 number < replica.raft.first_index().0 && replica.files.sealed.reach(number) < number
@@ -143,7 +142,7 @@ impl<M: StateMachine> ShardView<'_, M> {
     }
 }
 
-fn lacking<M>(replica: &Replica<M>) -> String {
+fn lacking(replica: &Replica) -> String {
     let (group, files) = (replica.group, &replica.files);
     let manifest = files.manifest.as_ref();
     match manifest.and_then(|manifest| files.missing(manifest).next()) {

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::frame::Kind;
 use net::inspect::{InspectHead, ReportHead, Topic};
 use net::request;
@@ -31,12 +30,7 @@ use crate::turn::persist::Persisted;
 const PAGE: usize = 2048;
 
 /// Answers an inspection request on any topic.
-pub(crate) fn answer<M: StateMachine>(
-    shard: &ShardView<'_, M>,
-    head: &InspectHead,
-    now: Time,
-    wall: u64,
-) -> Outgoing {
+pub(crate) fn answer(shard: &ShardView<'_>, head: &InspectHead, now: Time, wall: u64) -> Outgoing {
     let body = match head.topic {
         Topic::Status
             if let Some(page) = head.argument.checked_sub(crate::metrics::REVOCATIONS)
@@ -70,12 +64,7 @@ pub(crate) fn answer<M: StateMachine>(
 }
 
 /// Returns the status document, with the groups from `from` on.
-pub(crate) fn status<M: StateMachine>(
-    shard: &ShardView<'_, M>,
-    from: u64,
-    now: Time,
-    wall: u64,
-) -> Vec<u8> {
+pub(crate) fn status(shard: &ShardView<'_>, from: u64, now: Time, wall: u64) -> Vec<u8> {
     let (troubles, troubles_total) = troubles::troubles(shard, &shard.groups.replicas, now, wall);
     let mut page: Vec<ReplicaStatus> = Vec::new();
     let mut next = None;
@@ -138,7 +127,7 @@ pub(crate) fn status<M: StateMachine>(
     serde_json::to_vec(&status).expect("numbers and strings always serialize")
 }
 
-fn counters<M>(shard: &ShardView<'_, M>) -> Counters {
+fn counters(shard: &ShardView<'_>) -> Counters {
     let log = shard.log_stats;
     Counters {
         shard: shard.metrics.counts,
@@ -159,11 +148,7 @@ fn counters<M>(shard: &ShardView<'_, M>) -> Counters {
     }
 }
 
-fn group_status<M: StateMachine>(
-    shard: &ShardView<'_, M>,
-    replica: &Replica<M>,
-    now: Time,
-) -> ReplicaStatus {
+fn group_status(shard: &ShardView<'_>, replica: &Replica, now: Time) -> ReplicaStatus {
     let membership = replica.raft.membership();
     let voters = membership
         .members()
@@ -243,7 +228,7 @@ pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
 }
 
 /// Returns the layout of a running shard, which also knows the nodes' host names.
-fn named_layout<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
+fn named_layout(shard: &ShardView<'_>) -> Vec<u8> {
     let (setup, cluster) = (shard.setup, shard.cluster);
     let hosts = setup.nodes.iter().map(|node| cluster.directory.text(*node));
     layout_with(
@@ -288,8 +273,8 @@ struct Digest {
 
 /// Returns the digest of one group as JSON, or the first page of all digests if `group` is
 /// `u64::MAX`.
-fn digests<M: StateMachine>(shard: &ShardView<'_, M>, group: u64) -> Vec<u8> {
-    let is_requested = |replica: &&Replica<M>| group == u64::MAX || replica.group.0 == group;
+fn digests(shard: &ShardView<'_>, group: u64) -> Vec<u8> {
+    let is_requested = |replica: &&Replica| group == u64::MAX || replica.group.0 == group;
     let digests: Vec<Digest> = shard
         .groups
         .replicas

@@ -3,7 +3,6 @@
 //! A report changes nothing in the shard, and its cost is bounded however many groups there are.
 
 use machine::ids::{NodeId, Term, Time};
-use machine::state_machine::StateMachine;
 use raft::config::Damage;
 use raft::effects::Role;
 
@@ -20,7 +19,7 @@ use crate::shard::status::{ShardView, condition, troubles};
 /// The maximum number of groups that one refresh of the report covers.
 const SHARE: usize = 256;
 
-impl<M: StateMachine> ShardView<'_, M> {
+impl ShardView<'_> {
     /// Refreshes a report that this shard has filled before, or fills an empty one.
     pub(crate) fn refresh(&self, report: &mut CoreReport, now: Time, wall: u64) {
         let (replies, network) = (self.turn.replies.counts, self.transport.counters());
@@ -140,7 +139,7 @@ impl<M: StateMachine> ShardView<'_, M> {
                 restores: (!replica.is_void).then_some(replica.restores),
                 apply_ns: replica.apply_ns,
                 request_ns: replica.request_ns,
-                rows: replica.machine.transfer_rows(),
+                rows: replica.machine.hooks().placement.transfer_rows(),
             };
             meter.observe(slot, &observed, share.len());
         }
@@ -152,7 +151,7 @@ impl<M: StateMachine> ShardView<'_, M> {
         }
     }
 
-    fn report_group(&self, replica: &Replica<M>, before: &GroupReport, now: Time) -> GroupReport {
+    fn report_group(&self, replica: &Replica, before: &GroupReport, now: Time) -> GroupReport {
         let (raft, own) = (&replica.raft, self.setup.node);
         let is_elsewhere = replica.is_absent();
         let is_damaged = raft.damage() != Damage::None && !is_elsewhere;
@@ -178,7 +177,7 @@ impl<M: StateMachine> ShardView<'_, M> {
             .filter(|node| *node == own || live_peer(*node).is_some());
         let mut tables = [None; TABLES_MAX];
         let mut entries = tables.iter_mut();
-        replica.machine.tables(&mut |table| {
+        replica.machine.hooks().health.tables(&mut |table| {
             if let Some(entry) = entries.next() {
                 *entry = Some(table);
             }
@@ -212,7 +211,7 @@ impl<M: StateMachine> ShardView<'_, M> {
 
 /// Fills the report with what the group's leader has announced, for a replica that is not a voter of
 /// the group.
-fn show_announcement<M>(replica: &Replica<M>, before: &GroupReport, report: &mut GroupReport) {
+fn show_announcement(replica: &Replica, before: &GroupReport, report: &mut GroupReport) {
     report.has_caught_up = before.has_caught_up || report.leader.is_some();
     let Some(announced) = replica.announcement() else {
         return;

@@ -2,7 +2,6 @@
 //! complete, a node of another founding, clocks that disagree, or a state that its peers contradict.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 
 use crate::founding::StoredHistory;
@@ -35,12 +34,12 @@ const START_VOTERS: &str = "start all nodes of the group, so that a majority can
     not deterministic: stop the clients, and keep the data folders for examination";
 const EXAMINE: &str = "the replica is rebuilt by itself. Test this machine's memory, and examine its files in set-aside";
 
-impl<M: StateMachine> ShardView<'_, M> {
+impl ShardView<'_> {
     /// Adds the troubles of the core and of these replicas to `found`.
     pub(super) fn add_safety_troubles(
         &self,
         found: &mut Vec<Trouble>,
-        replicas: &[Replica<M>],
+        replicas: &[Replica],
         now: Time,
         since: &impl Fn(Time) -> Option<u64>,
     ) {
@@ -65,7 +64,7 @@ impl<M: StateMachine> ShardView<'_, M> {
             let text = format!("the record of the cluster's founding is not saved: {cause}");
             found.push(Trouble::failure(kinds::FILES_FAIL, text, FREE_FOLDER));
         }
-        let lacks_time = |one: &&Replica<M>| {
+        let lacks_time = |one: &&Replica| {
             one.raft.role() == Role::Leader
                 && now.since(one.led_since) >= WAIT_NS
                 && !self.cluster.time.may_stamp(one)
@@ -116,7 +115,7 @@ impl<M: StateMachine> ShardView<'_, M> {
     }
 }
 
-fn of_digests<M>(replica: &Replica<M>) -> Option<(Time, Trouble)> {
+fn of_digests(replica: &Replica) -> Option<(Time, Trouble)> {
     let (at, text, fix) = match replica.digests.verdict {
         Verdict::Agreed => return None,
         Verdict::Disputed(node, at) => {

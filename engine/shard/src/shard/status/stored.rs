@@ -1,6 +1,5 @@
 //! The status of sealed segments and the object store.
 
-use machine::state_machine::StateMachine;
 use serde::Serialize;
 
 use crate::log_archive::offload::StoreCounts;
@@ -31,7 +30,7 @@ pub(super) struct Store {
 }
 
 /// Returns the status of the object store, or `None` if no store is configured.
-pub(super) fn store<M: StateMachine>(shard: &ShardView<'_, M>) -> Option<Store> {
+pub(super) fn store(shard: &ShardView<'_>) -> Option<Store> {
     let store_client = shard.archived_log.offloading.store()?;
     let (at, error) = store_client.trouble().unzip();
     let (since, refusal) = store_client.refusal().unzip();
@@ -45,7 +44,7 @@ pub(super) fn store<M: StateMachine>(shard: &ShardView<'_, M>) -> Option<Store> 
     })
 }
 
-pub(super) fn sealed<M: StateMachine>(shard: &ShardView<'_, M>) -> SealedTotals {
+pub(super) fn sealed(shard: &ShardView<'_>) -> SealedTotals {
     let mut sealed = SealedTotals::default();
     for replica in &shard.groups.replicas {
         let segments = &replica.files.sealed;

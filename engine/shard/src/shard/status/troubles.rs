@@ -2,7 +2,6 @@
 //! remedy.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::transport::OwnAddress;
 use raft::config::Damage;
 use raft::effects::Role;
@@ -48,9 +47,9 @@ const SHARE_KEYS: &str = "give all nodes the same key file or key service. If th
 
 /// Returns the troubles of the core and of these replicas, as many as fit on a page, and their
 /// total number.
-pub(crate) fn troubles<M: StateMachine>(
-    shard: &ShardView<'_, M>,
-    replicas: &[Replica<M>],
+pub(crate) fn troubles(
+    shard: &ShardView<'_>,
+    replicas: &[Replica],
     now: Time,
     wall: u64,
 ) -> (Vec<Trouble>, u64) {
@@ -126,10 +125,7 @@ fn failure(
 }
 
 /// Reports that the object store fails, or is not this cluster's.
-fn of_store<M: StateMachine>(
-    shard: &ShardView<'_, M>,
-    since: &impl Fn(Time) -> Option<u64>,
-) -> Option<Trouble> {
+fn of_store(shard: &ShardView<'_>, since: &impl Fn(Time) -> Option<u64>) -> Option<Trouble> {
     let offloading = &shard.archived_log.offloading;
     let (store, fault) = (offloading.store()?, offloading.standing.fault.clone());
     // The store may refuse one group while it accepts the files of others.
@@ -150,7 +146,7 @@ fn of_store<M: StateMachine>(
 }
 
 /// Returns the troubles about the differences between this node's encryption and its peers'.
-fn of_encryption<M>(shard: &ShardView<'_, M>) -> impl Iterator<Item = Trouble> {
+fn of_encryption(shard: &ShardView<'_>) -> impl Iterator<Item = Trouble> {
     let known = &shard.cluster.encryption;
     let lacking = known.stricter_peer(DISK | OBJECTS).map(|peer| {
         let mut text = Incident::NotEncrypted { peer }.to_string();
@@ -181,10 +177,7 @@ fn of_lead(time: &ClusterTime, since: &impl Fn(Time) -> Option<u64>) -> Option<T
 
 /// Lists the troubles that follow from an operator's repairs, such as duplicate processes, copied
 /// folders and accepted losses.
-fn of_repairs<M: StateMachine>(
-    shard: &ShardView<'_, M>,
-    since: &impl Fn(Time) -> Option<u64>,
-) -> Vec<Trouble> {
+fn of_repairs(shard: &ShardView<'_>, since: &impl Fn(Time) -> Option<u64>) -> Vec<Trouble> {
     let (admission, own) = (&shard.disk_loss.admission, shard.setup.node);
     let own_address = shard.transport.own_address();
     let mut found = Vec::new();
@@ -225,7 +218,7 @@ fn of_repairs<M: StateMachine>(
 }
 
 /// Returns what a replica that has lost a split waits for, and the advice for the operator.
-fn lost_split<M: StateMachine>(replica: &Replica<M>) -> Option<(String, &'static str)> {
+fn lost_split(replica: &Replica) -> Option<(String, &'static str)> {
     if let Some(child) = replica.halted_child() {
         let what = format!("group {child}, which was split off it, has a leader");
         return Some((what, CONTINUE_CHILD));
@@ -235,9 +228,9 @@ fn lost_split<M: StateMachine>(replica: &Replica<M>) -> Option<(String, &'static
 }
 
 /// Returns the reason why a replica makes no progress, unless that is damage or a missing leader.
-fn of_progress<M: StateMachine>(
-    shard: &ShardView<'_, M>,
-    replica: &Replica<M>,
+fn of_progress(
+    shard: &ShardView<'_>,
+    replica: &Replica,
     now: Time,
     since: &impl Fn(Time) -> Option<u64>,
 ) -> Option<Trouble> {
@@ -273,8 +266,8 @@ fn of_progress<M: StateMachine>(
 
 type OfReplica = (&'static str, Notice, Option<u64>, &'static str);
 
-fn of_replica<M: StateMachine>(
-    replica: &Replica<M>,
+fn of_replica(
+    replica: &Replica,
     now: Time,
     since: &impl Fn(Time) -> Option<u64>,
 ) -> [Option<OfReplica>; 2] {
@@ -289,7 +282,8 @@ fn of_replica<M: StateMachine>(
         )
     });
     let refusing = replica.filling.refuses_since(now);
-    let refusing = refusing.and_then(|at| Some((replica.machine.fullest_table()?, at)));
+    let refusing =
+        refusing.and_then(|at| Some((replica.machine.hooks().health.fullest_table()?, at)));
     let crowded = refusing.or(replica.crowded).map(|(table, at)| {
         let notice = Notice::TableFills { group, table };
         let is_full = refusing.is_some() || notice.severity() >= Severity::Error;

@@ -7,7 +7,6 @@
 //! clock. A group that lives on other nodes is listed as its leader has announced it.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::request::RequestHead;
 use net::transport::ConnectionId;
 
@@ -18,7 +17,7 @@ use crate::turn::Turn;
 use crate::turn::reply::Position;
 
 pub(crate) fn answer(
-    groups: &mut Groups<impl StateMachine>,
+    groups: &mut Groups,
     turn: &mut Turn,
     connection: ConnectionId,
     head: &RequestHead,
@@ -31,7 +30,7 @@ pub(crate) fn answer(
         .iter_mut()
         .filter(|one| match one.announcement() {
             Some(announced) => announced.is_unfinished,
-            None => one.machine.is_unfinished(),
+            None => one.machine.hooks().waiting.is_unfinished(),
         })
         .flat_map(|one| [one.group.0, one.entry_time(now, wall)])
         .flat_map(u64::to_le_bytes)

@@ -13,7 +13,6 @@ use crate::snapshot::Snapshots;
 use crate::turn::decide;
 use bytes::Bytes;
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use net::fetch::{PartHead, PartStatus};
 use wal::archive::{Contents, FileKind, Name, Place};
 

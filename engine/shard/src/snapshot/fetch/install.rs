@@ -11,7 +11,6 @@ use crate::log_archive::ArchivedLogs;
 use crate::snapshot::Snapshots;
 use crate::turn::{apply, decide};
 use machine::ids::{Index, Time};
-use machine::state_machine::StateMachine;
 use raft::effects::Role;
 use wal::archive::FileKind;
 
@@ -66,6 +65,10 @@ impl Snapshots {
             match loading.step(archive, &gathering.manifest, snapshot, machine, spend) {
                 Ok(false) => {}
                 Ok(true) => break,
+                Err(_) if machine.hooks().health.failure().is_some() => {
+                    context.turn.replies.damaged = Some(replica.group);
+                    return FetchStep::Continues(NextRun::Again);
+                }
                 Err(fault) if fault.name.kind == FileKind::Chapter || is_damaged(fault.why) => {
                     return self.file_not_loaded(context, fetch, fault, now());
                 }
@@ -232,7 +235,7 @@ impl Snapshots {
         let replica = &mut context.groups[slot];
         replica.is_void = false;
         replica.level = 0;
-        replica.reach(replica.machine.level());
+        replica.reach(replica.machine.hooks().health.level());
         let first = manifest.chapters.listed().0;
         for name in replica.files.leave_out(manifest.group, first) {
             context.io.archive.retire(now.0, name);

@@ -2,7 +2,6 @@
 
 use machine::ids::{Index, Time};
 use machine::old_history::INDEX_FILES;
-use machine::state_machine::StateMachine;
 use wal::archive::{Archive, Inheritance};
 
 use crate::context::{Context, Interfaces};
@@ -15,9 +14,9 @@ use crate::snapshot::maintenance::{Content, InProgress, Maintenance};
 impl InProgress {
     /// Prepares to offer the snapshot with the manifest `own` to the new group `heir`. With `None`, the
     /// offer has no files.
-    pub(super) fn handing_down<M>(
+    pub(super) fn handing_down(
         slot: u32,
-        replica: &Replica<M>,
+        replica: &Replica,
         heir: u64,
         own: Option<Manifest>,
     ) -> Self {
@@ -54,7 +53,7 @@ impl InProgress {
 impl Maintenance {
     /// Moves a replica to the front of the snapshot queue if a new group waits for its state.
     #[inline]
-    pub(crate) fn serve_heir<M: StateMachine>(&mut self, slot: u32, replica: &mut Replica<M>) {
+    pub(crate) fn serve_heir(&mut self, slot: u32, replica: &mut Replica) {
         if replica.heir().is_some() && !self.is_writing_snapshot(slot) {
             self.snapshots.retain(|other| *other != slot);
             self.snapshots.push_front(slot);
@@ -65,7 +64,7 @@ impl Maintenance {
     /// Returns whether the next snapshot is for a new group, and must wait for chapter files that are
     /// still being written. Their rows would take much more space in the snapshot, and the new group
     /// would write them again.
-    pub(super) fn awaits_chapters<M: StateMachine>(&self, replicas: &[Replica<M>]) -> bool {
+    pub(super) fn awaits_chapters(&self, replicas: &[Replica]) -> bool {
         self.snapshots.front().is_some_and(|slot| {
             replicas[*slot as usize].heir().is_some()
                 && self.handed.iter().any(|making| making.slot == *slot)
@@ -74,7 +73,7 @@ impl Maintenance {
 
     /// Returns whether the current or the next snapshot is for a split, so that its group applies
     /// nothing until the snapshot is complete.
-    pub(crate) fn stops_a_group<M: StateMachine>(&self, replicas: &[Replica<M>]) -> bool {
+    pub(crate) fn stops_a_group(&self, replicas: &[Replica]) -> bool {
         let slots = self.making.iter().map(|making| &making.slot);
         slots
             .chain(self.snapshots.front())

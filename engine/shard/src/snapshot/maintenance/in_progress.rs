@@ -7,7 +7,7 @@ use crate::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
 use crate::group::replica::Replica;
 use crate::limits;
 use machine::ids::{EntryId, Time};
-use machine::state_machine::{ChapterWork, StateMachine};
+use machine::state_machine::ChapterWork;
 use raft::config::Damage;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -47,9 +47,9 @@ impl InProgress {
     /// Returns the piece to offer to the archive next, and whether it is the last. Returns `None` after
     /// discarding a piece of an interrupted attempt, which is the case while `amid_chapter` has the
     /// group before this attempt has begun.
-    pub(super) fn next_piece<M: StateMachine>(
+    pub(super) fn next_piece(
         &mut self,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         amid_chapter: &mut BTreeSet<u32>,
         now: &dyn Fn() -> Time,
     ) -> Option<(Vec<u8>, bool)> {
@@ -151,11 +151,7 @@ pub(super) fn maker(mut work: Box<dyn ChapterWork>, made: Arc<OnceLock<FileId>>)
 
 /// Begins the group's next chapter, skipping the `handed` chapters that the archive's thread is
 /// already writing. Returns `None` if no chapter is due or the replica cannot write one.
-pub(super) fn begin_chapter<M: StateMachine>(
-    slot: u32,
-    replica: &Replica<M>,
-    handed: u64,
-) -> Option<InProgress> {
+pub(super) fn begin_chapter(slot: u32, replica: &Replica, handed: u64) -> Option<InProgress> {
     // A damaged replica writes chapters too, or it would run out of memory before it has caught up.
     if replica.is_void || replica.files.is_fetching {
         return None;
@@ -175,9 +171,9 @@ pub(super) fn begin_chapter<M: StateMachine>(
 
 /// Begins a snapshot at the applied index, unless one already exists there or the replica cannot
 /// take one. `recorded` is a durable snapshot whose hard state is still being written.
-pub(super) fn begin_snapshot<M: StateMachine>(
+pub(super) fn begin_snapshot(
     slot: u32,
-    replica: &mut Replica<M>,
+    replica: &mut Replica,
     recorded: Option<&Manifest>,
 ) -> Option<InProgress> {
     match replica.heir() {

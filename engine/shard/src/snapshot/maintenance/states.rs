@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use machine::ids::{Index, Time};
-use machine::state_machine::StateMachine;
 use wal::archive::{Contents, FileKind, Name};
 
 use super::{Content, InProgress};

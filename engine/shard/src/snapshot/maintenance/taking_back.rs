@@ -1,7 +1,6 @@
 //! Takes a group's chapters back from the archive's thread.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use wal::archive::{Archive, Name};
 
 use super::{InProgress, Maintenance};
@@ -10,11 +9,11 @@ use crate::group::replica::Replica;
 impl Maintenance {
     /// Discards all chapters of a group that the archive's thread is writing, because each depends
     /// on the one before. `failed` is one of them whose failure the archive has just reported.
-    pub(super) fn take_back<M: StateMachine>(
+    pub(super) fn take_back(
         &mut self,
         slot: u32,
         failed: Option<&InProgress>,
-        replica: &mut Replica<M>,
+        replica: &mut Replica,
         archive: &mut dyn Archive,
         now: Time,
     ) {

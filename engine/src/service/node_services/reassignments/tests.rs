@@ -77,7 +77,11 @@ fn proposals(groups: &mut [Ledger; 2], refusal: Option<StepStatus>) -> usize {
 }
 
 fn has_split(group: &Ledger) -> bool {
-    group.ownership().is_some_and(|own| own.has_split_off(1))
+    group
+        .hooks()
+        .placement
+        .ownership()
+        .is_some_and(|own| own.has_split_off(1))
 }
 
 #[test]

@@ -196,12 +196,18 @@ impl Payments {
             let nodes = world.nodes_of(scope.cluster).into_iter();
             let replicas =
                 Vec::from_iter(nodes.filter_map(|node| Some((node.id, node.replica(scope)?))));
-            let is_aware = |one: &(_, &shard::group::replica::Replica<_>)| {
+            let is_aware = |one: &(_, &shard::group::replica::Replica)| {
                 one.0 == FORBIDDEN_NODE && one.1.raft.leader() != Some(FORBIDDEN_NODE)
-                    || crate::chronicle::Watched::residency(&one.1.machine).is_some_and(|it| {
-                        one.0 != FORBIDDEN_NODE
-                            && !it.permits_node(&site(&world.plan, FORBIDDEN_NODE), None, true)
-                    })
+                    || one
+                        .1
+                        .machine
+                        .hooks()
+                        .placement
+                        .residency()
+                        .is_some_and(|it| {
+                            one.0 != FORBIDDEN_NODE
+                                && !it.permits_node(&site(&world.plan, FORBIDDEN_NODE), None, true)
+                        })
             };
             let Some(policy) =
                 forbidding.filter(|_| replicas.len() == 3 && replicas.iter().all(is_aware))

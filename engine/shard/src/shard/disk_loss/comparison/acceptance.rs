@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 
 use machine::ids::{EntryId, Index, NodeId, Term, Time};
-use machine::state_machine::StateMachine;
 use raft::config::Damage;
 use raft::effects::Role;
 
@@ -111,9 +110,9 @@ pub(super) struct Decision {
 impl Comparison {
     /// Decides to accept the loss once no log has grown for a while, and ends the acceptance when
     /// the group works again.
-    pub(super) fn continue_acceptance<M>(
+    pub(super) fn continue_acceptance(
         &mut self,
-        shared: &SharedState<M>,
+        shared: &SharedState,
         slot: u32,
         now: Time,
     ) -> Option<Decision> {
@@ -177,7 +176,7 @@ impl Comparisons {
     /// tried again, as when the data to be discarded could not be copied first.
     pub(super) fn carry_out(
         &mut self,
-        shared: &mut SharedState<impl StateMachine>,
+        shared: &mut SharedState,
         background: &mut Background,
         wal: &dyn DynWal,
         decision: Decision,

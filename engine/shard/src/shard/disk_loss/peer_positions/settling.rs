@@ -6,7 +6,6 @@
 //! would need the peers' confirmation again at every start.
 
 use machine::ids::Time;
-use machine::state_machine::StateMachine;
 use raft::config::Damage;
 use raft::raft::Raft;
 
@@ -27,7 +26,7 @@ impl PeerPositions {
     /// needs the peers' confirmation any more.
     pub(super) fn settle_replicas(
         &mut self,
-        groups: &mut Groups<impl StateMachine>,
+        groups: &mut Groups,
         turn: &mut Turn,
         now: Time,
     ) -> bool {

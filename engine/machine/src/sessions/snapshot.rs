@@ -10,21 +10,17 @@
 
 use std::collections::BTreeMap;
 
-use machine::state_machine::RestoreError;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::limits::{SESSION_FLOORS_MAX, SESSION_REPLY_MAX};
 use crate::sessions::table::{Entry, Table};
+use crate::sessions::{FLOORS_MAX, KEPT_BYTES_MAX, SESSIONS_MAX};
+use crate::state_machine::RestoreError;
 
 const MAGIC: [u8; 4] = *b"QSES";
 const VERSION: u32 = 3;
 /// The oldest format version that can be read.
 const VERSION_MIN: u32 = 1;
-
-/// The magic number and the version with which an encoded session table begins.
-#[cfg(feature = "testing")]
-pub(crate) const START: [u8; 8] = *b"QSES\x03\0\0\0";
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -110,7 +106,7 @@ struct Begun {
 
 /// An incremental parser that restores a session table from the pieces of a snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Restoring {
+pub struct Restoring {
     held: Vec<u8>,
     offset: u64,
     begun: Option<Begun>,
@@ -122,7 +118,7 @@ pub(crate) struct Restoring {
 impl Restoring {
     /// Returns whether the entire table has been read.
     #[must_use]
-    pub(crate) fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.done
     }
 
@@ -131,7 +127,7 @@ impl Restoring {
     ///
     /// # Errors
     /// If the table has an unsupported version, is malformed, or has too many sessions.
-    pub(crate) fn take<'a>(
+    pub fn take<'a>(
         &mut self,
         piece: &'a [u8],
         table: &mut Table,
@@ -164,7 +160,7 @@ impl Restoring {
             return Ok(ROW_BYTES);
         };
         let reply = row.reply_bytes.get() as usize;
-        if reply > SESSION_REPLY_MAX || begun.version < 2 && row.origin.get() != 0 {
+        if reply > KEPT_BYTES_MAX || begun.version < 2 && row.origin.get() != 0 {
             return Err(RestoreError::Malformed(self.offset));
         }
         Ok(ROW_BYTES + reply)
@@ -212,7 +208,7 @@ impl Restoring {
         if version < 3 && floors > 0 {
             return Err(malformed);
         }
-        if count > count_max || floors > SESSION_FLOORS_MAX {
+        if count > count_max || floors > FLOORS_MAX {
             return Err(RestoreError::Full);
         }
         self.begun = Some(Begun {
@@ -255,5 +251,26 @@ impl Restoring {
         }
         self.done = true;
         Ok(())
+    }
+}
+
+/// Parses `bytes` as the session table of a snapshot, in pieces of `cut` bytes and after a valid
+/// magic number and version.
+///
+/// # Panics
+/// If the table is accepted but cannot be written and read back.
+pub fn check(bytes: &[u8], cut: usize) {
+    let sealed = [&MAGIC[..], &VERSION.to_le_bytes(), bytes].concat();
+    let restored = |bytes: &[u8], cut: usize| {
+        let (mut table, mut restoring) = (Table::new(SESSIONS_MAX, true), Restoring::default());
+        for piece in bytes.chunks(cut) {
+            restoring.take(piece, &mut table).ok()?;
+        }
+        restoring.is_done().then_some(table)
+    };
+    if let Some(table) = restored(&sealed, cut.max(1)) {
+        let again = encode(&table);
+        let other = restored(&again, again.len()).expect("what was written can be read");
+        assert_eq!(encode(&other), again);
     }
 }

@@ -15,17 +15,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use machine::state_machine::Asker;
 use rustc_hash::FxHashMap;
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 use zerocopy::FromBytes;
 
-use crate::limits::{SESSION_FLOORS_MAX, SESSION_REPLY_MAX};
-use crate::sessions::{CLAIMED, Outcome, Verdict, number};
+use crate::sessions::{CLAIMED, FLOORS_MAX, KEPT_BYTES_MAX, Outcome, Verdict, number};
+use crate::state_machine::Asker;
 
 /// The result of looking up a request in the session table.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found<'a> {
+pub enum Found<'a> {
     /// The request is new and must be executed in the session with this number.
     New(u32),
     /// The request was already executed, and this was its reply.
@@ -36,7 +35,7 @@ pub(crate) enum Found<'a> {
 
 /// The identity of a request within a session.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked {
+pub struct Asked {
     /// The client's id.
     pub client: u128,
     /// The number of the client's session, as the client states it.
@@ -55,11 +54,11 @@ pub(crate) struct Entry {
     pub(crate) request: u32,
     /// The identity that the gateway reported for the client, or 0 if there is none.
     pub(crate) origin: u32,
-    /// The log index of the session's last request, including retries and keep-alives. It
-    /// determines the order of eviction.
+    /// The log index or the sequence number of the session's last request, including retries and
+    /// keep-alives. It determines the order of eviction.
     pub(crate) used_at: u64,
     /// The reply to the last request, including its `Verdict`. It is empty while the first request
-    /// is being executed. While the request has only [claimed](super::claims) its ids, those take the place of its
+    /// is being executed. While the request has only claimed its ids, those take the place of its
     /// results.
     pub(crate) reply: Vec<u8>,
     digest: u128,
@@ -67,7 +66,7 @@ pub(crate) struct Entry {
 
 /// All sessions of a group.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub struct Table {
     /// The client id of each element of `entries`. The ids are stored separately so that a linear
     /// search touches little memory.
     clients: Vec<u128>,
@@ -91,7 +90,7 @@ impl Table {
     /// Creates an empty table for at most `entries_max` sessions. `registers` says whether this
     /// group assigns session numbers.
     #[must_use]
-    pub(crate) fn new(entries_max: usize, registers: bool) -> Self {
+    pub fn new(entries_max: usize, registers: bool) -> Self {
         assert!(entries_max > 0);
         Self {
             clients: Vec::with_capacity(entries_max),
@@ -108,32 +107,51 @@ impl Table {
 
     /// Returns the number of sessions in the table.
     #[must_use]
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    /// Returns whether the table has no session.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns the lowest number with which a client can open a new session, if this group does not assign the
+    /// numbers.
+    pub(crate) fn next_session(&self, client: u128) -> u32 {
+        let known = self.session_of(client).map_or(0, |[session, ..]| session);
+        known.max(self.floor_of(None)).saturating_add(1)
+    }
+
+    /// Returns the latest time of use of any session.
+    pub(crate) fn last_use(&self) -> u64 {
+        let uses = self.entries.iter().map(|entry| entry.used_at);
+        uses.max().unwrap_or(0)
     }
 
     /// Returns a client's session number, the number of its last request, and its client identity. A request
     /// that has only claimed its ids does not count.
     #[must_use]
-    pub(crate) fn session_of(&self, client: u128) -> Option<[u32; 3]> {
+    pub fn session_of(&self, client: u128) -> Option<[u32; 3]> {
         let entry = &self.entries[self.position_of(client)?];
         let request = (entry.request).saturating_sub(entry.claim().is_some().into());
         Some([entry.session, request, entry.origin])
     }
 
     /// Returns the ids that this request has claimed, if its claim stands.
-    pub(crate) fn claim_of(&self, requester: Asker) -> Option<&[u8]> {
+    pub fn claim_of(&self, requester: Asker) -> Option<&[u8]> {
         let entry = &self.entries[self.position_of(requester.client)?];
         (entry.claim()).filter(|_| number(entry.session, entry.request) == requester.number)
     }
 
     /// Returns the ids of each claim that stands.
-    pub(crate) fn claims(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn claims(&self) -> impl Iterator<Item = &[u8]> {
         self.entries.iter().filter_map(Entry::claim)
     }
 
     /// Replaces each claim by the reply, if any, that `reply_for` returns for its session's number and its ids.
-    pub(crate) fn replace_claims(&mut self, reply_for: impl Fn(u32, &[u8]) -> Option<Vec<u8>>) {
+    pub fn replace_claims(&mut self, reply_for: impl Fn(u32, &[u8]) -> Option<Vec<u8>>) {
         for position in 0..self.entries.len() {
             let (client, entry) = (self.clients[position], &self.entries[position]);
             if let Some(reply) = entry.claim().and_then(|ids| reply_for(entry.session, ids)) {
@@ -144,7 +162,7 @@ impl Table {
 
     /// Registers a session for a client with this identity. `index` is the log index of the
     /// registration.
-    pub(crate) fn register(&mut self, client: u128, origin: u32, index: u64) -> Found<'_> {
+    pub fn register(&mut self, client: u128, origin: u32, index: u64) -> Found<'_> {
         if !self.registers || client == 0 {
             return Found::Refused(Outcome::NoSession);
         }
@@ -168,7 +186,7 @@ impl Table {
 
     /// Looks up the request at the log index `index`. If the result is `New`, the caller must
     /// execute the request and pass its reply to `keep`.
-    pub(crate) fn find(&mut self, request_id: &Asked, index: u64) -> Found<'_> {
+    pub fn find(&mut self, request_id: &Asked, index: u64) -> Found<'_> {
         let Asked {
             client,
             session,
@@ -206,7 +224,7 @@ impl Table {
     }
 
     /// Returns whether [`Self::find`] would return `New`.
-    pub(crate) fn is_new(&self, request_id: &Asked) -> bool {
+    pub fn is_new(&self, request_id: &Asked) -> bool {
         let Some([session, request, _]) = self.session_of(request_id.client) else {
             let forgotten = request_id.session <= self.floor_of(request_id.origin);
             return !(self.registers
@@ -221,9 +239,9 @@ impl Table {
     }
 
     /// Stores a client's last request and the reply to it.
-    pub(crate) fn keep(&mut self, client: u128, request: u32, index: u64, reply: &[u8]) {
+    pub fn keep(&mut self, client: u128, request: u32, index: u64, reply: &[u8]) {
         assert!(
-            reply.len() <= SESSION_REPLY_MAX,
+            reply.len() <= KEPT_BYTES_MAX,
             "a reply longer than a session keeps"
         );
         let position = self
@@ -239,7 +257,7 @@ impl Table {
 
     /// Combines the table's digest with the digest `inner` of the wrapped state machine.
     #[must_use]
-    pub(crate) fn digest(&self, inner: u128) -> u128 {
+    pub fn digest(&self, inner: u128) -> u128 {
         let nothing = self.entries.is_empty() && self.floors.is_empty();
         if nothing && self.given == 0 && self.floor == 0 {
             return inner;
@@ -256,7 +274,9 @@ impl Table {
         xxh3_128(&bytes)
     }
 
-    pub(crate) fn registers(&self) -> bool {
+    /// Returns whether this group assigns session numbers.
+    #[must_use]
+    pub fn registers(&self) -> bool {
         self.registers
     }
 
@@ -284,7 +304,8 @@ impl Table {
         all
     }
 
-    pub(crate) fn clear(&mut self) {
+    /// Forgets all sessions, and that any were evicted.
+    pub fn clear(&mut self) {
         *self = Self::new(self.entries_max, self.registers);
     }
 
@@ -312,17 +333,18 @@ impl Table {
     }
 
     /// Begins a snapshot by encoding the table in its current state.
-    pub(crate) fn freeze(&mut self) {
+    pub fn freeze(&mut self) {
         self.frozen = Some((super::snapshot::encode(self), 0));
     }
 
-    pub(crate) fn thaw(&mut self) {
+    /// Discards the snapshot in progress.
+    pub fn thaw(&mut self) {
         self.frozen = None;
     }
 
     /// Appends the next piece of the table's snapshot to `piece`. Returns false if nothing was
     /// left.
-    pub(crate) fn next_frozen_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+    pub fn next_frozen_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
         let Some((snapshot, taken)) = &mut self.frozen else {
             return false;
         };
@@ -384,7 +406,7 @@ impl Table {
         if session > self.floor_of(Some(origin)) {
             self.floors.insert(origin, session);
         }
-        if self.floors.len() > SESSION_FLOORS_MAX {
+        if self.floors.len() > FLOORS_MAX {
             let lowest = self.floors.values().min().copied();
             self.floor = self.floor.max(lowest.unwrap_or(0));
             self.floors.retain(|_, floor| *floor > self.floor);
