@@ -11,8 +11,8 @@ use crate::state_machine::{
 /// Implements the methods of `StateMachine` that concern chapters, by calling those of a field.
 #[macro_export]
 macro_rules! forward_chapters {
-    ($field:ident) => {
-        $crate::forward_chapters!(self => self.$field);
+    ($($field:ident).+) => {
+        $crate::forward_chapters!(self => self.$($field).+);
     };
     ($this:ident => $inner:expr) => {
         fn due_chapter(&$this) -> Option<u64> {
