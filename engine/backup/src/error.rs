@@ -27,6 +27,18 @@ pub enum ObjectError {
         /// The error of the store or of the key provider.
         source: StoreError,
     },
+    /// The start of a group's backup has an erased attachment that cannot be redacted.
+    #[error(
+        "the backup has an erased attachment from below level 7 in clear ({name}), and the times that need it will be given up after {days} more days, once a later snapshot is stored"
+    )]
+    InClear {
+        /// The name of the notice.
+        name: String,
+        /// The days until these times are given up.
+        days: u64,
+        /// True if that is near, and the operator has not chosen a retention period.
+        is_last_call: bool,
+    },
 }
 
 impl ObjectError {
@@ -66,7 +78,10 @@ impl ObjectError {
     /// Returns the name of the object.
     #[must_use]
     pub fn object(&self) -> &str {
-        let (Self::Missing(name) | Self::Damaged { name, .. } | Self::Store { name, .. }) = self;
+        let (Self::Missing(name)
+        | Self::Damaged { name, .. }
+        | Self::Store { name, .. }
+        | Self::InClear { name, .. }) = self;
         name
     }
 

@@ -5,19 +5,22 @@
 //!   and only if it still names the original. So a pass may be interrupted, and two may run at once.
 //! - Redaction deletes nothing. The sweep and retention delete the originals, as any unreferenced object. What a
 //!   bucket then keeps of them is left to [`delete_old_versions`].
+//! - The exception is an attachment from below format level 7, for which `in_clear` removes the start of the backup.
 //! - An object that is locked, damaged or cannot be decrypted stays as it is, and the pass goes on.
 
+mod in_clear;
 mod segments;
 mod snapshots;
 mod versions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cold::name::Segment;
-use cold::store::StoreError;
+use cold::store::{StoreError, Task};
 use machine::redaction::Redactor;
 use shard::group::redaction::Owners;
 
+use self::in_clear::Notices;
 pub use self::versions::delete_old_versions;
 use crate::error::ObjectError;
 use crate::name::StateName;
@@ -49,8 +52,10 @@ impl Pass {
 #[derive(Debug, Default)]
 pub struct GroupRedaction {
     owners: BTreeMap<Segment, Owners>,
-    /// The stored snapshots that have none of the present redactor's erased keys.
-    clean: BTreeSet<StateName>,
+    /// The stored snapshots in which the present redactor has nothing to zero, each with whether it keeps erased data.
+    clean: BTreeMap<StateName, bool>,
+    /// The retention period of the backup in seconds, if it has one.
+    pub period: Option<u64>,
 }
 
 impl GroupRedaction {
@@ -72,16 +77,39 @@ impl GroupRedaction {
     ) -> Result<Pass, ObjectError> {
         store.read_clock().await?;
         let mut pass = Pass::default();
+        let notices = Notices::read(store, group, self.period).await?;
+        pass.note(notices.carry_out().await.map(|()| false))?;
         segments::redact_all(store, group, redactor, &mut self.owners, &mut pass).await?;
+        let of_log = self.owners.values().map(|owners| owners.last_in_clear);
+        let mut last_in_clear = of_log.max().unwrap_or(0);
         for state in crate::state::list(store, group).await? {
-            if !self.clean.contains(&state) {
-                let is_replaced = snapshots::redact(store, state, redactor).await;
-                self.clean
-                    .extend((is_replaced == Ok(false)).then_some(state));
+            if !self.clean.contains_key(&state) {
+                let mut keeps_data = false;
+                let is_replaced = snapshots::redact(store, state, redactor, &mut keeps_data).await;
+                (self.clean).extend((is_replaced == Ok(false)).then_some((state, keeps_data)));
                 pass.note(is_replaced)?;
             }
+            if self.clean.get(&state) == Some(&true) {
+                last_in_clear = last_in_clear.max(state.index);
+            }
+        }
+        if last_in_clear > 0 {
+            // A removal that has failed is reported first.
+            (pass.obstacle).get_or_insert(notices.give(last_in_clear).await?);
         }
         Ok(pass)
+    }
+}
+
+/// Creates an object whose name is all that it says, unless it exists.
+pub(crate) async fn create_empty(store: &Store, name: &str) -> Result<(), ObjectError> {
+    let create = Task::Create {
+        name: name.to_owned(),
+        pieces: Vec::new(),
+    };
+    match store.perform(create).await {
+        Ok(_) | Err(StoreError::Exists) => Ok(()),
+        Err(error) => Err(ObjectError::of_task(name, error)),
     }
 }
 
@@ -92,7 +120,7 @@ pub(crate) fn is_passing(error: &ObjectError) -> bool {
 /// Returns whether the store has refused a request for another reason than a known lock, such as a missing right.
 #[must_use]
 pub fn is_refusal(error: &ObjectError) -> bool {
-    matches!(error, ObjectError::Store { source: StoreError::Denied(why), .. } if why != LOCKED)
+    matches!(error, ObjectError::Store { source: source @ StoreError::Denied(why), .. } if why != LOCKED && !source.is_retained())
 }
 
 const LOCKED: &str = "it is locked";

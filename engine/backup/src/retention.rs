@@ -32,7 +32,7 @@ pub(crate) use self::losses::record_loss;
 use self::losses::recorded_losses;
 pub use self::restore_points::thin_moments;
 pub use self::stored_snapshots::thin_group;
-pub(crate) use self::stored_snapshots::thin_group_with_grace;
+pub(crate) use self::stored_snapshots::{remove_before_base, thin_group_with_grace};
 use crate::catalog::oldest_moment;
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;
@@ -66,7 +66,11 @@ async fn cutoff(store: &Store, ages: &Ages, policy: Policy) -> Result<Option<Cut
     let Some((period, newest)) = period_of(policy).zip(ages.newest_restore_point) else {
         return Ok(None);
     };
-    let time = ages.time_of(period).min(newest);
+    cutoff_at(store, ages.time_of(period).min(newest)).await
+}
+
+/// Returns the cutoff at this time, or `None` if no restore point that can be read restores it.
+async fn cutoff_at(store: &Store, time: u64) -> Result<Option<Cutoff>, ObjectError> {
     let mut from = Some(time);
     while let Some(earliest) = from
         && let Some(found) = oldest_moment(store, earliest).await?

@@ -416,7 +416,11 @@ fn what_level_6_has_written_is_recognized_and_stays_as_it_is() {
         .redactor(0)
         .expect("a ledger has one");
     assert_eq!(redacted_snapshot(&*redactor, 0, &old), old);
-    assert_eq!(redactor.keys(6, op::RESERVE, &group.log[0].payload), []);
+    let mut redaction = redactor.snapshot(0);
+    assert_eq!(redaction.push(&old, &mut Vec::new()), Ok(()));
+    assert!(redaction.keeps_erased_data());
+    let keys = redactor.keys(6, op::RESERVE, &group.log[0].payload);
+    assert!(!keys.is_empty() && keys.iter().all(|key| key.is_clear()));
 }
 
 #[test]

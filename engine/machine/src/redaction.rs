@@ -13,7 +13,7 @@ use crate::state_machine::{Command, RestoreError};
 pub struct KeyPlace {
     /// The id of the record whose data the key encrypts.
     pub owner: u128,
-    /// The position of the key in the unpacked payload.
+    /// The position of the key in the unpacked payload. It is empty if the entry has the data in clear.
     pub bytes: Range<usize>,
     /// The entry stores the data only if the owner's data has last changed at or before this time.
     pub version: u64,
@@ -22,6 +22,12 @@ pub struct KeyPlace {
 }
 
 impl KeyPlace {
+    /// Returns whether the entry has the data in clear, so that only the removal of the entry erases them.
+    #[must_use]
+    pub fn is_clear(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
     /// Returns whether the payload still has the key.
     #[must_use]
     pub fn is_in(&self, payload: &[u8]) -> bool {
@@ -71,6 +77,11 @@ pub trait SnapshotRedaction {
     /// # Errors
     /// Fails if the snapshot is incomplete.
     fn finish(&self) -> Result<bool, RestoreError>;
+
+    /// Returns whether the output still has erased data or their keys, because the snapshot's format needs them.
+    fn keeps_erased_data(&self) -> bool {
+        false
+    }
 }
 
 /// Returns a payload with these keys zeroed, or `None` if that changes nothing.

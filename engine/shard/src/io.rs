@@ -60,7 +60,13 @@ impl<D: Device, T> Io<D, T> {
     /// from its retention size to its maximum size. Entries are then no longer kept for lagging
     /// peers.
     pub(crate) fn is_short_of_space(&self, setup: &Setup) -> bool {
+        self.would_be_short_of_space(setup, 0)
+    }
+
+    /// Returns whether the log would be short of space with this many more bytes.
+    pub(crate) fn would_be_short_of_space(&self, setup: &Setup, more_bytes: u64) -> bool {
         let (segments, most) = self.wal.segments();
+        let segments = segments + (more_bytes / self.wal.segment_bytes()) as usize;
         let (kept, usable) = (self.segments_kept(setup), most.saturating_sub(2));
         segments * 4 >= kept + 3 * usable.max(kept)
     }

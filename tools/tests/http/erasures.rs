@@ -176,19 +176,19 @@ fn the_key_leaves_three_nodes_their_store_and_a_standby_although_a_node_fails() 
 }
 
 /// Returns a node whose store is a mock of an S3 bucket with versioning, and that mock.
-fn with_bucket() -> (Cluster, Server) {
+fn with_bucket(more_flags: &str) -> (Cluster, Server) {
     let (mut cluster, server) = (Cluster::of(1).with_http().formatted(), Server::start());
     server.bucket().has_locks = true;
     let (mut command, url) = (wrapped(&["env"]), server.url());
     command.envs(server.variables());
-    let flags = format!("--cold s3://bucket/x?endpoint={url}&region=here {EAGER}");
+    let flags = format!("--cold s3://bucket/x?endpoint={url}&region=here {EAGER} {more_flags}");
     cluster.start_as(command, 0, &flags);
     (cluster, server)
 }
 
 #[test]
 fn the_key_leaves_the_old_versions_of_a_bucket_and_a_missing_right_is_a_failure() {
-    let (cluster, server) = with_bucket();
+    let (cluster, server) = with_bucket("");
     let [key] = describe_accounts(&cluster);
     let versions_with_key = || server.bucket().versions_with(&key);
     until("the bucket has the key", || versions_with_key() > 0);
@@ -211,11 +211,14 @@ fn the_key_leaves_the_old_versions_of_a_bucket_and_a_missing_right_is_a_failure(
 
 #[test]
 #[ignore = "slow"]
-fn the_key_leaves_the_segments_that_wait_for_a_store_which_is_away() {
-    let (cluster, server) = with_bucket();
+fn the_key_leaves_the_log_and_a_full_archive_while_the_store_is_away() {
+    let (cluster, server) = with_bucket("--log-archive-max 1");
     cluster.remote().await_health();
     server.answers(|request| (request.method == "PUT").then_some((503, "SlowDown")));
     let key = describe_accounts(&cluster);
+    until("the archive is full", || {
+        !archive_files(&cluster.folder_of(0), "sealed").is_empty()
+    });
     erase(&cluster);
     until("no file has the key", || {
         !has_bytes(&cluster.folder_of(0), &key)

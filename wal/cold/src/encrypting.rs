@@ -17,7 +17,7 @@ use crate::name::Segment;
 use crate::object::{HEAD_BYTES, HEAD_BYTES_MAX, read_head};
 use crate::offload::Policy;
 use crate::rewrap::continuation;
-use crate::store::{Listed, RETAINED, StoreError, Task};
+use crate::store::{Listed, StoreError, Task};
 use crate::store_port::StorePort;
 
 /// The number of objects that are handled at once, and the size above which one is handled alone.
@@ -129,9 +129,7 @@ impl Pass<'_> {
         };
         match result {
             Err(JobError::Store(StoreError::NotFound)) => Ok(None),
-            Err(JobError::Store(StoreError::Denied(why))) if why.ends_with(RETAINED) => {
-                Ok(Some(Obstacle::Locked(0)))
-            }
+            Err(JobError::Store(error)) if error.is_retained() => Ok(Some(Obstacle::Locked(0))),
             Err(error @ (JobError::Store(StoreError::Denied(_)) | JobError::Object { .. })) => {
                 Ok(Some(Obstacle::Failed(error.to_string())))
             }

@@ -208,6 +208,12 @@ impl StoreError {
             Self::Unavailable(_) | Self::Unknown(_) | Self::Key(KeyError::Unavailable)
         )
     }
+
+    /// Returns whether the store has refused a change because a retention policy or a hold protects the object.
+    #[must_use]
+    pub fn is_retained(&self) -> bool {
+        matches!(self, Self::Denied(why) if why.ends_with(RETAINED))
+    }
 }
 
 /// A task that ended.

@@ -47,6 +47,44 @@ pub(super) async fn redact_all(
     Ok(())
 }
 
+/// Replaces a segment by one that has only its entries from `first` on.
+pub(super) async fn shorten(
+    store: &Store,
+    known: Manifest,
+    line: Stored,
+    first: u64,
+) -> Result<(), ObjectError> {
+    let name = line.segment.object();
+    if line.retention.locked_at(store.second()).is_some() {
+        return Err(locked(&name));
+    }
+    let copy = |file: Vec<u8>| -> Result<Vec<u8>, Box<dyn Error>> {
+        let original = SegmentReader::open(file)?;
+        let (mut writer, mut copy) = (
+            SegmentWriter::new(original.spec().clone(), first)?,
+            Vec::new(),
+        );
+        for entry in original.entries(first) {
+            let entry = entry?;
+            while writer.append(&entry.borrow(), TURN_BYTES, &mut copy)? == Taken::Part {}
+        }
+        while !writer.finish(TURN_BYTES, &mut copy)? {}
+        let is_equal = {
+            let read_back = SegmentReader::open(&copy[..])?;
+            let copies = read_back.entries(0).map(Result::ok);
+            copies.eq(original.entries(first).map(Result::ok))
+        };
+        match is_equal {
+            true => Ok(copy),
+            false => Err("its shortened copy has other entries".into()),
+        }
+    };
+    let file = copy(store.segment(line.segment).await?);
+    let file = file.map_err(|cause| ObjectError::damaged(&name, cause))?;
+    let replaced = (store.port).replace_segment(known, line, first, file, store.is_encrypted());
+    (replaced.await.map(drop)).map_err(|error| ObjectError::of_job(&name, error))
+}
+
 struct Log<'a> {
     store: &'a Store,
     redactor: &'a dyn Redactor,
@@ -75,7 +113,9 @@ impl Log<'_> {
         self.compare(&original, &file).await.map_err(damaged)?;
         if self.is_named(segment).await? {
             let (known, is_secret) = (self.manifest.clone(), store.is_encrypted());
-            let newest = store.port.replace_segment(known, line, file, is_secret);
+            let newest = store
+                .port
+                .replace_segment(known, line, segment.first, file, is_secret);
             self.manifest = (newest.await).map_err(|error| ObjectError::of_job(&name, error))?;
         }
         Ok(true)

@@ -17,11 +17,13 @@ use crate::state::{Block, File, State};
 /// The longest time from the first new block to the new table. Retention spares new blocks for twice as long.
 const DURATION_NS_MAX: u64 = GRACE / 2 * 1_000_000_000;
 
-/// Replaces a stored snapshot if it has erased keys. Returns true if the store may have another in its place.
+/// Replaces a stored snapshot if it has erased keys. Returns true if the store may have another in its place, and sets
+/// `keeps_data` if the snapshot has erased data that cannot be redacted.
 pub(super) async fn redact(
     store: &Store,
     name: StateName,
     redactor: &dyn Redactor,
+    keeps_data: &mut bool,
 ) -> Result<bool, ObjectError> {
     let (object, began) = (name.object(), store.now());
     let (start, content) = match store.get_with_start(&object).await {
@@ -30,7 +32,7 @@ pub(super) async fn redact(
     };
     let state = State::decode(&content).filter(|state| state.name() == name);
     let mut state = state.ok_or_else(|| ObjectError::damaged(&object, "it is not this state"))?;
-    let snapshot = match redact_file(store, name, &state.snapshot, redactor).await {
+    let snapshot = match redact_file(store, name, &state.snapshot, redactor, keeps_data).await {
         Err(ObjectError::Missing(_)) if !store.has(&object).await? => return Ok(false),
         snapshot => snapshot?,
     };
@@ -57,6 +59,7 @@ async fn redact_file(
     name: StateName,
     file: &File,
     redactor: &dyn Redactor,
+    keeps_data: &mut bool,
 ) -> Result<File, ObjectError> {
     let (group, object) = (name.group, name.object());
     let damaged = |cause| ObjectError::damaged(&object, cause);
@@ -80,6 +83,7 @@ async fn redact_file(
         }
     }
     redaction.finish().map_err(damaged)?;
+    *keeps_data = redaction.keeps_erased_data();
     let is_sound = !check.finish().map_err(damaged)?
         && (waiting.is_empty() && out.is_empty())
         && old_hash.digest128() == file.hash;

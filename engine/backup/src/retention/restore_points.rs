@@ -35,20 +35,13 @@ pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectErr
     let ages = Ages::read(store).await?;
     let (cutoff, age_of) = (cutoff(store, &ages, policy).await?, ages.of_times());
     let kept_from = cutoff.map_or(0, |cutoff| cutoff.time);
-    let mut from = match policy {
+    let from = match policy {
         // Skip the restore points of the kept period: their locks prevent removal, and there may be
         // millions of them.
         Policy::Lock(_) => kept_from.checked_sub(1),
         _ => Some(ages.time_of(HOUR).max(kept_from)),
     };
-    let mut times = Vec::new();
-    while let Some(newest) = from {
-        let (listed, has_more) = page(store, newest).await?;
-        let oldest = listed.last().filter(|_| has_more);
-        from = oldest.and_then(|oldest| oldest.checked_sub(1));
-        times.extend(listed);
-    }
-    times.reverse();
+    let times = times_upto(store, from).await?;
     let (expired, kept) = times.split_at(times.partition_point(|time| *time < kept_from));
     let (mut doomed, lost, mut groups) =
         (expired.to_vec(), recorded_losses(store).await?, Vec::new());
@@ -84,6 +77,22 @@ pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectErr
     names.extend(past.map(name::leap));
     remove_all(store, names, policy).await?;
     remove_probes(store, policy).await
+}
+
+/// Returns the times of the restore points at or before a time, oldest first.
+pub(super) async fn times_upto(
+    store: &Store,
+    mut from: Option<u64>,
+) -> Result<Vec<u64>, ObjectError> {
+    let mut times = Vec::new();
+    while let Some(newest) = from {
+        let (listed, has_more) = page(store, newest).await?;
+        let oldest = listed.last().filter(|_| has_more);
+        from = oldest.and_then(|oldest| oldest.checked_sub(1));
+        times.extend(listed);
+    }
+    times.reverse();
+    Ok(times)
 }
 
 /// Removes some of the probes of the store's clock that their writers have left behind.

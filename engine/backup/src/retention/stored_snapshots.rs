@@ -8,14 +8,15 @@ use cold::object::object_bytes;
 use cold::offload::{GRACE, Policy};
 use cold::store::Listed;
 
+use super::restore_points::times_upto;
 use super::{Ages, Cutoff, DAY, HOUR, MINUTE, MONTH, SECOND};
-use super::{cutoff, locks, period_of, recorded_losses, remove, remove_all};
+use super::{cutoff, cutoff_at, locks, period_of, recorded_losses, remove, remove_all};
 use crate::catalog::group::GroupObjects;
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
 use crate::name::{self, StateName};
 use crate::runner::Store;
-use crate::state::{BLOCK_BYTES, REDACTED_COPY_MIN, StoredState};
+use crate::state::{self, BLOCK_BYTES, REDACTED_COPY_MIN, StoredState};
 
 /// The number of newest stored snapshots that are not thinned.
 const NEWEST_KEPT: usize = 2;
@@ -103,6 +104,37 @@ pub(crate) async fn thin_group_with_grace(
     }
     remove_blocks(store, group, &kept, policy, grace).await?;
     Ok(expires_upto)
+}
+
+/// Finds the oldest stored snapshot after the index `upto` that can be the base of all later times, and removes the restore
+/// points and the group's stored snapshots before it. Returns its index, or `None` if there is no such snapshot yet.
+pub(crate) async fn remove_before_base(
+    store: &Store,
+    group: u64,
+    upto: u64,
+) -> Result<Option<u64>, ObjectError> {
+    let lost = recorded_losses(store).await?;
+    let mut objects = GroupObjects::new(store, &lost, group);
+    let states = objects.states().await?;
+    for state in states.iter().copied().filter(|state| state.index > upto) {
+        let Some(cutoff) = cutoff_at(store, state.time).await? else {
+            break;
+        };
+        if base_of(store, &mut objects, &[state], &cutoff)
+            .await?
+            .is_none()
+        {
+            continue;
+        }
+        let times = times_upto(store, state.time.checked_sub(1)).await?;
+        let older = states.iter().filter(|older| **older < state);
+        let names = (times.into_iter().map(name::moment)).chain(older.map(|older| older.object()));
+        remove_all(store, names.collect(), Policy::Keep).await?;
+        // The group's leader may have thinned this snapshot, because it had just seen the older ones.
+        let first = state::list(store, group).await?.first().copied();
+        return Ok((first == Some(state)).then_some(state.index));
+    }
+    Ok(None)
 }
 
 /// Returns the newest of these stored snapshots from which the oldest kept time can be restored.

@@ -4,7 +4,8 @@
 //!   backwards, so a bound by time could zero a live key.
 //! - It also covers a later entry that creates the account or demands an earlier version, which must fail.
 //! - In a snapshot, it is bounded by the ledger's time, which only rises.
-//! - Below format level 7 nothing is redacted, because applying an entry there needs the keys.
+//! - Below format level 7 nothing is redacted, because applying an entry there needs the texts and the keys. Those of
+//!   an account with any erasure are only reported.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +22,7 @@ use crate::persist::snapshot::{FRAME_BYTES_MAX, FrameHead, Head, Section, frame_
 use crate::records::directory::Directory;
 use crate::records::encryption::{Fingerprint, KEY_AT, Seal};
 use crate::records::erasure::Erasure;
+use crate::records::pieces::is_piece;
 use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
 use crate::tables::account_details::AccountEntry;
@@ -132,12 +134,22 @@ impl MovedErasures {
 impl Redactor for Redaction {
     fn keys(&self, level: u8, operation: u8, payload: &[u8]) -> Vec<KeyPlace> {
         let mut keys = Vec::new();
-        if !Features::of(level).encrypted_attachments {
+        let features = Features::of(level);
+        if !features.details {
             return keys;
         }
         let (_, operation, body) = caller::split(operation, payload);
         for part in Part::all_of(operation, body) {
             for Attachment { at, own, version } in part.attachments() {
+                if !features.encrypted_attachments {
+                    keys.push(KeyPlace {
+                        owner: own[0].id.get(),
+                        bytes: at..at,
+                        version: 0,
+                        fingerprint: Fingerprint::default(),
+                    });
+                    continue;
+                }
                 keys.extend(Seal::of(&own[0]).map(|seal| KeyPlace {
                     owner: own[0].id.get(),
                     bytes: at + KEY_AT.start..at + KEY_AT.end,
@@ -174,10 +186,12 @@ impl Redactor for Redaction {
             partial: Vec::new(),
             frames: 0,
             offset: 0,
+            has_details: false,
             is_redactable: false,
             intent: IntentHead::default(),
             elements_left: 0,
             has_changed: false,
+            keeps_erased_data: false,
             has_ended: false,
         })
     }
@@ -192,11 +206,13 @@ struct Frames<'a> {
     /// The number and the bytes of the frames before that one.
     frames: u64,
     offset: u64,
+    has_details: bool,
     is_redactable: bool,
     /// The latest intent, whose events and rule decision may continue in the next frame.
     intent: IntentHead,
     elements_left: usize,
     has_changed: bool,
+    keeps_erased_data: bool,
     has_ended: bool,
 }
 
@@ -229,6 +245,10 @@ impl SnapshotRedaction for Frames<'_> {
             false => Err(RestoreError::Incomplete),
         }
     }
+
+    fn keeps_erased_data(&self) -> bool {
+        self.keeps_erased_data
+    }
 }
 
 impl Frames<'_> {
@@ -240,14 +260,15 @@ impl Frames<'_> {
         let has_changed = match kinds.find(|one| *one as u32 == section)? {
             Section::Head => {
                 let features = Head::ref_from_bytes(elements).ok()?.features();
-                self.is_redactable = features.encrypted_attachments;
+                (self.has_details, self.is_redactable) =
+                    (features.details, features.encrypted_attachments);
                 false
             }
             Section::End => {
                 self.has_ended = true;
                 false
             }
-            _ if !self.is_redactable => false,
+            _ if !self.has_details => false,
             Section::AccountDetails => self.details(FromBytes::mut_from_bytes(elements).ok()?),
             Section::Intents => self.intents(FromBytes::mut_from_bytes(elements).ok()?),
             _ => false,
@@ -259,7 +280,7 @@ impl Frames<'_> {
         Some(())
     }
 
-    fn details(&self, entries: &mut [AccountEntry]) -> bool {
+    fn details(&mut self, entries: &mut [AccountEntry]) -> bool {
         let mut has_changed = false;
         for entry in entries.iter_mut().filter(|entry| entry.position != 0) {
             has_changed |= self.zero(entry.account.get(), entry.changed_at.get(), &mut entry.key);
@@ -280,8 +301,11 @@ impl Frames<'_> {
             }
             let is_event = self.elements_left > after_events(&self.intent);
             self.elements_left -= 1;
-            if is_event && self.intent.context.has(Context::ACCOUNTS) && Seal::of(element).is_some()
-            {
+            let has_secret = match self.is_redactable {
+                true => Seal::of(element).is_some(),
+                false => is_piece(element),
+            };
+            if is_event && self.intent.context.has(Context::ACCOUNTS) && has_secret {
                 let (account, since) = (element.id.get(), self.intent.since.get());
                 has_changed |= self.zero(account, since, &mut element.as_mut_bytes()[KEY_AT]);
             }
@@ -290,8 +314,12 @@ impl Frames<'_> {
     }
 
     /// Zeroes a key that an account has had since this time, if it was erased later. Returns whether that changed it.
-    fn zero(&self, account: u128, since: u64, key: &mut [u8]) -> bool {
+    fn zero(&mut self, account: u128, since: u64, key: &mut [u8]) -> bool {
         let erased_at = self.redaction.times.get(&(self.founder, account));
+        if !self.is_redactable {
+            self.keeps_erased_data |= erased_at.is_some_and(|time| since < *time);
+            return false;
+        }
         let is_due =
             erased_at.is_some_and(|time| since < *time) && key.iter().any(|byte| *byte != 0);
         if is_due {

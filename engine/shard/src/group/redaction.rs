@@ -47,7 +47,11 @@ fn hash_of(value: u128) -> u32 {
 /// The hashes of the owners whose keys a segment has, each with its stamp when the segment was read. It saves reading
 /// the segment again until one of them has a further erasure.
 #[derive(Clone, Debug, Default)]
-pub struct Owners(Vec<(u32, u32)>);
+pub struct Owners {
+    stamps: Vec<(u32, u32)>,
+    /// The index of the last entry that has erased data in clear, or 0.
+    pub last_in_clear: u64,
+}
 
 impl Owners {
     /// Adds the owners of the keys in a group's entry, and returns whether one of these keys is erased.
@@ -66,10 +70,16 @@ impl Owners {
             return Ok(false);
         };
         let keys = redactor.keys(head.level, command.operation, command.payload);
-        for key in keys.iter().filter(|key| key.is_in(command.payload)) {
+        for key in keys
+            .iter()
+            .filter(|key| key.is_clear() || key.is_in(command.payload))
+        {
             let hash = hash_of(key.owner);
-            self.0.push((hash, erased.stamp(hash)));
-            has_erased_keys |= redactor.is_erased(group, entry.index, key);
+            self.stamps.push((hash, erased.stamp(hash)));
+            match redactor.is_erased(group, entry.index, key) {
+                true if key.is_clear() => self.last_in_clear = entry.index,
+                is_erased => has_erased_keys |= is_erased,
+            }
         }
         Ok(has_erased_keys)
     }
@@ -77,7 +87,7 @@ impl Owners {
     /// Returns false if a segment that had no erased key when it was read surely has none now.
     #[must_use]
     pub fn may_have(&self, erased: &Erased) -> bool {
-        (self.0.iter()).any(|(hash, stamp)| erased.stamp(*hash) != *stamp)
+        (self.stamps.iter()).any(|(hash, stamp)| erased.stamp(*hash) != *stamp)
     }
 }
 

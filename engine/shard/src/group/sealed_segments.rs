@@ -130,6 +130,8 @@ pub struct SealedSegments {
     /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
     /// from peers.
     lost: IndexRanges,
+    /// The index up to which the entries are given up, because the last of them has erased data in clear.
+    given_up: u64,
     /// The index of the snapshot that the replica has last loaded. The replica may have missed upload
     /// receipts in the entries up to that index.
     pub(crate) skipped_upto: u64,
@@ -205,6 +207,12 @@ impl SealedSegments {
     pub(crate) fn pass(&mut self, first: u64, last: u64) {
         self.passed.insert(first, last);
         self.lost.remove(first, last);
+    }
+
+    /// Gives up all entries to `last`, so that no file is needed for them.
+    pub(crate) fn give_up(&mut self, last: u64) {
+        self.given_up = self.given_up.max(last);
+        self.pass(1, last);
     }
 
     /// Records that the entry at `index` cannot be read from the log and must be fetched from a
@@ -286,7 +294,8 @@ impl SealedSegments {
     pub(crate) fn unneeded(&self, is_busy: &dyn Fn(u64) -> bool) -> Vec<u64> {
         let mut gone: Vec<u64> = Vec::new();
         for file in self.files.iter().filter(|file| !is_busy(file.first)) {
-            let rest = self.stored.rest_of(file.first, file.last);
+            let kept = Some(file.first.max(self.given_up + 1)).filter(|first| *first <= file.last);
+            let rest = kept.and_then(|first| self.stored.rest_of(first, file.last));
             let is_elsewhere = rest.is_none_or(|(first, last)| {
                 self.files.iter().any(|other| {
                     other.first != file.first

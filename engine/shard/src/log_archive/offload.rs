@@ -371,7 +371,11 @@ impl ArchivedLogs {
         let Some(options) = self.sealing.options.filter(|_| self.offloading.has_store()) else {
             return false;
         };
-        let is_held = self.sealing.bytes >= options.bytes_max && io.is_short_of_space(setup);
+        // Only a purge seals more than one file beyond the limit.
+        let usual_bytes = options.bytes_max.saturating_add(options.file_bytes);
+        let purged_bytes = self.sealing.bytes.saturating_sub(usual_bytes);
+        let is_held = self.sealing.bytes >= options.bytes_max
+            && io.would_be_short_of_space(setup, purged_bytes);
         is_held || (self.sealing.bytes > 0 && io.wal.is_tight())
     }
 

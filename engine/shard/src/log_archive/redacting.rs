@@ -8,11 +8,14 @@
 //! - A group's erasures are taken when the purge begins. By its end the log has released the entries that they
 //!   cover. If the repair of a log block gets a redacted entry all the same, the block's checksums refuse it.
 //! - A segment is scanned once after a start, and again only if it has a key of a newly erased owner.
+//! - An entry that has erased data in clear cannot be redacted. Without an object store, the archived log then begins
+//!   after it. With a store, the entry is uploaded, and the backup decides how long it stays.
 //! - A damaged segment stays as it is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use machine::ids::Time;
 use machine::redaction::Redactor;
 use sealed::SegmentReader;
 
@@ -51,7 +54,8 @@ struct Scan {
 enum Step {
     /// It has read about this many bytes.
     Continues(usize),
-    Rebuild(SealedSegment),
+    /// The segment must be replaced by one with its entries from this index on, which may be none.
+    Rebuild(SealedSegment, u64),
     Done,
 }
 
@@ -79,7 +83,7 @@ impl GroupRedaction {
         })
     }
 
-    fn step(&mut self, group: u64, sealed: &mut SealedSegments) -> Step {
+    fn step(&mut self, group: u64, sealed: &mut SealedSegments, has_store: bool) -> Step {
         let Some(scan) = &mut self.scan else {
             return self.begin_scan(sealed);
         };
@@ -96,7 +100,15 @@ impl GroupRedaction {
         // A segment that was merged or deleted meanwhile is passed over, and a rebuilt one is scanned again.
         match sealed.same_file(&scan.file) {
             None => {}
-            Some(_) if is_intact && scan.has_erased_keys => return Step::Rebuild(scan.file),
+            Some(_) if is_intact && !has_store && scan.owners.last_in_clear > 0 => {
+                sealed.give_up(scan.owners.last_in_clear);
+                self.next = scan.file.last + 1;
+                return Step::Rebuild(scan.file, scan.owners.last_in_clear + 1);
+            }
+            Some(_) if is_intact && scan.has_erased_keys => {
+                let first = scan.file.first;
+                return Step::Rebuild(scan.file, first);
+            }
             Some(file) => {
                 file.owners = is_intact.then(|| Arc::new(scan.owners));
                 self.next = file.last + 1;
@@ -150,7 +162,9 @@ impl ArchivedLogs {
         &mut self,
         context: &mut Context<'_, I>,
         options: &History,
+        now: Time,
     ) -> usize {
+        let has_store = self.offloading.has_store();
         let Some(mut due) = self.sealing.redactions.due.first_entry() else {
             return 0;
         };
@@ -159,11 +173,14 @@ impl ArchivedLogs {
             due.remove();
             return 0;
         };
-        match (due.get_mut()).step(group, &mut context.groups[slot].files.sealed) {
+        match (due.get_mut()).step(group, &mut context.groups[slot].files.sealed, has_store) {
             Step::Continues(bytes) => return bytes,
             Step::Done => _ = due.remove(),
-            Step::Rebuild(file) => {
-                let (first, last, redactor) = (file.first, file.last, due.get().redactor.clone());
+            Step::Rebuild(file, first) if first > file.last => {
+                self.remove_unneeded(context, slot, now);
+            }
+            Step::Rebuild(file, first) => {
+                let (last, redactor) = (file.last, due.get().redactor.clone());
                 match SegmentBuilder::new(slot, group, first, last, vec![file], options) {
                     Ok(builder) => self.sealing.builder = Some(builder.redacting(redactor)),
                     Err(_) => _ = due.remove(),

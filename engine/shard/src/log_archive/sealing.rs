@@ -250,12 +250,10 @@ impl ArchivedLogs {
         loop {
             if self.sealing.builder.is_none() {
                 if self.sealing.wanted.is_empty() && !self.sealing.redactions.is_idle() {
-                    if slice.bytes == 0 || now() >= slice.until {
-                        return NextRun::Again;
+                    if self.redact_within(context, slice, &options, now()) {
+                        continue;
                     }
-                    let bytes = self.redaction_step(context, &options);
-                    slice.bytes = slice.bytes.saturating_sub(bytes.max(1));
-                    continue;
+                    return NextRun::Again;
                 }
                 if self.sealing.wanted.is_empty() {
                     self.sealing.builder = self.next_backfill(context, &options, is_installing);
@@ -268,11 +266,18 @@ impl ArchivedLogs {
                     return NextRun::Wait(Some(self.sealing.retry_at));
                 }
                 // A partly uploaded file may be split even if there is no room. It blocks the
-                // uploads until it is split, and only uploads can free space.
-                let has_room = self.has_room(context, &options, now());
+                // uploads until it is split, and only uploads can free space. A purge does not wait
+                // for room either, because `is_cut_off` counts what it moves here as part of the log.
+                let has_room =
+                    self.has_room(context, &options, now()) || context.io.wal.is_purging();
                 let may_seal = |slot: &u32| has_room || self.cut(context, *slot).is_some();
                 let Some(at) = self.sealing.wanted.iter().position(may_seal) else {
-                    return NextRun::Wait(Some(now().plus(limits::MAINTENANCE_RETRY_NS)));
+                    if self.sealing.redactions.is_idle() {
+                        return NextRun::Wait(Some(now().plus(limits::MAINTENANCE_RETRY_NS)));
+                    } else if self.redact_within(context, slice, &options, now()) {
+                        continue;
+                    }
+                    return NextRun::Again;
                 };
                 let slot = self.sealing.wanted.remove(at).expect("just seen");
                 context.groups[slot].files.wants_sealing = false;
@@ -293,6 +298,22 @@ impl ArchivedLogs {
                 return wants;
             }
         }
+    }
+
+    /// Performs one step of a redaction. Returns false if the turn has no budget left for it.
+    fn redact_within<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slice: &mut Slice,
+        options: &History,
+        now: Time,
+    ) -> bool {
+        let has_budget = slice.bytes > 0 && now < slice.until;
+        if has_budget {
+            let bytes = self.redaction_step(context, options, now);
+            slice.bytes = slice.bytes.saturating_sub(bytes.max(1));
+        }
+        has_budget
     }
 
     fn seal_step<I: Interfaces>(

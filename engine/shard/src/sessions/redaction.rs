@@ -80,4 +80,8 @@ impl SnapshotRedaction for AfterTable<'_> {
     fn finish(&self) -> Result<bool, RestoreError> {
         self.inner.finish()
     }
+
+    fn keeps_erased_data(&self) -> bool {
+        self.inner.keeps_erased_data()
+    }
 }

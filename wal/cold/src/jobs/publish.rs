@@ -33,6 +33,7 @@ use crate::manifest::{
 };
 use crate::merging::joinable;
 use crate::name::{self, ContentHash, Segment};
+use crate::store::Task;
 use crate::store_port::StorePort;
 
 /// A change to a group's manifest.
@@ -119,6 +120,12 @@ impl Change {
                 Some(manifest.edit(Some(*stored), lost.map(|one| one.first).collect()))
             }
             Self::Put(_) if bounds.instead_of.is_some_and(|old| !manifest.names(&old)) => None,
+            Self::Put(stored)
+                if let Some(old) = bounds.instead_of
+                    && old.first < stored.segment.first =>
+            {
+                Some(manifest.edit(Some(*stored), vec![old.first]))
+            }
             Self::Put(stored) if manifest.covers(&stored.segment) => None,
             Self::Put(stored) => Some(manifest.edit(Some(*stored), Vec::new())),
             Self::Expire(_) | Self::Truncate { .. } => {
@@ -239,7 +246,7 @@ impl StorePort {
         })
     }
 
-    /// Stores `file` in place of a segment with the same range, unless the newest manifest lacks that
+    /// Stores `file` with a segment's entries from `first` on in its place, unless the newest manifest lacks that
     /// segment. `known` is any earlier manifest. The old object is left to the sweep.
     ///
     /// # Errors
@@ -248,10 +255,12 @@ impl StorePort {
         &self,
         known: Manifest,
         old: Stored,
+        first: u64,
         file: Vec<u8>,
         is_secret: bool,
     ) -> Result<Manifest, JobError> {
         let new = Segment {
+            first,
             bytes: file.len() as u64,
             hash: ContentHash::of(&file),
             ..old.segment
@@ -263,6 +272,36 @@ impl StorePort {
         let mut publisher = Publisher::new(change, known, Wanted::Nothing, None);
         publisher.bounds.instead_of = Some(old.segment);
         Box::pin(publisher.run(self)).await
+    }
+
+    /// Removes the segments that end at or below `upto` and are not locked at the Unix time `now`. Then deletes the
+    /// unreferenced objects that begin there, which the sweep would keep for a restore.
+    ///
+    /// # Errors
+    /// Fails if the manifest is damaged, or if the store fails or refuses a deletion.
+    pub async fn truncate_log(&self, known: Manifest, upto: u64, now: u64) -> Result<(), JobError> {
+        let (group, change) = (known.group, Change::Truncate { upto, now });
+        let wanted = || Wanted::Range(0, upto.saturating_add(1));
+        let mut manifest =
+            Box::pin(Publisher::new(change, known, wanted(), None).run(self)).await?;
+        // An object that reaches further is needless only if the manifest has the log from there on.
+        let goes_on = manifest.holding(upto.saturating_add(1)).is_some();
+        let listed = self.list_all(&name::segments_of(group), "").await?;
+        let mut doomed = Vec::from_iter(listed.into_iter().map(|object| object.name));
+        doomed.retain(|object| {
+            let range = name::range_of(group, object);
+            range.is_some_and(|(first, last)| first <= upto && (last <= upto || goes_on))
+        });
+        for objects in doomed.chunks(GONE_PER_EDIT) {
+            let change = Change::Sweep(objects.iter().cloned().collect());
+            manifest = Box::pin(Publisher::new(change, manifest, wanted(), None).run(self)).await?;
+            for name in objects.iter().cloned() {
+                if manifest.has_swept(&name) && !manifest.names_object(&name) {
+                    self.change(Task::Delete { name }).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Changes a manifest, and returns the newest one. To add a segment, `known` must have been read

@@ -1,0 +1,106 @@
+//! Gives up the start of a group's backup if it has an erased attachment from below format level 7. The replay of such
+//! an entry or snapshot needs the text or its key, so neither can be redacted.
+//!
+//! ```text
+//! copy found -> notice stored -> 30 days pass -> restore points, then snapshots, then the log up to a later snapshot are removed
+//! ```
+//!
+//! - The notice's age is that of its object, so a change of the leader neither shortens nor prolongs the time to object.
+//! - Nothing is removed unless a later snapshot is whole, and a restore point follows it.
+//! - The log goes last, so an interrupted removal still finds a copy, and is repeated.
+
+use cold::kinds::Kind;
+use cold::manifest::Manifest;
+use cold::name::{range_of, segments_of};
+
+use super::segments;
+use crate::error::ObjectError;
+use crate::retention::remove_before_base;
+use crate::runner::Store;
+use crate::state;
+
+const DAY_SECONDS: u64 = 86_400;
+/// The time from a notice to the removal, unless the backup has a retention period.
+const NOTICE_SECONDS: u64 = 30 * DAY_SECONDS;
+/// The last part of that time, in which the cluster is not healthy, so that no operator misses the notice.
+const LAST_CALL_SECONDS: u64 = 7 * DAY_SECONDS;
+
+/// The notices of one group.
+pub(super) struct Notices<'a> {
+    store: &'a Store,
+    group: u64,
+    /// The retention period of the backup in seconds, if it has one.
+    period: Option<u64>,
+    /// For each notice, the highest index of an entry or a snapshot with a copy, and the Unix time of their removal.
+    all: Vec<(u64, u64)>,
+}
+
+impl<'a> Notices<'a> {
+    pub(super) async fn read(
+        store: &'a Store,
+        group: u64,
+        period: Option<u64>,
+    ) -> Result<Self, ObjectError> {
+        let prefix = Kind::Notice.prefix(group);
+        let listed = store.list_all(&prefix).await?;
+        let all = listed.iter().filter_map(|one| {
+            let index = one.name.strip_prefix(&prefix)?.parse().ok()?;
+            let wait = period.unwrap_or(NOTICE_SECONDS);
+            Some((index, one.written.saturating_add(wait)))
+        });
+        Ok(Self {
+            all: all.collect(),
+            store,
+            group,
+            period,
+        })
+    }
+
+    /// Removes what the notices that are due cover.
+    pub(super) async fn carry_out(&self) -> Result<(), ObjectError> {
+        let (store, group) = (self.store, self.group);
+        let due = self.all.iter().filter(|(_, at)| *at <= store.second());
+        let Some(upto) = due.map(|(index, _)| *index).max() else {
+            return Ok(());
+        };
+        let (objects, _) = store.list(&segments_of(group), "").await?;
+        let firsts = (objects.iter()).filter_map(|one| Some(range_of(group, &one.name)?.0));
+        let states = state::list(store, group).await?;
+        let mut indexes = firsts.chain(states.iter().map(|state| state.index));
+        if indexes.all(|index| index > upto) {
+            return Ok(());
+        }
+        let Some(base) = remove_before_base(store, group, upto).await? else {
+            return Ok(());
+        };
+        let manifest = store.manifest(Manifest::empty(group), 0..=base).await?;
+        // A leader compares its own log with the newest stored entry, so that one stays.
+        let cut = base.min(manifest.last_index().saturating_sub(1));
+        if let Some(line) = manifest.holding(cut).filter(|line| cut < line.segment.last) {
+            segments::shorten(store, manifest.clone(), *line, cut + 1).await?;
+        }
+        let truncated = store.port.truncate_log(manifest, cut, store.second()).await;
+        truncated.map_err(|error| ObjectError::of_job(&segments_of(group), error))
+    }
+
+    /// Gives notice of the copies up to this index, unless that was done, and returns the report about them.
+    pub(super) async fn give(&self, index: u64) -> Result<ObjectError, ObjectError> {
+        let (store, now) = (self.store, self.store.second());
+        let name = format!("{}{index:020}", Kind::Notice.prefix(self.group));
+        let covering = self.all.iter().filter(|(upto, _)| *upto >= index);
+        let until = match covering.map(|(_, at)| *at).min() {
+            Some(at) => at,
+            None => {
+                super::create_empty(store, &name).await?;
+                now.saturating_add(self.period.unwrap_or(NOTICE_SECONDS))
+            }
+        };
+        let days = until.saturating_sub(now).div_ceil(DAY_SECONDS);
+        let is_last_call = self.period.is_none() && until <= now + LAST_CALL_SECONDS;
+        Ok(ObjectError::InClear {
+            name,
+            days,
+            is_last_call,
+        })
+    }
+}
