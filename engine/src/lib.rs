@@ -54,5 +54,6 @@ pub use crate::service::ledger_node::{Node, NodeBuilder, ledger_application};
 pub use node::config::size::ByteSize;
 pub use node::config::{Io, Layout, Limits, NodeAddress, Options};
 pub use node::{
-    Bytes, ConnectionError, OldHistory, QueryProgress, Recall, Status, Stopper, machine,
+    Addresses, Bytes, ConnectionError, Discovery, Losses, Monitor, OldHistory, QueryProgress,
+    Recall, Security, Status, Stopper, Tls, machine,
 };

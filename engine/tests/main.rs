@@ -25,6 +25,7 @@ mod differential;
 mod documented;
 mod drivers;
 mod echo;
+mod exported;
 mod full_disks;
 mod gateway;
 mod ledger_client;

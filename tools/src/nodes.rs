@@ -125,8 +125,25 @@ impl Nodes {
         Ok(self.contact.get_or_init(|| contact))
     }
 
-    /// Learns the cluster's layout and all its nodes from any node that answers.
+    /// Acts as [`Self::discover_any`], for a command that needs the built-in ledger.
     pub(crate) fn discover(&self, timeout: Duration) -> Result<Discovery, Failure> {
+        let discovery = self.discover_any(timeout)?;
+        let Some(application) = &discovery.application else {
+            return Ok(discovery);
+        };
+        let cause = format!(
+            "this command needs the built-in ledger, and the cluster runs the application {}",
+            admin::words::printable(&application.name)
+        );
+        Err(Failure::new(
+            &cluster::NO_LEDGER,
+            cause,
+            self.addresses_text(),
+        ))
+    }
+
+    /// Learns the cluster's layout and all its nodes from any node that answers, whichever application it runs.
+    pub(crate) fn discover_any(&self, timeout: Duration) -> Result<Discovery, Failure> {
         let Contact {
             cluster,
             addresses,
@@ -138,12 +155,14 @@ impl Nodes {
         })
     }
 
-    /// Returns a client of the cluster whose requests have this timeout.
+    /// Returns a client of a cluster of ledgers, whose requests have this timeout.
     pub(crate) fn client(&self, timeout: Duration) -> Result<Client, Failure> {
-        let mut client =
-            Client::discovered(self.discover(timeout)?, u128::from(SystemClock.wall()));
-        client.set_patience(timeout);
-        Ok(client)
+        Ok(client_of(self.discover(timeout)?, timeout))
+    }
+
+    /// Acts as [`Self::client`], for a command that works with any application.
+    pub(crate) fn client_of_any(&self, timeout: Duration) -> Result<Client, Failure> {
+        Ok(client_of(self.discover_any(timeout)?, timeout))
     }
 
     /// Returns which group has each ledger.
@@ -193,6 +212,12 @@ impl Contact {
     ) -> Result<ClientConnection, ClientError> {
         connect(self.cluster, self.tls.as_ref(), address, timeout)
     }
+}
+
+fn client_of(discovery: Discovery, timeout: Duration) -> Client {
+    let mut client = Client::discovered(discovery, u128::from(SystemClock.wall()));
+    client.set_patience(timeout);
+    client
 }
 
 fn connect(

@@ -8,6 +8,7 @@ macro_rules! assert_contains {
     }};
 }
 
+mod applications;
 #[path = "../src/authority.rs"]
 #[allow(dead_code, reason = "the binary needs more of it")]
 mod authority;

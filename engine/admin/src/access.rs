@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use engine::local_users::PROXY_HEADERS;
+use node::network::local_users::PROXY_HEADERS;
 
 /// The maximum size of a request's head, which is its first line and its headers.
 pub(crate) const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -95,6 +95,10 @@ impl Access {
     pub fn new(token: Option<&str>, names: Vec<String>) -> Self {
         let token = token.map(|token| blake3::hash(token.as_bytes()));
         Self { token, names }
+    }
+
+    pub(crate) const fn has_token(&self) -> bool {
+        self.token.is_some()
     }
 
     /// Parses and checks the bytes received so far. Returns `None` while the head is incomplete.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use engine::monitor::Trouble;
+use node::monitor::Trouble;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

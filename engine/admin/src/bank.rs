@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use engine::region::bank::{Bank, Health, RegionView};
+use node::telemetry::bank::{Bank, Health, RegionView};
 
 use crate::SECOND;
 use crate::words::{count, lasting};
@@ -73,7 +73,7 @@ pub fn open_payments(region: &RegionView) -> Option<String> {
 #[must_use]
 pub fn of_nodes(
     region: &RegionView,
-    value: fn(&engine::region::bank::NodeReport) -> &str,
+    value: fn(&node::telemetry::bank::NodeReport) -> &str,
 ) -> String {
     let all = BTreeSet::from_iter(region.nodes.iter().map(value).filter(|one| !one.is_empty()));
     Vec::from_iter(all).join(", ")

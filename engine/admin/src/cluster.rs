@@ -8,10 +8,11 @@ mod troubles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use engine::monitor::Places;
-use engine::monitor::Trouble;
-use engine::monitor::load::CoreLoad;
-use engine::monitor::status_document::{PeerStatus, ReplicaStatus, SealedTotals, StatusDocument};
+use node::monitor::Places;
+use node::monitor::Trouble;
+use node::monitor::load::CoreLoad;
+use node::monitor::status_document::{PeerStatus, ReplicaStatus, SealedTotals, StatusDocument};
+use node::telemetry::application::ApplicationStatus;
 use serde::{Deserialize, Serialize};
 
 pub use self::text::render;
@@ -122,6 +123,9 @@ pub struct Cluster {
     /// The number of further nodes that may fail before a group stops, or `None` if a group has
     /// already stopped.
     failures_tolerated: Option<u32>,
+    /// The name of the application, unless that is the built-in ledger.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    application: Option<String>,
     nodes: Vec<Node>,
     groups: u64,
     groups_without_leader: Vec<u64>,
@@ -186,6 +190,12 @@ struct Node {
     summary: Option<Summary>,
 }
 
+impl Node {
+    fn application(&self) -> Option<ApplicationStatus> {
+        ApplicationStatus::of(self.beside.as_ref()?)
+    }
+}
+
 /// A node's address as the user gave it, with the node's status pages or the reason for its
 /// silence.
 pub type Answered = (String, Result<Vec<Page>, Silence>);
@@ -215,10 +225,6 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         .collect();
     let (is_complete, spare) = redundancy(pages(), total, members);
     let tolerated = spare.filter(|_| without.is_empty());
-    let mut leaders = BTreeMap::new();
-    for (_, node) in leader.values() {
-        *leaders.entry(*node).or_default() += 1;
-    }
     let nodes: Vec<Node> = answers
         .iter()
         .map(|(address, answer)| describe(address, answer, &commit))
@@ -249,14 +255,24 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         replicated,
         verdict,
         failures_tolerated: tolerated,
+        application: nodes.iter().find_map(|node| Some(node.application()?.name)),
         nodes,
         groups: total,
         groups_without_leader: without,
-        leaders,
+        leaders: groups_led(&leader),
         backup: backup(answers),
         troubles,
         load: cluster_load(answers),
     }
+}
+
+/// Returns the number of groups that each node leads.
+fn groups_led(newest_leaders: &BTreeMap<u64, (u64, u32)>) -> BTreeMap<u32, u64> {
+    let mut led = BTreeMap::new();
+    for (_, node) in newest_leaders.values() {
+        *led.entry(*node).or_default() += 1;
+    }
+    led
 }
 
 fn cluster_load(answers: &[Answered]) -> ClusterLoad {

@@ -14,9 +14,9 @@ mod pictures;
 mod times;
 mod verdict;
 
-use engine::monitor::load::CoreLoad;
-use engine::monitor::{BUCKET_BOUNDS_NS, Monitor};
 use maud::{DOCTYPE, Markup, html};
+use node::monitor::load::CoreLoad;
+use node::monitor::{BUCKET_BOUNDS_NS, Monitor};
 
 use crate::access::Request;
 use crate::histogram::{self, Stages};
@@ -88,6 +88,9 @@ pub(crate) fn page(
     monitor: &Monitor,
 ) -> Option<String> {
     let (_, name, content) = PAGES.iter().find(|page| page.0 == request.path)?;
+    if request.path == "/bank" && !watch.reading.has_ledger() {
+        return None;
+    }
     let summary = watch.summary();
     let peers = watch.reading.peers.iter().map(|(&id, peer)| Node {
         id,
@@ -144,7 +147,10 @@ fn frame(view: &View<'_>, name: &str, content: &Markup) -> Markup {
                     a.skip href="#content" { "Skip to the content" }
                     img src="icon.svg" alt="" width="26" height="26";
                     strong { "Quorate" }
-                    span.soft id="who" { "cluster " (identity.cluster) ", node " (identity.node) }
+                    span.soft id="who" {
+                        @if let Some(application) = &view.watch.reading.application { (application.name) ", " }
+                        "cluster " (identity.cluster) ", node " (identity.node)
+                    }
                     nav aria-label="Pages" {
                         @for (to, name, _) in PAGES {
                             @if to != "/bank" || view.watch.reading.bank.is_some() { (tab(&format!(".{to}"), name, to == path)) }

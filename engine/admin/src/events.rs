@@ -11,9 +11,9 @@ use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 use std::{env, thread};
 
-use engine::clock::SystemClock;
-use engine::notices::{Severity, event};
 use log::Level;
+use node::config::clock::SystemClock;
+use node::telemetry::notices::{Severity, event};
 use serde::Serialize;
 
 use crate::lock;
@@ -244,6 +244,10 @@ fn write(text: &str) {
 
 /// Starts the writer thread. Afterwards logging only appends to a queue.
 pub(crate) fn detach() -> io::Result<()> {
+    let mut state = lock(&STATE);
+    if state.is_detached {
+        return Ok(());
+    }
     thread::Builder::new().name("log".to_owned()).spawn(|| {
         let mut reported = 0;
         while let Ok(mut state) = CHANGED.wait_while(lock(&STATE), |state| state.queue.is_empty()) {
@@ -268,7 +272,7 @@ pub(crate) fn detach() -> io::Result<()> {
             CHANGED.notify_all();
         }
     })?;
-    lock(&STATE).is_detached = true;
+    state.is_detached = true;
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Arithmetic on the coarse latency histograms in the cores' reports.
 
-use engine::monitor::{BUCKET_BOUNDS_NS, Buckets, STAGES};
+use node::monitor::{BUCKET_BOUNDS_NS, Buckets, STAGES};
 
 /// One histogram for each stage.
 pub(crate) type Stages = [Buckets; STAGES.len()];

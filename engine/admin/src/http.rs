@@ -19,10 +19,6 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use engine::clock::SystemClock;
-use engine::local_users::UserChecker;
-use engine::security::Security;
-use engine::tls::Tls;
 use foundation::token_bucket::TokenBucket;
 use futures_lite::future;
 use hyper::body::Incoming;
@@ -30,6 +26,10 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use net::tls::credentials::Protocol;
+use node::config::clock::SystemClock;
+use node::network::local_users::UserChecker;
+use node::network::tls::Tls;
+use node::security::Security;
 use rustix::time::ClockId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -100,12 +100,12 @@ struct Port {
     users: Option<UserChecker>,
 }
 
-/// Starts the server thread, which runs until the process ends.
+/// Starts the server thread, which runs until the state is closed.
 pub(crate) fn start(
     listener: std::net::TcpListener,
     state: Arc<State>,
     security: &Security,
-) -> io::Result<()> {
+) -> io::Result<std::thread::JoinHandle<()>> {
     let is_local = listener.local_addr()?.ip().is_loopback();
     let users = security.local_users().filter(|_| is_local);
     let port = Arc::new(Port {
@@ -121,7 +121,10 @@ pub(crate) fn start(
     listener.set_nonblocking(true)?;
     rustix::net::listen(&listener, BACKLOG)?;
     let listener = runtime.block_on(async { TcpListener::from_std(listener) })?;
-    spawn("admin", move || runtime.block_on(accept(listener, port)))
+    spawn("admin", move || {
+        let serving = accept(listener, Arc::clone(&port));
+        runtime.block_on(future::or(port.state.closing.notified(), serving));
+    })
 }
 
 async fn accept(listener: TcpListener, port: Arc<Port>) {

@@ -1,6 +1,6 @@
 //! Looks up the kinds of troubles (health problems), which the engine lists in one table.
 
-pub use engine::monitor::kinds::*;
+pub use node::monitor::kinds::*;
 
 /// Returns the index of a kind in [`KINDS`]. An unknown kind, from a newer version, comes last.
 pub(crate) fn rank(what: &str) -> usize {

@@ -5,14 +5,16 @@
 //!       --notices--> events ---------------> standard error, the console
 //! ```
 //!
-//! The crate reads the node through an [`engine::monitor::Monitor`], and has no means to change the
-//! node.
+//! The crate reads the node through an [`node::monitor::Monitor`], and has no means to change the
+//! node. It shows any application. The pages about regions and the figures about transfers appear only
+//! for the built-in ledger.
 
 pub mod access;
 mod backup;
 pub mod bank;
 pub mod cluster;
 mod console;
+pub mod embedded;
 pub mod events;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::monitor::load::{CoreLoad, LedgerLoad, ReplicaLoad};
+use node::monitor::load::{CoreLoad, LedgerLoad, ReplicaLoad};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -78,10 +78,21 @@ pub struct GroupLoad {
 /// A table for people, which both `quorate status` and the console show.
 pub(crate) struct LoadTable {
     pub(crate) title: &'static str,
-    pub(crate) columns: &'static [&'static str],
+    pub(crate) columns: Vec<&'static str>,
     pub(crate) rows: Vec<Vec<String>>,
     /// The number of further rows that are not shown.
     pub(crate) omitted: usize,
+}
+
+impl LoadTable {
+    /// Removes the rate of transfers, which is the second column of every table.
+    fn without_transfers(mut self) -> Self {
+        self.columns.remove(1);
+        for row in &mut self.rows {
+            row.remove(1);
+        }
+        self
+    }
 }
 
 impl ClusterLoad {
@@ -125,8 +136,17 @@ impl ClusterLoad {
         }
     }
 
-    /// Returns the tables of all nodes, and of the `rows_max` busiest groups and ledgers.
-    pub(crate) fn tables(&self, rows_max: usize) -> [LoadTable; 3] {
+    /// Returns the tables of all nodes, and of the `rows_max` busiest groups and ledgers. An application
+    /// has neither ledgers nor rates of transfers.
+    pub(crate) fn tables(&self, rows_max: usize, has_ledger: bool) -> Vec<LoadTable> {
+        let [nodes, groups, ledgers] = self.tables_of_ledger(rows_max);
+        match has_ledger {
+            true => vec![nodes, groups, ledgers],
+            false => vec![nodes.without_transfers(), groups.without_transfers()],
+        }
+    }
+
+    fn tables_of_ledger(&self, rows_max: usize) -> [LoadTable; 3] {
         let rate = |per_second: f64| thousands(per_second.round() as u64);
         let nodes = self.nodes.iter().map(|one| {
             let cores = Vec::from_iter(one.cores.iter().map(|core| core_share(core.busy_ratio)));
@@ -156,19 +176,19 @@ impl ClusterLoad {
         [
             LoadTable {
                 title: "Nodes",
-                columns: &["Node", "Transfers/s", "Busy, by core"],
+                columns: vec!["Node", "Transfers/s", "Busy, by core"],
                 rows: nodes.collect(),
                 omitted: 0,
             },
             LoadTable {
                 title: "Groups",
-                columns: &["Group", "Transfers/s", "Leader", "Applying", "Requests"],
+                columns: vec!["Group", "Transfers/s", "Leader", "Applying", "Requests"],
                 rows: groups.take(rows_max).collect(),
                 omitted: self.groups.len().saturating_sub(rows_max),
             },
             LoadTable {
                 title: "Ledgers",
-                columns: &["Ledger", "Transfers/s", "Group"],
+                columns: vec!["Ledger", "Transfers/s", "Group"],
                 rows: ledgers.take(rows_max).collect(),
                 omitted: self.ledgers.len().saturating_sub(rows_max),
             },

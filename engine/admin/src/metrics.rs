@@ -2,13 +2,14 @@
 //!
 //! No label names a group, an account or a client. A node therefore has at most 1,500 series, even with
 //! 256 cores in a cluster of 128 nodes, and three more for each other cluster in its map of regions.
+//! An application has no such map, and adds up to 64 counters.
 
 use std::fmt::{Display, Write};
 use std::fs;
 
-use engine::monitor::front_ends::RequestKind;
-use engine::monitor::{BUCKET_BOUNDS_NS, STAGES, Stage, chapter_memory_bytes};
-use engine::region::bank::{Bank, RegionView};
+use node::monitor::front_ends::RequestKind;
+use node::monitor::{BUCKET_BOUNDS_NS, STAGES, Stage, chapter_memory_bytes};
+use node::telemetry::bank::{Bank, RegionView};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -29,6 +30,15 @@ type Metric = (
 
 const HISTOGRAM: &str = "quorate_stage_seconds";
 
+/// The beginnings of the names of the metrics that only the built-in ledger has.
+const OF_LEDGER: [&str; 5] = [
+    "quorate_transfers",
+    "quorate_ledger",
+    "quorate_region",
+    "quorate_open_payment",
+    "quorate_gateway",
+];
+
 #[rustfmt::skip]
 const METRICS: &[Metric] = &[
     ("quorate_build_info", "version,cluster_id,node,location", "Always 1; the labels identify the node", build_info),
@@ -45,6 +55,7 @@ const METRICS: &[Metric] = &[
     ("quorate_requests_waiting", "", "Requests that wait to be appended to the log", |w, s| s.one(w.reading.counters.requests_waiting)),
     // The sample is omitted during startup, when the count rises from 0 to all past transfers.
     ("quorate_transfers_total", "", "Rows in the table of transfers, which also has expiries and spent ids; every node reports the total of the cluster", |w, s| s.maybe(w.has_caught_up.then(|| w.reading.transfers()))),
+    ("quorate_application_total", "application,counter", "Counters of an application other than the built-in ledger, on this node", application),
     ("quorate_ledger_ahead_seconds", "", "Time by which the ledger's latest timestamp is ahead of the clocks", |w, s| s.one(seconds(w.reading.counters.ledger_ahead_ns))),
     (HISTOGRAM, "stage,le", "Latency histogram of each stage; server_e2e covers a write in a core, and gateway_* and http_* cover whole requests", stages),
     ("quorate_core_busy_seconds_total", "core", "Time that each core has spent working", |w, s| s.cores(w, |core| core.busy_ns)),
@@ -100,6 +111,9 @@ pub fn catalogue() -> impl Iterator<Item = (&'static str, &'static str, &'static
 pub(crate) fn render(watch: &Watch) -> String {
     let mut text = String::with_capacity(32 << 10);
     for &(name, labels, help, write) in METRICS {
+        if !watch.reading.has_ledger() && OF_LEDGER.iter().any(|start| name.starts_with(start)) {
+            continue;
+        }
         let kind = match name {
             HISTOGRAM => "histogram",
             _ if name.ends_with("_total") => "counter",
@@ -225,6 +239,15 @@ fn build_info(watch: &Watch, samples: &mut Samples<'_>) {
     }
 }
 
+fn application(watch: &Watch, samples: &mut Samples<'_>) {
+    let Some(application) = &watch.reading.application else {
+        return;
+    };
+    for (name, value) in &application.counters {
+        samples.put("", &[&application.name, name], value);
+    }
+}
+
 fn troubles(watch: &Watch, samples: &mut Samples<'_>) {
     let known = KINDS.iter().filter(|kind| kind.1 != Finder::Status);
     for what in known.map(|kind| kind.0).chain(["other"]) {
@@ -268,7 +291,8 @@ fn stages(watch: &Watch, samples: &mut Samples<'_>) {
         .into_iter()
         .zip(&watch.reading.stages);
     let of_front_ends = RequestKind::ALL.map(RequestKind::name).into_iter();
-    for (stage, buckets) in of_cores.chain(of_front_ends.zip(&watch.reading.front_ends)) {
+    let of_front_ends = of_front_ends.zip(&watch.reading.front_ends);
+    for (stage, buckets) in of_cores.chain(of_front_ends.filter(|_| watch.reading.has_ledger())) {
         let (stage, mut total) = (stage.replace('.', "_"), 0_u64);
         for (count, bound) in buckets
             .counts

@@ -7,16 +7,17 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use engine::addresses::place::Place;
-use engine::clock::SystemClock;
-use engine::monitor::load::CoreLoad;
-use engine::tls::Tls;
 use net::client::{ClientConnection, ClientOptions};
 use net::inspect::{InspectHead, Topic};
+use node::config::clock::SystemClock;
+use node::monitor::load::CoreLoad;
+use node::network::addresses::place::Place;
+use node::network::tls::Tls;
 use serde::Deserialize;
 use tokio::sync::Notify;
 
@@ -67,6 +68,11 @@ impl Peers {
         lock(&self.known).clone()
     }
 
+    /// Makes the thread look at the state. A full queue wakes it too.
+    pub(crate) fn wake(&self) {
+        let _ = self.wanted.try_send(());
+    }
+
     pub(crate) async fn refresh(&self) {
         let now = SystemClock.now().0;
         if now < *lock(&self.requested_at) + SECOND {
@@ -81,12 +87,15 @@ impl Peers {
     }
 }
 
-/// Starts the thread that fetches summaries, which runs until the process ends.
+/// Starts the thread that fetches summaries, which runs until the state is closed.
 pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -> io::Result<()> {
     spawn("summaries", move || {
         let mut open: BTreeMap<u32, ClientConnection> = BTreeMap::new();
         loop {
             let is_watched = wishes.recv_timeout(IDLE_INTERVAL).is_ok();
+            if state.is_closed.load(Ordering::Acquire) {
+                return;
+            }
             let reading = lock(&state.watch).reading.clone();
             // Send all requests before waiting for any answer.
             let reachable = reading.peers.iter().filter(|(_, peer)| peer.cores_up > 0);
@@ -126,6 +135,7 @@ pub(crate) fn start(state: Arc<State>, wishes: Receiver<()>, tls: Option<Tls>) -
             }
         }
     })
+    .map(drop)
 }
 
 fn connect(target: &Place, cluster: u64, tls: Option<&Tls>) -> Option<ClientConnection> {

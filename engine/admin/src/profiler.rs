@@ -24,7 +24,7 @@ use std::sync::{Mutex, TryLockError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use engine::clock::SystemClock;
+use node::config::clock::SystemClock;
 
 pub use self::flame_graph::flame_graph;
 pub use self::pprof::pprof;

@@ -1,7 +1,7 @@
 //! The readiness check behind `/ready`, for callers that collect the cores' reports themselves,
 //! such as the simulator.
 
-use engine::monitor::CoreReport;
+use node::monitor::CoreReport;
 
 use crate::reading::NodeReading;
 use crate::watch::Watch;

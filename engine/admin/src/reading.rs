@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use engine::addresses::place::Place;
-use engine::monitor::Trouble;
-use engine::monitor::front_ends::RequestKind;
-use engine::monitor::load::CoreLoad;
-use engine::monitor::{Buckets, CoreReport, GroupReport, Identity, Monitor, Stage};
-use engine::region::bank::Bank;
+use node::monitor::Trouble;
+use node::monitor::front_ends::RequestKind;
+use node::monitor::load::CoreLoad;
+use node::monitor::{Buckets, CoreReport, GroupReport, Identity, Monitor, Stage};
+use node::network::addresses::place::Place;
+use node::telemetry::application::ApplicationStatus;
+use node::telemetry::bank::Bank;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -55,6 +56,9 @@ pub(crate) struct NodeReading {
     pub(crate) troubles: Vec<Trouble>,
     #[serde(skip)]
     pub(crate) gateway: Value,
+    /// The name and the counters of the application, unless that is the built-in ledger.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) application: Option<ApplicationStatus>,
     #[serde(skip)]
     pub(crate) bank: Option<Arc<Bank>>,
 }
@@ -200,6 +204,7 @@ impl NodeReading {
         let of_backup = reading.backup.as_ref().and_then(|it| it.trouble.clone());
         reading.troubles.extend(of_backup);
         reading.bank = monitor.bank();
+        reading.application = ApplicationStatus::of(&network);
         reading.front_ends = monitor.front_ends().buckets();
         reading.counters.requests_busy += monitor.front_ends().busy();
         reading.gateway = network["tigerbeetle"].clone();
@@ -313,6 +318,10 @@ impl NodeReading {
             .get(&node)?
             .address
             .map(Place::from))
+    }
+
+    pub(crate) const fn has_ledger(&self) -> bool {
+        self.application.is_none()
     }
 
     pub(crate) fn transfers(&self) -> u64 {

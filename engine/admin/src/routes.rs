@@ -3,10 +3,10 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use engine::clock::SystemClock;
-use engine::monitor::Monitor;
-use engine::monitor::front_ends::trace_id;
-use engine::monitor::histograms::write_log;
+use node::config::clock::SystemClock;
+use node::monitor::Monitor;
+use node::monitor::front_ends::trace_id;
+use node::monitor::histograms::write_log;
 use rustix::time::ClockId;
 use serde::Serialize;
 use serde_json::json;
@@ -176,7 +176,10 @@ fn trace(request: &Request<'_>, monitor: &Monitor) -> Response {
             (whole.iter()).any(|one| part.began < one.ended && one.began() < part.ended)
         });
     }
-    Response::ok("application/json", slow_requests::trace(&of_cores, &whole))
+    Response::ok(
+        "application/json",
+        slow_requests::trace(monitor, &of_cores, &whole),
+    )
 }
 
 pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {

@@ -3,15 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{io, thread};
 
-use engine::clock::SystemClock;
-use engine::monitor::Trouble;
-use engine::monitor::{Monitor, Reloader};
-use engine::security::Security;
 use log::Level;
+use node::config::clock::SystemClock;
+use node::monitor::Trouble;
+use node::monitor::{Monitor, Reloader};
+use node::security::Security;
+use tokio::sync::Notify;
 
 use crate::access::Access;
 use crate::kinds::{self, Finder};
@@ -49,10 +52,15 @@ pub(crate) struct State {
     pub(crate) watch: Mutex<Watch>,
     pub(crate) peers: Peers,
     systemd: Systemd,
+    /// True once the threads are to end.
+    pub(crate) is_closed: AtomicBool,
+    /// Tells the port's thread to end.
+    pub(crate) closing: Notify,
+    port_thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// The handle of the monitoring threads. There is one per process, which clones share, and the
-/// threads run until the process ends.
+/// The handle of the monitoring threads. Clones share the threads, which run until the process
+/// ends, or until their [`AdminPort`](crate::embedded::AdminPort) is dropped.
 #[derive(Clone, Debug)]
 pub struct Admin(Arc<State>);
 
@@ -74,20 +82,33 @@ impl Admin {
             watch: Mutex::new(Watch::new(profile, SystemClock.wall())),
             peers,
             systemd: Systemd::of_environment(),
+            is_closed: AtomicBool::new(false),
+            closing: Notify::new(),
+            port_thread: Mutex::default(),
         });
         if let Some(listener) = listener {
-            http::start(listener, Arc::clone(&state), security)?;
+            let port_thread = http::start(listener, Arc::clone(&state), security)?;
+            *lock(&state.port_thread) = Some(port_thread);
             peers::start(Arc::clone(&state), wishes, security.tls().cloned())?;
         }
         let watched = Arc::clone(&state);
         spawn("watch", move || {
             let mut logged = BTreeMap::new();
-            loop {
+            while !watched.is_closed.load(Ordering::Acquire) {
                 look(&watched, &mut logged);
                 thread::park_timeout(Duration::from_secs(1));
             }
         })?;
         Ok(Self(state))
+    }
+
+    /// Ends the threads, and returns when the port is free.
+    pub(crate) fn close(&self) {
+        self.0.is_closed.store(true, Ordering::Release);
+        self.0.peers.wake();
+        self.0.closing.notify_one();
+        // A thread that has panicked has closed the port too.
+        let _ = lock(&self.0.port_thread).take().map(JoinHandle::join);
     }
 
     /// Resets the health state and returns a new monitor. Call it for each start of the node.
@@ -204,15 +225,15 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
 }
 
 /// Starts a thread with a lower priority than the cores.
-pub(crate) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub(crate) fn spawn(
+    name: &str,
+    body: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
     let nicely = || {
         // On Linux `nice` affects only the calling thread. If it is forbidden, the thread's rate
         // limits still protect the cores.
         let _ = rustix::process::nice(10);
         body();
     };
-    thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(nicely)
-        .map(drop)
+    thread::Builder::new().name(name.to_owned()).spawn(nicely)
 }

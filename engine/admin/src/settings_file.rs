@@ -7,7 +7,7 @@
 use std::io;
 use std::path::Path;
 
-use engine::config::text;
+use node::config::text;
 use toml::de::{DeTable, DeValue};
 
 const BYTES_MAX: u64 = 1 << 20;

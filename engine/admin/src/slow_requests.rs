@@ -5,10 +5,10 @@
 //! the gateway or the HTTP API, has further tracks with what that core did meanwhile, and when it did not run. All requests
 //! begin at the time 0, so that they can be compared.
 
-use engine::clock::SystemClock;
-use engine::monitor::front_ends::TimedRequest;
-use engine::monitor::operation_name;
-use engine::monitor::slow::{ACTIVITIES, Cause, SlowRequest};
+use node::config::clock::SystemClock;
+use node::monitor::Monitor;
+use node::monitor::front_ends::TimedRequest;
+use node::monitor::slow::{ACTIVITIES, Cause, SlowRequest};
 use serde_json::{Map, Value, json};
 
 use crate::words::{display_nanos, timestamp};
@@ -16,13 +16,14 @@ use crate::words::{display_nanos, timestamp};
 /// The words for the time in which a core had work but did not run.
 const NOT_RUNNING: &str = "not running";
 
-/// Returns the name of a request's operation, or its number if neither the ledger nor the core knows it.
-pub(crate) fn operation(number: u8) -> String {
-    operation_name(number).unwrap_or_else(|| format!("operation {number}"))
+/// Returns the name of a request's operation, or its number if neither the application nor the core knows it.
+pub(crate) fn operation(monitor: &Monitor, number: u8) -> String {
+    let name = monitor.application().and_then(|it| it.name_of(number));
+    name.unwrap_or_else(|| format!("operation {number}"))
 }
 
 /// Says in words why a request was slow.
-pub(crate) fn cause(request: &SlowRequest) -> String {
+pub(crate) fn cause(monitor: &Monitor, request: &SlowRequest) -> String {
     match &request.cause {
         Cause::Paused => "paused core".to_owned(),
         Cause::Disk => "slow disk".to_owned(),
@@ -32,7 +33,7 @@ pub(crate) fn cause(request: &SlowRequest) -> String {
             operation: number,
             caller,
         } => {
-            format!("long query: {} by {caller}", operation(*number))
+            format!("long query: {} by {caller}", operation(monitor, *number))
         }
         Cause::Busy(activity) => format!("busy core: {}", activity.name()),
         Cause::Client => "slow client or network".to_owned(),
@@ -113,17 +114,17 @@ impl Process {
         )
     }
 
-    fn of_core(number: usize, core: u16, request: &SlowRequest) -> Self {
+    fn of_core(monitor: &Monitor, number: usize, core: u16, request: &SlowRequest) -> Self {
         let location =
             group(request).map_or_else(String::new, |group| format!(" in group {group}"));
         let total = |(name, nanos)| (format!("core {name}, us"), Value::from(micros(nanos)));
         let mut totals = Map::from_iter(meanwhile(request).into_iter().map(total));
         let thread = request.thread_ns.map(micros);
         totals.insert("thread's own time, us".to_owned(), thread.into());
-        totals.insert("cause".to_owned(), cause(request).into());
+        totals.insert("cause".to_owned(), cause(monitor, request).into());
         totals.insert("caller".to_owned(), request.caller.clone().into());
         let (what, times) = (
-            operation(request.operation),
+            operation(monitor, request.operation),
             [request.began.0, request.ended.0],
         );
         let mut process = Self::new(number, &what, &location, times, totals.into());
@@ -143,10 +144,10 @@ impl Process {
         process
     }
 
-    fn of_front_end(number: usize, request: &TimedRequest) -> Self {
+    fn of_front_end(monitor: &Monitor, number: usize, request: &TimedRequest) -> Self {
         let location = format!(" as {}", request.kind.name());
         let (what, times) = (
-            operation(request.operation),
+            operation(monitor, request.operation),
             [request.began().0, request.ended.0],
         );
         let trace = json!({ "trace id": trace_id(request) });
@@ -163,13 +164,17 @@ pub(crate) fn trace_id(request: &TimedRequest) -> Option<String> {
     request.trace.map(|trace| format!("{trace:032x}"))
 }
 
-pub(crate) fn trace(of_cores: &[(u16, SlowRequest)], whole: &[TimedRequest]) -> String {
+pub(crate) fn trace(
+    monitor: &Monitor,
+    of_cores: &[(u16, SlowRequest)],
+    whole: &[TimedRequest],
+) -> String {
     let mut events = Vec::new();
     for (number, (core, request)) in (1..).zip(of_cores) {
-        events.extend(Process::of_core(number, *core, request).events);
+        events.extend(Process::of_core(monitor, number, *core, request).events);
     }
     for (number, request) in (1 + of_cores.len()..).zip(whole) {
-        events.extend(Process::of_front_end(number, request).events);
+        events.extend(Process::of_front_end(monitor, number, request).events);
     }
     json!({ "traceEvents": events, "displayTimeUnit": "ms" }).to_string()
 }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use engine::monitor::Buckets;
-use engine::monitor::Trouble;
+use node::monitor::Buckets;
+use node::monitor::Trouble;
 use serde::{Deserialize, Serialize};
 
 use crate::kinds;

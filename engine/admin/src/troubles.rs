@@ -4,7 +4,7 @@
 //! Every threshold is defined once, here or in the engine. The Prometheus alerts have none of their
 //! own, and only read `quorate_troubles`.
 
-use engine::monitor::{STAGES, Stage, Trouble};
+use node::monitor::{STAGES, Stage, Trouble};
 
 use crate::watch::{STUCK_NS, Watch};
 use crate::words::{count, display_nanos, display_size, percent, ratio, thousands};
@@ -165,7 +165,7 @@ fn disk(watch: &Watch) -> Option<Trouble> {
 
 fn files_fail(watch: &Watch) -> Option<Trouble> {
     let text =
-        "a snapshot or chapter could not be written; writes stop when the memory for transfers or the log is used up"
+        "a snapshot or chapter could not be written; writes stop when the memory for new rows or the log is used up"
             .to_owned();
     let fix = "free disk space, and check the data folder's permissions and dmesg; the node retries by itself";
     watch
@@ -226,7 +226,10 @@ fn core_busy(watch: &Watch) -> Option<Trouble> {
     Some(Trouble::warning(
         kinds::CORE_BUSY,
         text,
-        "send larger batches, or spread ledgers over more groups and cores",
+        match watch.reading.has_ledger() {
+            true => "send larger batches, or spread ledgers over more groups and cores",
+            false => "send larger batches, or spread the data over more groups and cores",
+        },
     ))
 }
 

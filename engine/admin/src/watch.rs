@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use engine::monitor::Stage;
-use engine::monitor::Trouble;
-use engine::region::bank::{Health, NodeReport};
+use node::monitor::Stage;
+use node::monitor::Trouble;
+use node::telemetry::bank::{Health, NodeReport};
 use serde::Serialize;
 
 use crate::histogram::{self, Stages};
@@ -47,6 +47,8 @@ struct CounterSample {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Point {
     pub(crate) transfers_per_second: u64,
+    /// The requests that this node has answered. A batch of commands is one request.
+    pub(crate) requests_per_second: u64,
     pub(crate) leader_changes: u64,
 }
 
@@ -72,6 +74,8 @@ pub(crate) struct Watch {
     /// The numbers of requests in the last minute that were answered and that were refused as busy.
     pub(crate) recent_requests: (u64, u64),
     pub(crate) points: VecDeque<Point>,
+    /// The increase per second of each of the application's counters since the previous reading.
+    pub(crate) application_rates: BTreeMap<String, u64>,
     pub(crate) troubles: Vec<Trouble>,
     /// The problem with its tokens or its certificate that the HTTP API reports.
     pub(crate) api_trouble: Option<Trouble>,
@@ -120,6 +124,7 @@ impl Watch {
                 0
             },
         );
+        self.application_rates = self.rates_until(&reading, now);
         (self.reading, self.wall) = (reading, wall);
         self.has_caught_up |= self.absent().is_none();
         self.remember(now);
@@ -184,19 +189,32 @@ impl Watch {
             .rev()
             .take(3)
             .map_while(|sample| Some((sample.at, sample.transfers?)));
-        let rate = counted.last().map_or(0.0, |(at, before)| {
-            ratio(
-                reading.transfers().saturating_sub(before),
-                now.saturating_sub(at),
-            )
+        let transfers_per_second = counted.last().map_or(0, |(at, before)| {
+            per_second([before, reading.transfers()], now.saturating_sub(at))
+        });
+        let requests_per_second = self.samples.iter().nth_back(1).map_or(0, |before| {
+            let counts = [before.counters, counters].map(|it| it.requests_answered);
+            per_second(counts, now.saturating_sub(before.at))
         });
         if self.points.len() == POINTS_MAX {
             self.points.pop_front();
         }
         self.points.push_back(Point {
-            transfers_per_second: (rate * SECOND as f64).round() as u64,
+            transfers_per_second,
+            requests_per_second,
             leader_changes: counters.leader_changes,
         });
+    }
+
+    /// Returns the rates of the application's counters between the last reading and the next one.
+    fn rates_until(&self, next: &NodeReading, now: u64) -> BTreeMap<String, u64> {
+        let rate = |(name, value): (&String, &u64)| {
+            let before = self.reading.application.as_ref()?.counters.get(name)?;
+            let nanos = now.saturating_sub(self.samples.back()?.at);
+            Some((name.clone(), per_second([*before, *value], nanos)))
+        };
+        let counters = next.application.iter().flat_map(|it| &it.counters);
+        counters.filter_map(rate).collect()
     }
 
     /// Estimates the days until the disk is full at its recent rate of growth. Returns `None` with
@@ -367,6 +385,11 @@ impl Watch {
             stages: self.recent.to_vec(),
         }
     }
+}
+
+/// Returns the rate of a counter, given its values before and after this many nanoseconds.
+fn per_second(counts: [u64; 2], nanos: u64) -> u64 {
+    (ratio(counts[1].saturating_sub(counts[0]), nanos) * SECOND as f64).round() as u64
 }
 
 #[cfg(test)]

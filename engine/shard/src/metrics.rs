@@ -71,6 +71,8 @@ pub struct Metrics {
     /// The callback that adds the status of components outside the core to the core's own.
     pub(crate) status_extension: Option<StatusExtension>,
     pub(crate) status_annex: Option<StatusAnnex>,
+    /// The names of the application and of its operations, which clients get with the layout.
+    pub(crate) application: Option<serde_json::Value>,
     pub(crate) revocation_pages: Option<RevocationPages>,
     /// The callback that encodes the histograms of components outside the core.
     pub(crate) other_histograms: Option<StatusAnnex>,
@@ -92,6 +94,7 @@ impl Metrics {
             incidents: Vec::new(),
             status_extension: None,
             status_annex: None,
+            application: None,
             revocation_pages: None,
             other_histograms: None,
         }
@@ -106,6 +109,11 @@ impl Metrics {
     /// [`ANNEX`].
     pub fn set_status_annex(&mut self, annex: StatusAnnex) {
         self.status_annex = Some(annex);
+    }
+
+    /// Sets what the answers to requests for the layout say about the application.
+    pub fn set_application(&mut self, names: serde_json::Value) {
+        self.application = Some(names);
     }
 
     /// Sets the callback that answers the requests for the status with an argument from

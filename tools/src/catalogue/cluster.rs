@@ -136,6 +136,11 @@ entries! {
         fix: ["list the groups with  quorate cluster assign,  and run the command again"],
         explanation: "A command that reads several groups stops if one of them is split meanwhile, because it would miss the \
             ledgers of the new group. The next run finds the new group by itself." }
+    NO_LEDGER { code: "E4046", title: "the cluster does not keep the built-in ledger", exit: Failed,
+        fix: ["check the addresses, or use the application's own client"],
+        explanation: "This command reads or changes accounts, transfers, ledgers or rules, and the cluster runs an application \
+            with a state machine of its own. Nothing was sent to its groups. The commands status, cluster members, \
+            cluster rebalance, cluster upgrade and debug work with any application." }
     MAP_NOT_EVERYWHERE { code: "E4060", title: "not every node is known to have this map of regions", exit: Failed,
         fix: ["copy the map to the node that the cause names, wait for `quorate status --bank --until same-map`, then run the same command again",
             "if that node is permanently lost, remove it from its cluster:  quorate cluster members --remove NODE"],

@@ -4,6 +4,7 @@ mod bundle;
 mod busiest;
 mod cores;
 mod histograms;
+mod names;
 
 use clap::{Args, Subcommand};
 

@@ -82,7 +82,7 @@ struct Gap {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let mut client = arguments.nodes.client(arguments.timeout)?;
+    let mut client = arguments.nodes.client_of_any(arguments.timeout)?;
     let mut report = EntriesReport {
         schema_version: SCHEMA_VERSION,
         group: arguments.group,

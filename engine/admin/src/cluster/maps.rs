@@ -33,27 +33,25 @@ fn lacks<'a>(this: &Value, other: &'a Value) -> Option<(&'a str, &'a str)> {
 
 #[test]
 fn the_first_difference_is_told_with_file_and_line() {
-    let node = |text: &str| {
-        let map = transaction::regions::Regions::parse(text.as_bytes()).expect("a map");
-        let part = |(what, line, hash): (String, usize, u32)| serde_json::json!({ "what": what, "origin": format!("bank.toml, line {line}"), "hash": hash });
-        let parts: Value = map.parts().map(part).collect();
-        serde_json::json!({ "map": map.digest().to_string(), "map_parts": parts })
+    // A part of a map is its name, its line and its hash.
+    let node = |parts: &[(&str, u32, u32)]| {
+        let digest = parts.iter().map(|part| part.2).sum::<u32>().to_string();
+        let part = |(what, line, hash): &(&str, u32, u32)| serde_json::json!({ "what": what, "origin": format!("bank.toml, line {line}"), "hash": hash });
+        serde_json::json!({ "map": digest, "map_parts": Value::from_iter(parts.iter().map(part)) })
     };
-    let de = "[[region]]\nname = 'de'\ncluster = 49\nledgers = [1]\npeering = ['de:1']\n";
-    let us = "[[region]]\nname = 'us'\ncluster = 1\nledgers = [2]\npeering = ['us:1']\n";
-    let usual = node(&format!("{de}{us}"));
+    let (de, us) = (("region de", 1, 10), ("region us", 6, 200));
+    let usual = node(&[de, us]);
     let reported = |other: Value| difference([(1, &usual), (2, &other)].into_iter());
-    assert_eq!(reported(node(&format!("# The same.\n{de}{us}"))), None);
+    assert_eq!(reported(node(&[de, ("region us", 7, 200)])), None);
     for (other, cause) in [
         (
-            node(&format!("{de}{}", us.replace("[2]", "[3]"))),
+            node(&[de, ("region us", 6, 300)]),
             "region us differs at bank.toml, line 6",
         ),
         (
-            node(&format!("rate = 5\n{de}{us}")),
-            "patience, rate or lost differs at bank.toml, line 1",
+            node(&[de]),
+            "it lacks region us, there at bank.toml, line 6",
         ),
-        (node(de), "it lacks region us, there at bank.toml, line 6"),
         (Value::Null, "its map of regions is none"),
     ] {
         let (node, text) = reported(other).expect("it differs");

@@ -13,30 +13,18 @@ const LOAD_ROWS_MAX: usize = 10;
 /// Returns the report. With `has_load` it includes the load and the round trips.
 #[must_use]
 pub fn render(cluster: &Cluster, has_load: bool) -> String {
-    let mut out = String::new();
-    let safety = match (cluster.failures_tolerated, cluster.nodes.len()) {
-        (None, _) if cluster.verdict == Verdict::Unknown => {
-            "too few nodes answer this command, but the others may be running".to_owned()
-        }
-        (Some(0), 1) if cluster.healthy => {
-            "a single node: no other takes over if it fails".to_owned()
-        }
-        (Some(0), _) if cluster.healthy => {
-            "no node may fail; that needs a cluster of three or more".to_owned()
-        }
-        (Some(count), _) if cluster.verdict != Verdict::Unavailable => {
-            format!("{count} more node(s) may fail")
-        }
-        _ => "some groups cannot write".to_owned(),
-    };
+    let (mut out, has_ledger) = (String::new(), cluster.application.is_none());
     let verdict = format!("{:?}", cluster.verdict).to_lowercase();
     let mut line = |text: String| {
         writeln!(out, "{}", printable(&text)).expect("memory takes every line");
     };
-    line(format!("{verdict}: {safety}"));
+    line(format!("{verdict}: {}", safety(cluster)));
     for found in &cluster.troubles {
         line(format!("{:10}{found}", ""));
         line(format!("{:10}  do: {}", "", found.trouble.what_to_do));
+    }
+    if let Some(application) = &cluster.application {
+        line(format!("runs      {application}"));
     }
     line(format!(
         "groups    {}, {} without a leader",
@@ -66,16 +54,43 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
             .summary
             .iter()
             .filter(|_| has_load)
-            .flat_map(load_lines);
-        for detail in load.chain(history_lines(node)) {
+            .flat_map(|summary| load_lines(summary, has_ledger));
+        for detail in load.chain(counter_line(node)).chain(history_lines(node)) {
             line(format!("{:10}{detail}", ""));
         }
     }
     if has_load {
-        let tables = cluster.load.tables(LOAD_ROWS_MAX);
+        let tables = cluster.load.tables(LOAD_ROWS_MAX, has_ledger);
         tables.iter().flat_map(table_lines).for_each(line);
     }
     out
+}
+
+/// Says how many nodes may fail.
+fn safety(cluster: &Cluster) -> String {
+    match (cluster.failures_tolerated, cluster.nodes.len()) {
+        (None, _) if cluster.verdict == Verdict::Unknown => {
+            "too few nodes answer this command, but the others may be running".to_owned()
+        }
+        (Some(0), 1) if cluster.healthy => {
+            "a single node: no other takes over if it fails".to_owned()
+        }
+        (Some(0), _) if cluster.healthy => {
+            "no node may fail; that needs a cluster of three or more".to_owned()
+        }
+        (Some(count), _) if cluster.verdict != Verdict::Unavailable => {
+            format!("{count} more node(s) may fail")
+        }
+        _ => "some groups cannot write".to_owned(),
+    }
+}
+
+/// Returns the line with an application's counters on a node, if it has any.
+fn counter_line(node: &Node) -> Option<String> {
+    let counters = node.application()?.counters.into_iter();
+    let counters =
+        Vec::from_iter(counters.map(|(name, value)| format!("{name} {}", thousands(value))));
+    (!counters.is_empty()).then(|| format!("counters: {}", counters.join("; ")))
 }
 
 /// Returns an empty line and the lines of a table, or nothing if the table has no rows.
@@ -173,24 +188,22 @@ fn history_lines(node: &Node) -> Vec<String> {
 }
 
 /// Returns the lines about a node's load and its round-trip times to its peers.
-fn load_lines(summary: &Summary) -> Vec<String> {
+fn load_lines(summary: &Summary, has_ledger: bool) -> Vec<String> {
     let location = if summary.location.is_empty() {
         String::new()
     } else {
         format!("{}: ", summary.location)
     };
-    let p99 = summary
-        .request_p99_ns
-        .map(|p99| format!(", p99 {}", display_nanos(p99)))
-        .unwrap_or_default();
+    let transfers =
+        has_ledger.then(|| format!("{} transfers/s", thousands(summary.transfers_per_second)));
+    let p99 = (summary.request_p99_ns).map(|p99| format!("p99 {}", display_nanos(p99)));
     let (busy, disk) = (
         percent(summary.busy_ratio),
         percent(summary.disk_used_ratio),
     );
-    let mut lines = vec![format!(
-        "{location}{} transfers/s{p99}, busy {busy}, disk {disk}",
-        thousands(summary.transfers_per_second)
-    )];
+    let figures = [transfers, p99, Some(format!("busy {busy}, disk {disk}"))];
+    let figures = Vec::from_iter(figures.into_iter().flatten());
+    let mut lines = vec![format!("{location}{}", figures.join(", "))];
     let trips: Vec<String> = summary
         .round_trips_ns
         .iter()

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use engine::monitor::Trouble;
+use node::monitor::Trouble;
 use serde::{Deserialize, Serialize};
 
 use super::{Answered, Page, PeerStatus, survivor};

@@ -3,8 +3,8 @@
 //! The map shows the links of only one region, because the 190 links of twenty regions would cover it.
 //! That region is this node's, unless the query selects another.
 
-use engine::region::bank::{Bank, Health, RegionView};
 use maud::{Markup, html};
+use node::telemetry::bank::{Bank, Health, RegionView};
 
 use crate::bank::{cause, headline, of_nodes, open_payments, rate};
 use crate::console::map::Projection;

@@ -1,7 +1,7 @@
 //! The console's list of this node's groups, with filters and a hundred groups per page.
 
-use engine::monitor::{GroupReport, Monitor, TableFill};
 use maud::{Markup, html};
+use node::monitor::{GroupReport, Monitor, TableFill};
 
 use crate::access::Request;
 use crate::console::{ROWS, View, badge, card, or_dash, pictures, tab, table};

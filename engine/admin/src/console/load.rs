@@ -10,12 +10,14 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         .nodes
         .iter()
         .filter_map(|node| Some((node.current?, node.load)));
+    let has_ledger = view.watch.reading.has_ledger();
     html! {
         p.soft {
             "This is the load of the last two seconds, on all nodes that answer. "
-            "A percentage is a share of one core's time. The rates of ledgers are estimated from a sample."
+            "A percentage is a share of one core's time."
+            @if has_ledger { " The rates of ledgers are estimated from a sample." }
         }
-        @for one in ClusterLoad::of(reports).tables(ROWS) { (card(one.title, &html! {}, &content(&one))) }
+        @for one in ClusterLoad::of(reports).tables(ROWS, has_ledger) { (card(one.title, &html! {}, &content(&one))) }
     }
 }
 
@@ -26,7 +28,7 @@ fn content(load: &LoadTable) -> Markup {
         }
     };
     html! {
-        @if load.rows.is_empty() { p.soft { "No load was measured." } } @else { (table(load.title, load.columns, &rows)) }
+        @if load.rows.is_empty() { p.soft { "No load was measured." } } @else { (table(load.title, &load.columns, &rows)) }
         @if load.omitted > 0 { p.soft { "A further " (load.omitted) " have less load." } }
     }
 }

@@ -1,13 +1,14 @@
-//! The console's first page: four key figures, the backup, the nodes and their map, the stages of a
+//! The console's first page: four key figures, the application's counters, the backup, the nodes and their map, the stages of a
 //! write, and the latest events.
 
-use engine::monitor::Stage;
 use log::Level;
 use maud::{Markup, html};
+use node::monitor::Stage;
 
 use crate::console::{View, badge, card, details, map, or_dash, pictures, table, time, times};
 use crate::events;
 use crate::histogram::quantile;
+use crate::watch::Point;
 use crate::words::{count, lasting, percent, thousands};
 
 pub(super) fn page(view: &View<'_>) -> Markup {
@@ -16,6 +17,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     let events = details::lines(&events::recent(Level::Info, 0, 5));
     html! {
         (tiles(view))
+        (counters(view))
         @if let Some(backup) = &view.watch.reading.backup {
             section.card { h2 { "Backup" } p.soft { (backup) } }
         }
@@ -32,12 +34,11 @@ fn tiles(view: &View<'_>) -> Markup {
     let tile = |title: &str, figure: String, picture: Markup, note: String| {
         html! { section.card { h2 { (title) } p.figure { (figure) } (picture) p.soft { (note) } } }
     };
-    let rates: Vec<u64> = view
-        .watch
-        .points
-        .iter()
-        .map(|point| point.transfers_per_second)
-        .collect();
+    let (work, rate): (_, fn(&Point) -> u64) = match view.watch.reading.has_ledger() {
+        true => ("Transfers a second", |point| point.transfers_per_second),
+        false => ("Requests a second, here", |point| point.requests_per_second),
+    };
+    let rates = Vec::from_iter(view.watch.points.iter().map(rate));
     let peak = format!(
         "peak {} in {}",
         thousands(rates.iter().copied().max().unwrap_or(0)),
@@ -66,14 +67,14 @@ fn tiles(view: &View<'_>) -> Markup {
     html! {
         div.tiles {
             (tile("Nodes working", format!("{working} of {}", view.nodes.len()), dots, spare))
-            (tile("Transfers a second", or_dash(rates.last().copied().map(thousands)), pictures::sparkline(&rates), peak))
+            (tile(work, or_dash(rates.last().copied().map(thousands)), pictures::sparkline(&rates), peak))
             (tile("Median write", time(quantile(writes, 0.5)), pictures::columns(writes), tail))
             (tile("Fullest", percent(share), pictures::gauge(share), what))
         }
     }
 }
 
-/// Returns the used fraction and the name of the disk or ledger table that is nearest to its limit.
+/// Returns the used fraction and the name of the disk or the table that is nearest to its limit.
 fn fullest(view: &View<'_>) -> (f64, String) {
     let disks = view.nodes.iter().filter_map(|node| {
         Some((
@@ -91,6 +92,26 @@ fn fullest(view: &View<'_>) -> (f64, String) {
         .chain(tables)
         .max_by(|one, other| one.0.total_cmp(&other.0))
         .unwrap_or_default()
+}
+
+/// Renders the counters of an application, if it has any.
+fn counters(view: &View<'_>) -> Markup {
+    let application = view.watch.reading.application.as_ref();
+    let Some(application) = application.filter(|it| !it.counters.is_empty()) else {
+        return html! {};
+    };
+    let rows = html! {
+        @for (name, value) in &application.counters {
+            tr {
+                th scope="row" { (name) }
+                td { (thousands(*value)) }
+                td { (or_dash(view.watch.application_rates.get(name).copied().map(thousands))) }
+            }
+        }
+    };
+    let title = format!("Counters of {}", application.name);
+    let content = table(&title, &["Counter", "Value", "A second"], &rows);
+    card(&title, &html! { small { "on this node" } }, &content)
 }
 
 fn nodes(view: &View<'_>) -> Markup {

@@ -1,7 +1,7 @@
 //! Small SVG charts for the console, which are hidden from screen readers.
 
-use engine::monitor::Buckets;
 use maud::{Markup, html};
+use node::monitor::Buckets;
 
 use crate::troubles::CROWDED;
 use crate::words::ratio;

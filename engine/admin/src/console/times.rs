@@ -1,9 +1,9 @@
 //! The console's latency views: a comparison of the stages of a write, a histogram of each stage, and
 //! the slowest requests.
 
-use engine::clock::SystemClock;
-use engine::monitor::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use maud::{Markup, html};
+use node::config::clock::SystemClock;
+use node::monitor::{BUCKET_BOUNDS_NS, STAGES, Stage};
 
 use crate::console::{View, card, or_dash, pictures, table, time};
 use crate::histogram::{mean, quantile, total};
@@ -16,14 +16,15 @@ const WAY: &[Stage] = STAGES.split_at(Stage::Server as usize).0;
 /// The number of slow writes that are shown, and that of slow reads.
 const SLOWEST_ROWS: usize = 10;
 
-const fn meaning(stage: Stage) -> &'static str {
+const fn meaning(view: &View<'_>, stage: Stage) -> &'static str {
     match stage {
         Stage::Arrive => "Waiting to be read",
         Stage::Receive => "Validating",
         Stage::Decide => "Waiting for the log",
         Stage::Persist => "Leader's disk",
         Stage::Replicate => "Waiting for a quorum",
-        Stage::Apply => "Applying to the ledger",
+        Stage::Apply if view.watch.reading.has_ledger() => "Applying to the ledger",
+        Stage::Apply => "Applying to the state",
         Stage::Reply => "Answering",
         Stage::Server => "A whole write",
         Stage::FollowerPersist => "Follower's disk",
@@ -43,7 +44,7 @@ pub(super) fn way(view: &View<'_>) -> Markup {
         @for stage in WAY {
             @let buckets = &view.stages[*stage as usize];
             tr {
-                th scope="row" { (meaning(*stage)) }
+                th scope="row" { (meaning(view, *stage)) }
                 td.wide { (pictures::bar(ratio(mean(buckets).unwrap_or(0), whole), "plain")) }
                 td { (time(mean(buckets))) }
                 td { (time(quantile(buckets, 0.99))) }
@@ -63,7 +64,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         p.soft { "Latency histograms of the last minute, summed over all nodes that answer. Slower requests are further right. "
             a href="histograms" download="quorate.hlog" { "Export this node's histograms" } }
         div.charts {
-            @for stage in [Stage::Server].into_iter().chain(others) { (chart(stage, &view.stages[stage as usize])) }
+            @for stage in [Stage::Server].into_iter().chain(others) { (chart(view, stage)) }
         }
         (slowest_at_front_ends(view))
         (slowest(view))
@@ -94,7 +95,7 @@ fn slowest_at_front_ends(view: &View<'_>) -> Markup {
             tr {
                 th scope="row" { (time(Some(request.took()))) }
                 td { (time_of_day(now.since(request.began()))) }
-                td { (slow_requests::operation(request.operation)) }
+                td { (slow_requests::operation(view.monitor, request.operation)) }
                 td { (request.kind.name()) }
                 td.prose { (parts(request.stages().map(|(stage, from, to)| (stage, to.since(from))).collect())) }
                 td { (or_dash(slow_requests::trace_id(request))) }
@@ -126,9 +127,9 @@ fn slowest(view: &View<'_>) -> Markup {
             tr {
                 th scope="row" { (time(Some(request.ended.since(request.began)))) }
                 td { (time(request.thread_ns)) }
-                td.prose { (slow_requests::cause(request)) }
+                td.prose { (slow_requests::cause(view.monitor, request)) }
                 td { (time_of_day(SystemClock.now().since(request.began))) }
-                td { (slow_requests::operation(request.operation)) }
+                td { (slow_requests::operation(view.monitor, request.operation)) }
                 td.prose { (request.caller) }
                 td { (or_dash(slow_requests::group(request).map(|group| group.to_string()))) }
                 td { (core) }
@@ -159,10 +160,11 @@ fn slowest(view: &View<'_>) -> Markup {
     card("This node's slowest requests", &export, &content)
 }
 
-fn chart(stage: Stage, buckets: &Buckets) -> Markup {
+fn chart(view: &View<'_>, stage: Stage) -> Markup {
+    let buckets = &view.stages[stage as usize];
     html! {
         section.card {
-            h2 { (meaning(stage)) " " small { (stage.name()) } }
+            h2 { (meaning(view, stage)) " " small { (stage.name()) } }
             p.soft {
                 @if total(buckets) == 0 { "none" } @else {
                     "median " (time(quantile(buckets, 0.5))) ", p99 " (time(quantile(buckets, 0.99)))

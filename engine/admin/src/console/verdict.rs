@@ -1,7 +1,7 @@
 //! The top of every console page, which says whether payments work, what is wrong, and what to do.
 
-use engine::monitor::Trouble;
 use maud::{Markup, html};
+use node::monitor::Trouble;
 
 use crate::SECOND;
 use crate::console::{Node, View, badge};
@@ -80,13 +80,17 @@ pub(super) fn render(view: &View<'_>, is_whole: bool) -> (String, Markup) {
 /// Describes the consequences of the verdict for payments, as far as this node can know them.
 fn meaning(view: &View<'_>, verdict: Verdict) -> String {
     let (up, nodes) = view.watch.reading.nodes();
+    let work = match view.watch.reading.has_ledger() {
+        true => "Payments",
+        false => "Writes",
+    };
     let spare = match view.watch.failures_tolerated() {
         _ if nodes == 1 => "No other node takes over if this one fails.".to_owned(),
         Some(spare @ 1..) => format!(
-            "Payments go on if {} should fail.",
+            "{work} go on if {} should fail.",
             count(spare.unsigned_abs().into(), "node")
         ),
-        _ => "One more failure stops payments.".to_owned(),
+        _ => format!("One more failure stops {}.", work.to_lowercase()),
     };
     match verdict {
         Verdict::Starting => format!(
@@ -105,9 +109,9 @@ fn meaning(view: &View<'_>, verdict: Verdict) -> String {
         }
         Verdict::Degraded => spare,
         Verdict::Unavailable if 2 * up <= nodes => format!(
-            "Payments have stopped here: this node reaches only {up} of {nodes} nodes, itself included."
+            "{work} have stopped here: this node reaches only {up} of {nodes} nodes, itself included."
         ),
-        Verdict::Unavailable => "Payments have stopped in at least one group.".to_owned(),
+        Verdict::Unavailable => format!("{work} have stopped in at least one group."),
     }
 }
 

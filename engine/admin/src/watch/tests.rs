@@ -1,6 +1,7 @@
 //! Tests of health, troubles, metrics and console pages, using synthetic reports.
 
-use engine::monitor::{CoreReport, GroupReport, Monitor, PeerReport, TableFill};
+use node::monitor::{CoreReport, GroupReport, Monitor, PeerReport, TableFill};
+use node::telemetry::application::ApplicationStatus;
 use rustix::time::ClockId;
 
 use super::*;
@@ -244,6 +245,49 @@ fn transfers_that_were_there_at_the_start_are_no_load() {
 }
 
 #[test]
+fn an_application_is_shown_with_its_counters_and_without_words_of_the_ledger() {
+    let mut watch = Watch::default();
+    pass(&mut watch, 3, |reading, second| {
+        reading.tables.clear();
+        reading.counters.requests_answered = 9 * second;
+        reading.application = Some(ApplicationStatus {
+            name: "<books>".to_owned(),
+            counters: [("entries \"posted\"".to_owned(), 70 * second)].into(),
+        });
+    });
+    assert_eq!(Vec::from_iter(watch.application_rates.values()), [&70]);
+    assert_eq!(
+        watch.points.back().map(|it| it.requests_per_second),
+        Some(9)
+    );
+    let metrics = metrics::render(&watch);
+    assert!(metrics.contains(r#"{application="<books>",counter="entries \"posted\""} 210"#));
+    for start in ["quorate_transfers", "quorate_region", "stage=\"gateway"] {
+        assert!(!metrics.contains(start), "{start}");
+    }
+    let mut texts = Vec::new();
+    for (path, ..) in console::PAGES {
+        let head = format!("GET {path} HTTP/1.0\r\n\r\n");
+        let request = Access::default().admit(head.as_bytes()).unwrap().unwrap();
+        let page = console::page(&request, &watch, &Default::default(), &Monitor::new(drop).0);
+        assert_eq!(page.is_none(), path == "/bank");
+        texts.extend(page);
+    }
+    assert!(
+        texts[0].contains("Counters of &lt;books&gt;"),
+        "{}",
+        texts[0]
+    );
+    for text in texts.iter().map(|text| text.to_lowercase()) {
+        for word in [
+            "<books", "ledger", "transfer", "payment", "region", "gateway",
+        ] {
+            assert!(!text.contains(word), "{word}: {text}");
+        }
+    }
+}
+
+#[test]
 fn the_largest_node_has_bounded_metrics_and_pages_in_which_text_stays_text() {
     let mut watch = healthy();
     watch.profile.location = "<script>\"\\\n".to_owned();
@@ -261,7 +305,7 @@ fn the_largest_node_has_bounded_metrics_and_pages_in_which_text_stays_text() {
         let hostile = watch.profile.location.clone();
         let troubles = vec![Trouble::failure(&hostile, hostile.clone(), &hostile)];
         let stages = vec![
-            engine::monitor::Buckets {
+            node::monitor::Buckets {
                 counts: [u64::MAX; 20],
                 sum_ns: u64::MAX
             };

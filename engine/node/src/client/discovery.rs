@@ -20,6 +20,7 @@ use crate::config::clock::SystemClock;
 use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
+use crate::telemetry::application::ApplicationNames;
 
 /// The time for which the client waits for further nodes after the first one has answered.
 const GRACE_PERIOD: Duration = Duration::from_millis(500);
@@ -40,6 +41,8 @@ pub struct Discovery {
     pub copies: Option<u8>,
     /// True if the number of groups is a caller's claim, which no node has confirmed.
     pub is_assumed: bool,
+    /// The application that a node has named. The built-in ledger has none, and a starting node names none.
+    pub application: Option<ApplicationNames>,
 }
 
 /// The error for a cluster of which no node answers.
@@ -67,6 +70,7 @@ pub struct ClusterAnswer {
     copies: Option<u8>,
     #[serde(default)]
     pub(super) encrypted: bool,
+    application: Option<ApplicationNames>,
 }
 
 impl Discovery {
@@ -109,14 +113,15 @@ impl Discovery {
         let mut search = Search::new(cluster, founding.clone(), given, tls.clone(), timeout);
         search.begin(SystemClock.now());
         let mut best_answer: Option<ClusterAnswer> = None;
-        let (mut found, mut failures) = (Vec::new(), Vec::new());
+        let (mut found, mut failures, mut application) = (Vec::new(), Vec::new(), None);
         let mut deadline = SystemClock.now().plus(nanos(timeout.saturating_mul(2)));
         while let Some(reply) =
             search.next_reply(Duration::from_nanos(deadline.since(SystemClock.now())))
         {
             match reply {
-                Reply::Found(node, answer) => {
+                Reply::Found(node, mut answer) => {
                     found.push(node);
+                    application = application.or(answer.application.take());
                     if !answer.addresses.is_empty() {
                         deadline = deadline.min(SystemClock.now().plus(nanos(GRACE_PERIOD)));
                     }
@@ -153,6 +158,7 @@ impl Discovery {
             reported: ReportedNodes::of(best_answer.members()),
             copies: best_answer.copies,
             is_assumed: false,
+            application,
         })
     }
 
@@ -167,6 +173,7 @@ impl Discovery {
             reported: ReportedNodes::default(),
             copies: None,
             is_assumed: false,
+            application: None,
             layout,
             founding: ExpectedFounding::default(),
             tls,
@@ -299,6 +306,7 @@ mod tests {
             groups_total: 1,
             copies: None,
             encrypted: false,
+            application: None,
         }
     }
 

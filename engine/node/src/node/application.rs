@@ -72,7 +72,8 @@ const fn core_operation_name(operation: u8) -> Option<&'static str> {
 
 /// The source of an application's own counters.
 pub trait ApplicationCounters: Debug + Send + Sync {
-    /// Returns each counter's name and value. Core 0 calls this too, so it must not block.
+    /// Returns each counter's name and value, of which the first 64 are shown. Core 0 calls this too, so it
+    /// must not block.
     fn read(&self) -> Vec<(&'static str, u64)>;
 }
 

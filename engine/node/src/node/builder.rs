@@ -195,10 +195,9 @@ impl NodeBuilder {
         let (layout, newest_time) = (Folder::peek(dir, options.cluster)?, Arc::default());
         let archive_threads = archive_threads(layout.cores)?;
         let (keys, reception) = (security.keys().cloned(), security.reception());
-        let (own, is_optional) = (keys.as_ref(), security.stores_clear);
-        let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
+        let (own, previous) = (keys.as_ref(), old_history.previous_store.as_deref());
+        let encryption = NodeEncryption::start(own, cold_keys.clone(), security.stores_clear)?;
         let owner = Owner::new(dir, &layout, &node_founding);
-        let previous = old_history.previous_store.as_deref();
         let offload_threads = options.history.as_ref().map(|archive| {
             OffloadThread::start_all(archive, previous, own, cold_keys, owner, &notices)
         });

@@ -467,6 +467,9 @@ impl Host {
                     .unwrap_or_default()
             }));
         }
+        if let Some(names) = report.and_then(SecurityReport::application_names) {
+            metrics.set_application(serde_json::json!(names));
+        }
         if let Some(ledger) = self.application.ledger {
             metrics.find_events_with(ledger.find_events);
         }

@@ -8,7 +8,6 @@
 mod admission;
 mod region;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -33,6 +32,7 @@ use crate::network::tls::Tls;
 use crate::node::application::Application;
 pub use crate::node::security::region::NodeRegion;
 use crate::storage::keys::FolderKeys;
+use crate::telemetry::application::{ApplicationNames, ApplicationStatus, COUNTERS_MAX};
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::gateway::Counters;
 use crate::telemetry::notices::{Notices, Severity};
@@ -361,7 +361,7 @@ impl SecurityReport {
             region.add_to_status(&mut status);
         }
         if self.application.ledger.is_none() {
-            status["application"] = self.of_application();
+            status[ApplicationStatus::KEY] = json!(self.application_status());
         }
         let troubles = self.troubles();
         if !troubles.is_empty() {
@@ -370,15 +370,22 @@ impl SecurityReport {
         status
     }
 
-    /// Returns what a monitor needs to show an application that it does not know.
-    fn of_application(&self) -> Value {
+    /// Returns the names that tools need for an application, or `None` for the built-in ledger.
+    pub(crate) fn application_names(&self) -> Option<ApplicationNames> {
         let name_of = |number| Some((number, (self.application.operation_name)(number)?));
-        let counters = self.application.counters.iter().flat_map(|all| all.read());
-        json!({
-            "name": self.machine,
-            "operations": BTreeMap::from_iter((0..=u8::MAX).filter_map(name_of)),
-            "counters": BTreeMap::from_iter(counters),
+        self.application.ledger.is_none().then(|| ApplicationNames {
+            name: self.machine.to_owned(),
+            operations: (0..=u8::MAX).filter_map(name_of).collect(),
         })
+    }
+
+    fn application_status(&self) -> ApplicationStatus {
+        let counters = self.application.counters.iter().flat_map(|all| all.read());
+        let counters = counters.map(|(name, value)| (name.to_owned(), value));
+        ApplicationStatus {
+            name: self.machine.to_owned(),
+            counters: counters.take(COUNTERS_MAX).collect(),
+        }
     }
 
     fn troubles(&self) -> Vec<Trouble> {

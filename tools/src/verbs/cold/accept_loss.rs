@@ -94,7 +94,7 @@ struct Loss {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let mut client = arguments.nodes.client(arguments.timeout)?;
+    let mut client = arguments.nodes.client_of_any(arguments.timeout)?;
     let groups = match arguments.group {
         Some(one) => one..one.saturating_add(1),
         None => 0..arguments.nodes.directory(&mut client)?.groups(),

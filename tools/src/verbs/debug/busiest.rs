@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use admin::words::printable;
 use clap::Args;
-use engine::monitor::{BusiestReport, operation_name};
+use engine::monitor::BusiestReport;
 use net::inspect::Topic;
 
 use super::cores::Answers;
+use super::names::OperationNames;
 use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -74,7 +75,11 @@ fn rank(
     all.into_iter().take(limit.into())
 }
 
-fn tables(cores: &[BusiestReport], limit: u8) -> [(&'static str, Table); 4] {
+fn tables(
+    cores: &[BusiestReport],
+    limit: u8,
+    names: &OperationNames,
+) -> Vec<(&'static str, Table)> {
     type List = fn(&BusiestReport) -> &[(String, u64)];
     let rate = |sums: Sums| Cell::of(sums.per_second.round() as u64);
     let sampled = |columns, list: List, cell: fn(String) -> Cell| {
@@ -89,7 +94,7 @@ fn tables(cores: &[BusiestReport], limit: u8) -> [(&'static str, Table); 4] {
     };
     let number = |name: String| name.parse().map_or(Cell::Text(name), Cell::Number);
     let named = |core: &BusiestReport| {
-        let name = |number: u8| operation_name(number).unwrap_or_else(|| number.to_string());
+        let name = |number: u8| names.name_of(number).unwrap_or_else(|| number.to_string());
         Vec::from_iter((core.operations.iter()).map(|(number, counts)| (name(*number), *counts)))
     };
     let mut operations = Table::new(&["operation", "calls", "events", "per_second"]);
@@ -100,12 +105,14 @@ fn tables(cores: &[BusiestReport], limit: u8) -> [(&'static str, Table); 4] {
     const ACCOUNT: &[&str] = &["account", "events", "per_second"];
     const CLIENT: &[&str] = &["client", "events", "per_second"];
     const LEDGER: &[&str] = &["ledger", "events", "per_second"];
-    [
+    let mut all = vec![
         ("accounts", sampled(ACCOUNT, |core| &core.accounts, number)),
         ("clients", sampled(CLIENT, |core| &core.clients, Cell::Text)),
         ("ledgers", sampled(LEDGER, |core| &core.ledgers, number)),
         ("operations", operations),
-    ]
+    ];
+    all.retain(|(name, _)| names.are_of_ledger() || !["accounts", "ledgers"].contains(name));
+    all
 }
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -116,7 +123,8 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     });
     let Answers { nodes, silent } = answers.some()?;
     let cores = Vec::from_iter(nodes.into_iter().flat_map(|(_, cores)| cores));
-    let tables = tables(&cores, arguments.limit);
+    let names = OperationNames::fetch(&arguments.nodes, arguments.timeout);
+    let tables = tables(&cores, arguments.limit, &names);
     let text = match output {
         Output::Json => {
             let mut missing = Table::new(&["address", "cause"]);

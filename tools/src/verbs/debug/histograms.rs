@@ -16,6 +16,7 @@ use net::inspect::Topic;
 use serde_json::json;
 
 use super::cores::{Answers, Core};
+use super::names::OperationNames;
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -108,7 +109,7 @@ impl Readings {
                 all.add(&format!("{stage}/node={node}"), histogram);
             }
         }
-        tagged(&all)
+        all
     }
 }
 
@@ -119,6 +120,7 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     );
     let (mut poll, mut readings) = (MemberPoll::default(), Readings::default());
     let mut take = || Answers::take(contact, &mut poll, arguments.timeout, read);
+    let names = OperationNames::fetch(&arguments.nodes, arguments.timeout);
     let first = take().some()?;
     let (started, started_wall) = (SystemClock.now(), SystemClock.wall());
     let mut silent = BTreeMap::from_iter(
@@ -139,7 +141,9 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         silent.extend(missing.map(|(host, why)| (host.to_string(), why.to_string())));
         let from = std::mem::replace(&mut began, elapsed());
         intervals += 1;
-        let all = readings.advance(answers.nodes);
+        let all = tagged(&readings.advance(answers.nodes), |number| {
+            names.name_of(number)
+        });
         Some(all.into_intervals(from.as_nanos() as u64, began.as_nanos() as u64))
     });
     out.stream(|file| write_log(&mut LineWriter::new(file), started_wall, lines.flatten()))?;

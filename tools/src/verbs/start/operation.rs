@@ -72,7 +72,7 @@ pub(crate) struct Operation {
 
     /// Number of the slowest writes, and of the slowest reads, that each core keeps for ten minutes for
     /// the console; 0 turns the recording off
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(0..=64))]
+    #[arg(long, value_name = "N", default_value_t = admin::embedded::SLOW_REQUESTS, value_parser = clap::value_parser!(u16).range(0..=64))]
     pub(super) slow_requests: u16,
 
     /// All settings that were given, each with its origin: a flag, a variable or the file.

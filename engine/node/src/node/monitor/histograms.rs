@@ -31,7 +31,10 @@ pub fn tagged(of_cores: &Histograms, name_of: impl Fn(u8) -> Option<String>) -> 
         let labels = tag.split_once("/operation=").and_then(|(stage, rest)| {
             let (number, group) = rest.split_once('/')?;
             let name = number.parse().ok().and_then(&name_of);
-            Some((stage, name.unwrap_or_else(|| number.to_owned()), group))
+            // The interval log has no means to escape a tag.
+            let is_unfit = |letter: char| !letter.is_alphanumeric() && !"-.".contains(letter);
+            let name = name.map_or_else(|| number.to_owned(), |name| name.replace(is_unfit, "_"));
+            Some((stage, name, group))
         });
         let Some((stage, name, group)) = labels else {
             all.add(tag, histogram);
@@ -88,7 +91,7 @@ fn operations_get_their_names_and_both_labels_their_sums() {
     }
     of_cores.add("read/operation=3/group=1", &one);
     let all = tagged(&of_cores, |number| {
-        (number == 140).then(|| "lookup_accounts".to_owned())
+        (number == 140).then(|| "lookup accounts".to_owned())
     });
     let count = |tag| all.get(tag).map(Histogram::len);
     assert_eq!(count("read/operation=lookup_accounts/group=0"), Some(1));

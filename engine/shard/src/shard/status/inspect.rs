@@ -220,36 +220,46 @@ struct Layout<'a> {
     /// True if this node or a peer encrypts its disk.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     encrypted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    application: Option<&'a serde_json::Value>,
+}
+
+impl Layout<'_> {
+    fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("numbers always serialize")
+    }
 }
 
 /// Returns the cluster's layout and addresses as JSON, for clients that know only one node.
 pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
-    layout_with(setup, setup.groups, addresses, Vec::new(), None, false)
+    layout_with(setup, setup.groups, addresses, Vec::new(), None, false).to_json()
 }
 
 /// Returns the layout of a running shard, which also knows the nodes' host names.
 fn named_layout(shard: &ShardView<'_>) -> Vec<u8> {
     let (setup, cluster) = (shard.setup, shard.cluster);
     let hosts = setup.nodes.iter().map(|node| cluster.directory.text(*node));
-    layout_with(
+    let mut layout = layout_with(
         setup,
         shard.cluster.founding_groups,
         &cluster.addresses,
         hosts.collect(),
         cluster.copies,
         cluster.encryption.own.of_disk || cluster.encryption.stricter_peer(DISK).is_some(),
-    )
+    );
+    layout.application = shard.metrics.application.as_ref();
+    layout.to_json()
 }
 
-fn layout_with(
+fn layout_with<'a>(
     setup: &Setup,
     founding_groups: u64,
     addresses: &[SocketAddr],
-    hosts: Vec<&str>,
+    hosts: Vec<&'a str>,
     copies: Option<u8>,
     encrypted: bool,
-) -> Vec<u8> {
-    let layout = Layout {
+) -> Layout<'a> {
+    Layout {
         schema_version: 1,
         node: setup.node.0,
         nodes: setup.nodes.iter().map(|node| node.0).collect(),
@@ -260,8 +270,8 @@ fn layout_with(
         core: setup.core,
         cores: setup.cores,
         groups_total: founding_groups,
-    };
-    serde_json::to_vec(&layout).expect("numbers always serialize")
+        application: None,
+    }
 }
 
 #[derive(Debug, Serialize)]
