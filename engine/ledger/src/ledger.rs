@@ -31,6 +31,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
+use journal::PageCache;
+use journal::chapter::{Footer, Name, Previous};
+use journal::tiering::{Horizon, SET_ORIGIN};
 use machine::caller::{self, Caller};
 use machine::hooks::{self, Hooks};
 use machine::ids::Index;
@@ -47,8 +50,8 @@ use machine::state_machine::{
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::chapter::Chapter;
 use crate::chapter::sieve::Sifted;
-use crate::chapter::{Chapter, Footer, Name};
 use crate::execute::batch;
 use crate::execute::capacity::TableRows;
 use crate::execute::create_accounts::AccountCreation;
@@ -61,7 +64,7 @@ pub use crate::ledger::reads::query_cost;
 use crate::memory::id_index::IdHasher;
 pub use crate::memory::pages::{CHUNK_BYTES, ChunkSource};
 use crate::persist::chapter_writer::ChapterWriter;
-use crate::persist::gathering::{Gathered, Pool, Previous};
+use crate::persist::gathering::{Gathered, Pool};
 use crate::persist::restore::Restore;
 use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
@@ -80,10 +83,7 @@ use crate::records::transaction::{Answer, Context, Reserve, State, addresses_a_g
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::horizon::{Horizon, SET_ORIGIN};
 use crate::tables::lane::{Lane, Timestamps};
-use crate::volumes::PageCache;
-use crate::volumes::maintenance::VolumeMaintenance;
 
 /// The ledger of one group. Each replica of the group has its own instance, which its shard owns.
 pub struct Ledger {
@@ -126,15 +126,9 @@ pub struct Ledger {
     barriers: Marks,
     /// The page cache for old history, if `read_through` has supplied one.
     cache: Option<PageCache>,
-    /// The task that maintains old history and its index files (volumes). It is `None` until the first
-    /// volume is due.
-    maintenance: Option<VolumeMaintenance>,
     /// The highest horizon (end of old history) in log entries that are not applied yet, as the
     /// shard has reported it.
     expected: Horizon,
-    /// The cluster that must be recorded as the origin of this group's history; see
-    /// `Conditions::origin_in`.
-    origin_in: Option<u64>,
     /// The secret from which this replica derives keys; see [`Self::encrypt_with`].
     secret: Option<[u8; 16]>,
     moved_erasures: Option<Arc<redaction::MovedErasures>>,
@@ -191,9 +185,7 @@ impl Ledger {
             padded_rows: limits.chapter_rows.max(1),
             barriers: Marks::default(),
             cache: None,
-            maintenance: None,
             expected: Horizon::default(),
-            origin_in: None,
             secret: None,
             moved_erasures: None,
         }

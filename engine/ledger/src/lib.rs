@@ -47,10 +47,9 @@ pub use crate::records::{
     selection, status, transaction, transfer,
 };
 pub use crate::records::{cut, erasure, id_check, ledger_state, mark, trial};
-pub use crate::records::{detail_lookup, directory, lost_rows, pieces, value_dates};
+pub use crate::records::{detail_lookup, directory, pieces, value_dates};
 pub use crate::tables::partners;
-pub use crate::volumes::PageCache;
-pub use crate::volumes::inventory;
+pub use journal::{PageCache, inventory, lost_rows};
 pub use records::customers;
 
 pub use crate::ledger::{Ledger, redaction};

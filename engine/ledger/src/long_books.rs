@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
+use journal::chapter::chapter_order::Shape;
+use journal::chapter::{CHAPTER_VERSION, Footer, MAGIC, Section};
 use machine::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::chapter::chapter_order::Shape;
+use crate::chapter::Chapter;
 use crate::chapter::packed_rows::PackedRows;
-use crate::chapter::{CHAPTER_VERSION, Chapter, Footer, MAGIC, Section};
 use crate::commands::{attach_due, command, execute, query, take_snapshot};
 use crate::instruction::operation as op;
 use crate::ledger::Ledger;

@@ -12,7 +12,8 @@ pub mod id_index;
 pub(crate) mod id_map;
 pub(crate) mod id_runs;
 pub(crate) mod pages;
-pub(crate) mod prefetch;
 pub(crate) mod rows;
 pub(crate) mod segment_index;
 pub(crate) mod touched;
+
+pub(crate) use ::rows::prefetch;

@@ -125,8 +125,6 @@ pub mod records {
     pub use crate::records::id_check::{Finding, QUESTION_MAX, SETTING_BYTES};
     pub(crate) use crate::records::limits::RAISES_MAX;
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX};
-    pub(crate) use crate::records::lost_rows::LOSSES_MAX;
-    pub use crate::records::lost_rows::LostRows;
     pub(crate) use crate::records::mark::BarrierBody;
     pub use crate::records::mark::{Marked, Marks};
     pub use crate::records::payment::{PaymentPart, PaymentTrace};
@@ -136,6 +134,8 @@ pub mod records {
     pub use crate::records::transaction::{Answer, OpenTransaction};
     pub use crate::records::transfer::Transfer;
     pub use crate::tables::partners::PartnerPayment;
+    pub(crate) use journal::lost_rows::LOSSES_MAX;
+    pub use journal::lost_rows::LostRows;
 }
 
 /// The description of an operation, for code that forwards requests without executing them.

@@ -17,7 +17,6 @@ pub mod filter;
 pub mod id_check;
 pub mod ledger_state;
 pub mod limits;
-pub mod lost_rows;
 pub mod mark;
 #[cfg(feature = "testing")]
 pub mod mutants;

@@ -1,38 +1,6 @@
-//! The index of old history, whose *chapters* (immutable files of rows) are neither mapped nor listed
-//! anywhere in memory.
-//!
-//! Eight consecutive tier-0 chapters form a *volume* of height 1, and eight volumes form one of the
-//! next height. A volume has a *head*, which describes its eight children, and two *tables*, which
-//! say for an id or for a field's value which children have it. A volume without a parent is a
-//! *root*, and a search descends from the roots to a chapter.
-//!
-//! ```text
-//! height 2   [ head, ids, fields                    ]
-//! height 1   [ head, ids, fields ] ... [ head, ids, fields ]   [ head, ids, fields ]
-//! chapters   c c c c c c c c           c c c c c c c c         c c c c c c c c   c c c
-//! ```
-//!
-//! - Volumes depend only on the chapters. Every replica makes them for itself, any copy is as good
-//!   as another, and a lost one can be made again.
-//! - No file is ever replaced by a newer one, so nothing in the store needs garbage collection.
-//! - Readers see only pages in the cache, and every page was verified on its way there. A reader
-//!   that misses a page requests it, and is run again later.
+//! The ledger's part in its old history, whose index volumes, page cache and upkeep are those of
+//! [`journal::volumes`].
 
-mod band;
-mod bins;
-pub(crate) mod cache;
-mod head;
-mod id_filter;
-pub mod inventory;
-pub(crate) mod loader;
-pub(crate) mod losses;
-pub(crate) mod maintenance;
-mod making;
-pub(crate) mod names;
-mod old_chapter;
-mod pages;
-pub(crate) mod reader;
-pub(crate) mod sift;
-mod table;
-
-pub use self::cache::PageCache;
+pub(crate) mod old_chapter;
+pub(crate) mod row_format;
+pub(crate) mod searches;

@@ -21,6 +21,7 @@
 //!   rejected.
 
 mod ids;
+pub mod prefetch;
 pub mod vector;
 
 pub use ids::Ids;

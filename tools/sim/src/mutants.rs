@@ -3,13 +3,14 @@
 
 use backup::mutants::Mutant as K;
 use cold::mutants::Mutant as S;
+use journal::mutants::Mutant as H;
 use ledger::mutants::Mutant as B;
 use raft::mutants::Mutant as C;
 use shard::mutants::Mutant as T;
 use transaction::mutants::Mutant as X;
 use wal::mutants::Mutant as L;
 
-use crate::plan::Mutant::{self, Backup, Books, Chains, Consensus, Log, Stored, Turn};
+use crate::plan::Mutant::{self, Backup, Books, Chains, Consensus, History, Log, Stored, Turn};
 
 /// The flags of a small cluster. Later flags replace earlier ones.
 pub(crate) const SMALL: &str = "--topology three --groups 2 --cores 1 --minutes 0.2";
@@ -251,12 +252,12 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "backup-lets-a-successor-decide": Chains(X::SuccessorDecides), 3;
     }
     ["--world history"] {
-        "horizon-skips-a-root": Books(B::RootSkipped), 0;
+        "horizon-skips-a-root": History(H::RootSkipped), 0;
         "horizon-is-searched-before-it-moves": Books(B::OldHorizonAccepted), 3;
         "horizon-drops-an-outcome-early": Books(B::OutcomeDroppedEarly), 9;
-        "horizon-evicts-before-it-stores": Books(B::EvictsUnstored), 5;
-        "horizon-never-evicts": Books(B::NeverEvicts), 2;
-        "horizon-trusts-damaged-pages": Books(B::PagesUnchecked), 2;
+        "horizon-evicts-before-it-stores": History(H::EvictsUnstored), 5;
+        "horizon-never-evicts": History(H::NeverEvicts), 2;
+        "horizon-trusts-damaged-pages": History(H::PagesUnchecked), 2;
     }
     ["--world rules"] {
         "rules-ignore-signatures": Books(B::SignaturesIgnored), 1;
@@ -276,9 +277,9 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "rules-forget-rolling-sums": Books(B::RingCutShort), 0;
     }
     ["--world stores"] {
-        "last-copy-is-evicted-on-trust": Books(B::EvictsOnTrust), 4;
-        "last-copy-is-never-scrubbed": Books(B::StoreUnscrubbed), 0;
-        "last-copy-stays-away-without-a-limit": Books(B::EvictedStayAway), 6;
+        "last-copy-is-evicted-on-trust": History(H::EvictsOnTrust), 4;
+        "last-copy-is-never-scrubbed": History(H::StoreUnscrubbed), 0;
+        "last-copy-stays-away-without-a-limit": History(H::EvictedStayAway), 6;
         "last-copy-goes-to-any-store": Backup(K::IdentityUnchecked), 0;
         "last-copy-misses-a-rotation": Stored(S::RotationSkipsVolumes), 1;
         "last-copy-expires-by-a-wrong-clock": Backup(K::AgesByOwnClock), 8;

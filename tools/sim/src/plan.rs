@@ -126,6 +126,8 @@ pub enum Mutant {
     Log(wal::mutants::Mutant),
     /// A bug in the ledger.
     Books(ledger::mutants::Mutant),
+    /// A bug in the upkeep or the readers of old history.
+    History(journal::mutants::Mutant),
     /// A bug in the cold tier.
     Stored(cold::mutants::Mutant),
     /// A bug in the coordination of cross-group transactions.

@@ -25,6 +25,10 @@ pub(crate) fn plant(planted: &Planted) {
         }
         _ => None,
     });
+    journal::mutants::plant(match active {
+        Some(Mutant::History(mutant)) => Some(mutant),
+        _ => None,
+    });
     transaction::mutants::plant(match active {
         Some(Mutant::Chains(mutant)) => Some(mutant),
         _ => None,

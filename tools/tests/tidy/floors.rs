@@ -29,7 +29,7 @@ const BELOW_THE_ENGINE: [&str; 11] = [
 
 /// Each member of the workspace, with the crates that it may import (docs/internals/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 24] = [
+const PLAN: [(&str, &[&str]); 25] = [
     (FOUNDATION, &[]),
     ("wal", &[]),
     ("wal/sealed", &[]),
@@ -38,10 +38,16 @@ const PLAN: [(&str, &[&str]); 24] = [
     ("engine/machine", &[]),
     ("engine/raft", &["engine/machine"]),
     ("engine/rows", &[]),
+    ("engine/journal", &["engine/machine", "engine/rows"]),
     ("engine/rules", &["engine/machine"]),
     (
         "engine/ledger",
-        &["engine/machine", "engine/rows", "engine/rules"],
+        &[
+            "engine/machine",
+            "engine/rows",
+            "engine/journal",
+            "engine/rules",
+        ],
     ),
     ("engine/transaction", &["engine/rules", "engine/ledger"]),
     (
@@ -98,6 +104,7 @@ const PLAN: [(&str, &[&str]); 24] = [
     (
         "tools/sim",
         &[
+            "engine/journal",
             "wal",
             "wal/sealed",
             "wal/cold",

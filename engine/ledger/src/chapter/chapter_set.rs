@@ -7,16 +7,19 @@
 
 use core::ops::{ControlFlow, Range};
 
+use journal::chapter::chapter_order::Shape;
+use journal::chapter::hash_index;
+use journal::chapter::index_slice::is_for_chapter;
+use journal::chapter::key::each;
+use journal::chapter::{Attached, ChapterFile, Name, position_bits};
+use journal::limits::{FANOUT_BITS, PART, PARTS};
 use machine::state_machine::RestoreError;
 
+use crate::chapter::Chapter;
 use crate::chapter::balances::Both;
-use crate::chapter::chapter_order::Shape;
 use crate::chapter::event_row::EventRow;
-use crate::chapter::find_blocks::{Field, Key, each};
-use crate::chapter::hash_index;
-use crate::chapter::sparse_index::{RisingIds, is_for_chapter};
-use crate::chapter::{Chapter, Name, position_bits};
-use crate::records::limits::{FANOUT_BITS, PART, PARTS};
+use crate::chapter::find_blocks::{Field, Key};
+use crate::chapter::sparse_index::RisingIds;
 use crate::records::mutants::{Mutant, is_planted};
 
 /// The two steps in which a lookup in a chapter's hash index is prefetched.
@@ -39,6 +42,17 @@ pub(crate) struct ChapterSet {
     chain: u128,
     id_max: u128,
     rising: RisingIds,
+}
+
+impl Attached for ChapterSet {
+    fn shape(&self) -> &Shape {
+        &self.shape
+    }
+
+    fn mapped(&self, ordinal: u64) -> Option<&ChapterFile> {
+        let position = (ordinal as usize).checked_sub(self.unmapped)?;
+        self.tiers[0].get(position).map(|chapter| &**chapter)
+    }
 }
 
 impl ChapterSet {
@@ -88,11 +102,6 @@ impl ChapterSet {
     #[inline]
     pub(crate) fn first_row(&self) -> usize {
         self.unmapped << self.row_bits.unwrap_or(0)
-    }
-
-    /// Returns the tier-0 chapter with this ordinal, if it is mapped.
-    pub(crate) fn mapped(&self, ordinal: u64) -> Option<&Chapter> {
-        self.tiers[0].get((ordinal as usize).checked_sub(self.unmapped)?)
     }
 
     pub(crate) fn mapped_count(&self) -> usize {
@@ -372,7 +381,7 @@ impl ChapterSet {
 
     /// Returns the range of rows that share an index with `row` in a search for this key.
     pub(crate) fn indexed_with(&self, row: usize, key: Option<Key>) -> Range<usize> {
-        let mut spans = self.chapters_to_search(key).map(Chapter::rows);
+        let mut spans = self.chapters_to_search(key).map(|chapter| chapter.rows());
         let span = spans.find(|rows| rows.contains(&row));
         span.expect("the chapters cover every attached row")
     }

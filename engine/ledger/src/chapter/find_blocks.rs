@@ -1,10 +1,7 @@
 //! The secondary index that finds in-memory transfers by account or by user data.
 //!
-//! Rows are numbered in time order, and every 4,096 rows form a block with its own index. That
-//! index has a 32-bit entry for each account and each user-data value of each transfer or expiry.
-//! The first 10 bits of a hash of the field and its value divide the entries into 1,024 groups, each
-//! of which is in row order. An entry consists of the hash's other 20 bits and the row's 12-bit
-//! position in the block.
+//! Rows are numbered in time order, and every 4,096 rows form a [`Block`] with its own index. That
+//! index has an entry for each account and each user-data value of each transfer or expiry.
 //!
 //! A search checks every block in its time range, and reads two or three cache lines for a block
 //! without a match. The entries of the newest rows, which do not fill a block yet, are kept unsorted
@@ -22,25 +19,14 @@ use core::cell::{Cell, OnceCell, RefCell};
 use core::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use journal::chapter::block_index::{BLOCK, Block, positions};
+use journal::chapter::hash_index::joined;
+pub(crate) use journal::chapter::key::Key;
+use journal::chapter::key::{KeyField, each};
+
 use crate::chapter::event_row::{EventRow, RowKind, RowRef};
-use crate::chapter::hash_index::{HASH_BITS, joined};
 use crate::memory::id_index;
 use crate::memory::prefetch::prefetch;
-
-pub(crate) const BLOCK: usize = 1 << POSITION_BITS;
-
-/// The number of bits in an entry that hold the row's position in the block. The other bits come
-/// from the hash.
-const POSITION_BITS: u32 = 12;
-
-/// The number of leading hash bits that select an entry's group within a block.
-const GROUP_BITS: u32 = 10;
-pub(crate) const GROUPS: usize = 1 << GROUP_BITS;
-
-/// The number of hash bits in an entry.
-const REST_BITS: u32 = HASH_BITS - GROUP_BITS;
-
-const _: () = assert!(REST_BITS + POSITION_BITS == u32::BITS);
 
 /// The number of blocks after a search whose rows are indexed at once.
 const BLOCKS_FOLLOWED: usize = 16;
@@ -69,14 +55,9 @@ pub(crate) enum Field {
     AmountSize,
 }
 
-/// A search key: the 30-bit hash of a field and its value. The hash function is part of the chapter
-/// format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Key(u32);
-
-impl Key {
+impl KeyField for Field {
     #[inline(always)]
-    pub(crate) fn new(field: Field, value: u128) -> Self {
+    fn hash(self, value: u128) -> u64 {
         const SALTS: [u64; 8] = [
             0x9E37_79B9_7F4A_7C15,
             0xC2B2_AE3D_27D4_EB4F,
@@ -89,76 +70,8 @@ impl Key {
         ];
         #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
         let (low, high) = (value as u64, (value >> 64) as u64);
-        let salt = SALTS[field as usize];
-        let mixed = id_index::fold(low ^ salt, high ^ 0xD6E8_FEB8_6659_FD93);
-        let hash = (mixed >> (u64::BITS - HASH_BITS)) as u32;
-        Self(hash)
+        id_index::fold(low ^ SALTS[self as usize], high ^ 0xD6E8_FEB8_6659_FD93)
     }
-
-    #[inline]
-    pub(crate) const fn hash(self) -> u32 {
-        self.0
-    }
-
-    /// Returns the key's group in a block.
-    #[inline]
-    const fn group(self) -> usize {
-        (self.0 >> REST_BITS) as usize % GROUPS
-    }
-}
-
-/// Divides what [`joined`] has combined into the key and the position.
-#[inline]
-const fn parts(joined: u64) -> (Key, u32) {
-    (Key((joined >> u32::BITS) as u32), joined as u32)
-}
-
-/// The index of one block: its entries sorted by group, and the offsets at which the groups start and
-/// the last one ends.
-pub(crate) struct Block {
-    entries: Box<[u32]>,
-    starts: [u16; GROUPS + 1],
-}
-
-impl Block {
-    /// Sorts keys with their positions into groups, by a stable counting sort.
-    pub(crate) fn deal(keys: &[u64]) -> Self {
-        let mut starts = [0_u16; GROUPS + 1];
-        keys.iter()
-            .for_each(|key| starts[parts(*key).0.group() + 1] += 1);
-        let mut sum = 0;
-        for start in &mut starts {
-            sum += *start;
-            *start = sum;
-        }
-        let (mut entries, mut next) = (vec![0; keys.len()].into_boxed_slice(), starts);
-        for (key, position) in keys.iter().copied().map(parts) {
-            let slot = &mut next[key.group()];
-            entries[usize::from(*slot)] = key.0 << POSITION_BITS | position;
-            *slot += 1;
-        }
-        Self { entries, starts }
-    }
-
-    /// Returns the hashes of a group in row order, each [`joined`] with its position. The block's first
-    /// row has the position `first`.
-    #[inline(always)]
-    pub(crate) fn group(&self, group: usize, first: u32) -> impl DoubleEndedIterator<Item = u64> {
-        let entries = usize::from(self.starts[group])..usize::from(self.starts[group + 1]);
-        self.entries[entries].iter().map(move |entry| {
-            let hash = (group as u32) << REST_BITS | entry >> POSITION_BITS;
-            joined(hash, first + entry % BLOCK as u32)
-        })
-    }
-}
-
-/// Returns the positions that are joined with this key's hash.
-fn positions(
-    keys: impl DoubleEndedIterator<Item = u64>,
-    key: Key,
-) -> impl DoubleEndedIterator<Item = usize> {
-    let own = keys.map(parts).filter(move |(other, _)| *other == key);
-    own.map(|(_, position)| position as usize)
 }
 
 /// The keys of consecutive rows of one block in row order, each [`joined`] with its position.
@@ -197,7 +110,7 @@ impl Unsorted {
     #[inline(always)]
     fn push(&mut self, row: &EventRow) {
         let position = (self.rows.end % BLOCK) as u32;
-        keys(row, |key| self.keys.push(joined(key.0, position)));
+        keys(row, |key| self.keys.push(joined(key.hash(), position)));
         self.rows.end += 1;
     }
 }
@@ -288,14 +201,11 @@ impl FindBlocks {
             let position = (block - self.given_up).checked_add_signed(distance)?;
             self.blocks.get(position)?.get()
         };
-        let group = key.group();
         if let Some(far) = ahead(2 * step) {
-            prefetch(&far.starts[group]);
+            far.prefetch_group(key);
         }
-        if let Some(near) = ahead(step)
-            && let Some(entry) = near.entries.get(usize::from(near.starts[group]))
-        {
-            prefetch(entry);
+        if let Some(near) = ahead(step) {
+            near.prefetch_entries(key);
         }
     }
 
@@ -345,8 +255,8 @@ impl FindBlocks {
         newest.extend(newest_end..range.end);
         let in_blocks = blocks.flat_map(|block| {
             self.prefetch_beyond(block, key, reversed);
-            let keys = self.built(block, &row).group(key.group(), 0);
-            let rows = positions(keys, key).map(move |position| block * BLOCK + position);
+            let found = self.built(block, &row).find(key);
+            let rows = found.map(move |position| block * BLOCK + position);
             rows.filter(|row| range.contains(row))
         });
         each(in_blocks.chain(newest), reversed, visit)
@@ -356,22 +266,9 @@ impl FindBlocks {
         self.blocks
             .iter()
             .filter_map(OnceCell::get)
-            .map(|block| size_of_val(&*block.entries) + size_of::<Block>())
+            .map(|block| block.bytes())
             .sum::<usize>()
             + self.newest.borrow().keys.capacity() * size_of::<u64>()
-    }
-}
-
-/// Calls `visit` for each row number, forwards or backwards, until `visit` breaks.
-pub(crate) fn each(
-    mut rows: impl DoubleEndedIterator<Item = usize>,
-    reversed: bool,
-    visit: impl FnMut(usize) -> ControlFlow<()>,
-) -> ControlFlow<()> {
-    if reversed {
-        rows.rev().try_for_each(visit)
-    } else {
-        rows.try_for_each(visit)
     }
 }
 

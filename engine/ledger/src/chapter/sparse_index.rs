@@ -12,37 +12,12 @@
 //!   to a few chapters. Ids are omitted only if they keep increasing across all of the group's chapters
 //!   with omitted ids, so that no choice of ids can make a search longer.
 
-use zerocopy::little_endian::U32;
-
 use crate::chapter::Chapter;
-
-/// The maximum number of rows with one key in one tier-0 chapter that keep individual entries.
-/// Reading that many rows touches about as many pages as searching the chapter's own index.
-const FEW: usize = 3;
 
 /// The tolerance, in chapters, for ids to count as increasing. Each id must exceed all ids that are
 /// at least this many chapters older. The tolerance allows for clock skew between clients and for
 /// reordered requests.
 const LAG: usize = 8;
-
-/// Returns whether a sparse-index entry with this row position refers to a whole tier-0 chapter,
-/// and not to one row.
-pub(crate) const fn is_for_chapter(position: u32, row_bits: u32) -> bool {
-    position & ((1 << row_bits) - 1) == 0
-}
-
-/// Passes the entries that a sparse index retains to `keep`. `entries` must be sorted.
-#[inline(always)]
-pub(crate) fn thin_out(entries: &[U32], row_bits: u32, mut keep: impl FnMut(u32)) {
-    for rows in entries.chunk_by(|one, next| one.get() >> row_bits == next.get() >> row_bits) {
-        let first = rows[0].get();
-        if rows.len() > FEW || is_for_chapter(first, row_bits) {
-            keep(first >> row_bits << row_bits);
-        } else {
-            rows.iter().for_each(|entry| keep(entry.get()));
-        }
-    }
-}
 
 /// The tier-0 chapters whose ids increase over time and are therefore omitted from the upper
 /// indexes.

@@ -17,6 +17,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use journal::inventory::VOLUME_CHILDREN;
 use rules::rights::Right;
 
 use crate::records::directory::{Directory, Listing, Reassignment, Step, StepStatus};
@@ -29,7 +30,6 @@ use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
 use crate::tables::limit_table::VACANT;
 use crate::tables::ownership::{Inherited, OwnLedgers};
 use crate::tables::partners::Partners;
-use crate::volumes::inventory::VOLUME_CHILDREN;
 
 /// An open transaction of at least this age counts as stalled, that is, as waiting for a group or a
 /// region that is down.

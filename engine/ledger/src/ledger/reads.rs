@@ -5,6 +5,7 @@
 
 use core::any::Any;
 
+use journal::volumes::loader::Missed;
 use machine::caller::{self, Caller};
 use machine::ids::Index;
 use machine::old_history::Wait;
@@ -27,7 +28,6 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::records::regime::RulesState;
 use crate::tables::active_rules::Permit;
 use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
-use crate::volumes::loader::Missed;
 
 /// The state of a read between two time slices. `Index` is the applied log index at its first
 /// slice.

@@ -14,6 +14,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use journal::tiering::Horizon;
+use journal::volumes::loader::Missed;
+use journal::volumes::sift::{TOGETHER, Verdict};
 use machine::old_history::Recall;
 use rules::trail::Subject;
 use zerocopy::IntoBytes;
@@ -31,10 +34,10 @@ use crate::records::row::TransferRow;
 use crate::records::transaction::{Context, Part, id};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
-use crate::tables::horizon::{Horizon, PrefetchedRow, RECALL};
+use crate::tables::horizon::{PrefetchedRow, RECALL};
 use crate::tables::outcomes::Ended;
-use crate::volumes::loader::Missed;
-use crate::volumes::sift::{TOGETHER, Verdict};
+use crate::volumes::old_chapter::OldEvents;
+use crate::volumes::searches::OldSearches;
 
 /// The maximum number of old rows in one log entry, which keeps the entry below 1 MiB.
 const ENTRY_ROWS: usize = 7_000;

@@ -9,18 +9,18 @@ pub(crate) mod room;
 
 use std::sync::{Arc, OnceLock};
 
+use journal::chapter::hash_index::{Shape, write_directory};
+use journal::chapter::{
+    CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, CHAPTER_VERSION_SPARSE,
+    FOOTER_BYTES, Footer, Name, Section, position_bits,
+};
 use machine::state_machine::ChapterWork;
 use rows::{BLOCK_ROWS, widest};
 use xxhash_rust::xxh3::Xxh3;
-use zerocopy::{FromZeros, IntoBytes, little_endian::U128};
+use zerocopy::IntoBytes;
 
 use self::room::Room;
 use crate::chapter::balance_stream;
-use crate::chapter::hash_index::{Shape, write_directory};
-use crate::chapter::{
-    CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, CHAPTER_VERSION_SPARSE,
-    FOOTER_BYTES, Footer, MAGIC, Name, Section, position_bits,
-};
 use crate::persist::gathering::{Gathered, Pool};
 
 /// The number of rows that one step writes, and the number whose balances it writes. Either usually
@@ -135,14 +135,8 @@ impl ChapterWriter {
         } else {
             CHAPTER_VERSION_PLAIN
         };
-        let mut footer = Footer::new_zeroed();
-        footer.magic = MAGIC;
-        footer.version = version.into();
-        footer.tier = (name.tier as u32).into();
-        footer.ordinal = name.ordinal.into();
-        footer.row_bits = row_bits.into();
+        let mut footer = Footer::begin(version, name, row_bits);
         footer.common_values = u32::from(from.has_common_values()).into();
-        footer.id_min = U128::new(u128::MAX);
         let slices = if name.tier == 0 { shape.slices() } else { 0 };
         let mut room = pool.take();
         room.clear(slices);
@@ -331,9 +325,7 @@ impl ChapterWriter {
             [first, .., last] => (first.footer().timestamp_first, last.footer().timestamp_last),
             _ => (time(0), time((1 << self.from.row_bits) - 1)),
         };
-        self.footer.previous = self.from.previous.checksum().into();
-        self.footer.content = self.hasher.digest128().into();
-        self.footer.checksum = self.footer.sum().into();
+        (self.footer).finish(&self.from.previous, self.hasher.digest128());
         let out = &mut self.room.out;
         out.extend_from_slice(self.footer.as_bytes());
         debug_assert_eq!(out.len(), FOOTER_BYTES);

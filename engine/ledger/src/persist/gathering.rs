@@ -3,10 +3,12 @@
 //!
 //! Finished rows never change, so the ledger lends them. Its thread neither reads nor copies them.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::chapter::find_blocks::Block;
-use crate::chapter::{Chapter, Footer, Name};
+use journal::chapter::block_index::Block;
+use journal::chapter::{Name, Previous};
+
+use crate::chapter::Chapter;
 use crate::persist::chapter_writer::room::Room;
 use crate::replay::index_merge::IndexMerge;
 use crate::tables::books::Books;
@@ -31,28 +33,6 @@ impl Pool {
     pub(crate) fn bytes(&self) -> usize {
         let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.iter().map(Room::bytes).sum()
-    }
-}
-
-/// The source of the previous chapter's checksum, which the new chapter's footer must contain.
-pub(crate) enum Previous {
-    /// The checksum is already known. It is 0 if there is no previous chapter.
-    Known(u128),
-    /// The previous chapter is still being written. The same thread finishes it first, and stores
-    /// its footer here.
-    Coming(Arc<OnceLock<Footer>>),
-}
-
-impl Previous {
-    pub(crate) fn checksum(&self) -> u128 {
-        match self {
-            Self::Known(checksum) => *checksum,
-            Self::Coming(footer) => {
-                let footer = footer.get();
-                let footer = footer.expect("a group's chapters are made one after the other");
-                footer.checksum.get()
-            }
-        }
     }
 }
 

@@ -8,15 +8,17 @@
 
 use std::collections::BTreeMap;
 use std::slice::ChunksExact;
-use std::sync::Arc;
 
+use journal::chapter::chapter_order::may_have_number;
+use journal::lost_rows::LostRows;
+use journal::tiering::Origin;
+use journal::volumes::names::CHILD_BITS;
 use machine::state_machine::RestoreError;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 
 use crate::chapter::Chapter;
 use crate::chapter::balances::Both;
-use crate::chapter::chapter_order::may_have_number;
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::EventRow;
 use crate::persist::saved_rules::{SAVED_RULES_BYTES_MAX, SavedRules};
@@ -29,19 +31,17 @@ use crate::records::account::Account;
 use crate::records::directory::ENCODED_BYTES_MAX;
 use crate::records::id_check::UniqueIds;
 use crate::records::limits::EVENT_ROWS_MAX;
-use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::definitions::Definitions;
 use crate::tables::digest::Digest;
 use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
-use crate::tables::horizon::{Origin, PrefetchedRow};
+use crate::tables::horizon::PrefetchedRow;
 use crate::tables::intents::IntentHead;
 use crate::tables::ownership::OwnershipTable;
 use crate::tables::partners::PartnerPayment;
 use crate::tables::waiters::Waiter;
-use crate::volumes::names::CHILD_BITS;
 
 pub(crate) struct Restore {
     /// The bytes received so far of the current frame.
@@ -438,12 +438,8 @@ fn restore_old_rows(books: &mut Books, section: Section, elements: &[u8]) -> Opt
         _ if !books.features.origins => return None,
         Section::Origin => old.origin = Some(Origin::read_from_bytes(elements).ok()?),
         _ => {
-            let end = old.chapters();
-            for record in <[LostRows]>::ref_from_bytes(elements).ok()? {
-                Arc::make_mut(&mut old.losses)
-                    .add(*record, end)
-                    .then_some(())?;
-            }
+            let records = <[LostRows]>::ref_from_bytes(elements).ok()?;
+            old.accept_loss(records).then_some(())?;
         }
     }
     Some(())

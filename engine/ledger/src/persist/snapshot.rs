@@ -43,6 +43,8 @@
 use std::sync::Arc;
 use std::vec::IntoIter;
 
+use journal::lost_rows::LostRows;
+use journal::tiering::{Horizon, Origin};
 use machine::levels::{
     Features, LANES_LEVEL, LEVEL_MAX, LONG_BOOKS_LEVEL, ORIGINS_LEVEL, PACKING_LEVEL,
     SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
@@ -56,14 +58,13 @@ use crate::persist::saved_rules::SavedRules;
 use crate::records::erasure::Erasure;
 use crate::records::id_check::UniqueIds;
 use crate::records::ledger_state::LedgerState;
-use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
 use crate::tables::account_details::{AccountEntry, DistantDates};
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::former_accounts::FormerAccount;
-use crate::tables::horizon::{Horizon, Origin, PrefetchedRow};
+use crate::tables::horizon::PrefetchedRow;
 use crate::tables::intents::IntentHead;
 use crate::tables::limit_table::LIMIT_BYTES;
 use crate::tables::outcomes::Form;
@@ -290,7 +291,7 @@ const _: () = assert!(size_of::<Head>() == 160);
 pub(crate) struct LongBooks {
     pub(crate) most: TableRows,
     /// The number of top-tier indexes that are single files; see
-    /// [`crate::chapter::chapter_order::Shape::whole`].
+    /// [`journal::chapter::chapter_order::Shape::whole`].
     pub(crate) whole: U64,
 }
 
@@ -301,7 +302,7 @@ pub(crate) struct HorizonFrame {
     pub(crate) horizon: Horizon,
     /// See [`crate::tables::horizon::OldRows::promised_at`].
     pub(crate) promised_at: U64,
-    /// See [`crate::chapter::chapter_order::Shape::indexed`].
+    /// See [`journal::chapter::chapter_order::Shape::indexed`].
     pub(crate) indexed: U64,
     /// The first row of the chapters that a restore of this snapshot needs.
     pub(crate) first_row: U64,

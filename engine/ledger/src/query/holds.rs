@@ -20,6 +20,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
+use crate::volumes::searches::OldSearches;
 
 /// Begins `get_open_holds`. All open pending transfers are in memory.
 pub(crate) fn open(books: &Books, filter: AccountFilter) -> Box<dyn Cursor> {

@@ -4,6 +4,7 @@
 //! - Each result holds at the instant at which it is computed, because a used id never becomes free again.
 //! - They show no more than a client learns by sending the events, and so need no right to read.
 
+use journal::volumes::sift::TOGETHER;
 use rules::rights::Right;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
@@ -20,7 +21,6 @@ use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 use crate::tables::transfer_table::Known;
-use crate::volumes::sift::TOGETHER;
 
 /// The number of ids that are filtered together.
 const STEP_IDS: usize = 8 * TOGETHER;

@@ -5,6 +5,7 @@
 
 use core::ops::RangeInclusive;
 
+use journal::volumes::old_chapter::OldChapter;
 use rules::rights::Right;
 use zerocopy::little_endian::U128;
 use zerocopy::{FromBytes, IntoBytes};
@@ -22,7 +23,7 @@ use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Cursor;
-use crate::volumes::reader::OldChapter;
+use crate::volumes::old_chapter::OldEvents;
 
 pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let end = books.transfers.len();

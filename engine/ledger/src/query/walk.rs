@@ -6,15 +6,18 @@
 use core::ops::{ControlFlow, Range};
 use std::collections::VecDeque;
 
+use journal::chapter::key::each;
+use journal::volumes::old_chapter::OldChapter;
+
 use crate::chapter::event_row::EventRow;
-use crate::chapter::find_blocks::{Key, each};
+use crate::chapter::find_blocks::Key;
 use crate::query::{ROW, SEARCH};
 use crate::records::limits::RESULTS_MAX;
 use crate::records::row::TransferRow;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Slice;
-use crate::volumes::reader::OldChapter;
+use crate::volumes::old_chapter::OldEvents;
 
 /// The number of adjacent rows that one step of a scan reads.
 pub(super) const STEP_ROWS: usize = 128;

@@ -5,6 +5,7 @@
 //!   they determine when an event is refused as "full".
 //! - Limits bound the use of memory, but no memory is allocated in advance.
 
+use journal::limits::{CHAPTER_ROW_BITS, HISTORY_ROWS_MAX};
 pub use machine::levels::{
     BACKUP_LEVEL, HORIZON_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, RULES_LEVEL,
     SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
@@ -70,26 +71,11 @@ pub(crate) const TRANSFERS_MAX_WITH_HORIZON: usize = 1 << 48;
 /// transfer may also have an expiry row.
 pub(crate) const EVENT_ROWS_MAX: u64 = 2 * TRANSFERS_MAX_WITH_HORIZON as u64;
 
+const _: () = assert!(EVENT_ROWS_MAX <= HISTORY_ROWS_MAX);
+
 /// The value of `transfers_max` in a cluster that was formatted without an explicit limit. From
 /// [`PACKING_LEVEL`] on it is treated as [`ROWS_MAX`], because transfers are then stored on disk.
 pub(crate) const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
-
-/// The base-2 logarithm of the fan-out, which is the number of chapters (immutable files of history)
-/// that are indexed by one chapter of the next tier.
-pub(crate) const FANOUT_BITS: u32 = 5;
-
-/// The number of chapter tiers. Tier 0 holds rows, and the two upper tiers hold only indexes.
-pub(crate) const TIERS: usize = 3;
-
-/// The pseudo-tier of a chapter that is one part of a top-tier index. Each part holds one range of
-/// the hashes.
-pub(crate) const PART: usize = TIERS;
-
-/// The number of parts into which a top-tier index is split.
-pub(crate) const PARTS: usize = 1 << FANOUT_BITS;
-
-/// The number of tier-0 chapters that are written between two parts of a top-tier index.
-pub(crate) const PART_EVERY: u64 = 16;
 
 /// The most lanes (disjoint sets of timestamps) that are so wide that no group can use up its own. Each has 15
 /// million timestamps per second, which is more than a core can apply. Below level 7, further groups share them.
@@ -98,11 +84,6 @@ pub const LANES_MAX: u64 = 64;
 /// The maximum number of nanoseconds by which a timestamp in a transaction request may move a
 /// command's time ahead of the leader's clock.
 pub(crate) const AHEAD_MAX: u64 = 1_000_000_000;
-
-/// The allowed range for the base-2 logarithm of the number of rows in a chapter.
-pub(crate) const CHAPTER_ROW_BITS: core::ops::RangeInclusive<u32> = 4..=16;
-
-const _: () = assert!(*CHAPTER_ROW_BITS.end() + FANOUT_BITS * (TIERS as u32 - 1) <= 28);
 
 /// The size limits of one group's ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -67,27 +67,12 @@ pub enum Mutant {
     /// If a chain's events fail in several groups, each of them uses up its id, although only the first
     /// should.
     EveryObjectionSpends,
-    /// A search of the old history skips the oldest top-level index volume.
-    RootSkipped,
     /// A write is proposed without a new search for old rows, although more rows have become old
     /// history while it waited.
     OldHorizonAccepted,
     /// The outcome of a pending transfer is dropped from memory before the row that ended the transfer
     /// has become old history.
     OutcomeDroppedEarly,
-    /// Old history is evicted from the disk before the object store has it.
-    EvictsUnstored,
-    /// Old history is evicted from the disk because it was once uploaded, without reading it back from
-    /// the object store.
-    EvictsOnTrust,
-    /// The old history in the object store is not scrubbed, and counts as readable.
-    StoreUnscrubbed,
-    /// Evicted files are not fetched back, although the disk has no limit.
-    EvictedStayAway,
-    /// Old history stays on the disk although it exceeds the limit.
-    NeverEvicts,
-    /// The pages of old history are used without being verified.
-    PagesUnchecked,
     /// Every client may do everything, whatever the rules say.
     RightsIgnored,
     /// A version of the rules is accepted with too few signatures.

@@ -9,10 +9,11 @@
 //!   be cached. They are read ahead in file order, because sequential reads are faster than random
 //!   ones.
 
+use journal::chapter::hash_index::Shape;
+use journal::limits::FANOUT_BITS;
+
 use crate::chapter::Chapter;
 use crate::chapter::event_row::EventRow;
-use crate::chapter::hash_index::Shape;
-use crate::records::limits::FANOUT_BITS;
 
 /// The ids of colliding index entries, which are read ahead of the merge.
 #[derive(Default)]

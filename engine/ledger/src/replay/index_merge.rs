@@ -1,10 +1,12 @@
 //! Merges the indexes of 32 chapters (immutable files of history) into one chapter of the next tier.
 //! Tier 0 holds the rows, and higher tiers hold only indexes.
 
-use crate::chapter::hash_index::Shape;
-use crate::chapter::index_slice::IndexSlice;
-use crate::chapter::{Chapter, Name};
-use crate::records::limits::FANOUT_BITS;
+use journal::chapter::Name;
+use journal::chapter::hash_index::Shape;
+use journal::chapter::index_slice::IndexSlice;
+use journal::limits::FANOUT_BITS;
+
+use crate::chapter::Chapter;
 use crate::replay::collisions::{Collisions, RowChapters};
 use crate::tables::event_rows::EventRows;
 
@@ -66,7 +68,7 @@ impl IndexMerge {
             Some(chapter) if chapter == self.row_chapters.len() => return false,
             Some(chapter) => self.collisions.read(row_chapters, chapter),
             None => {
-                entries.join(shape, step, self.lower.iter().map(Chapter::ids), None);
+                entries.join(shape, step, self.lower.iter().map(|one| one.ids()), None);
                 entries.sort(shape);
                 entries.each_collision(shape, |same| self.collisions.want(row_chapters, same));
             }

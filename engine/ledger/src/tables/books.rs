@@ -7,15 +7,17 @@ use core::ops::{ControlFlow, Range};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use journal::chapter::block_index::BLOCK;
+use journal::chapter::chapter_order::Shape;
+use journal::tiering::Horizon;
 use machine::levels::Features;
 use machine::state_machine::RestoreError;
 
 use crate::chapter::Chapter;
 use crate::chapter::balances::Both;
-use crate::chapter::chapter_order::Shape;
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::{EventRow, RowKind};
-use crate::chapter::find_blocks::{BLOCK, FindBlocks, Key};
+use crate::chapter::find_blocks::{FindBlocks, Key};
 use crate::memory::account_state::AccountState;
 use crate::memory::id_index::IdHasher;
 use crate::records::account::AccountFlags;
@@ -30,7 +32,6 @@ use crate::tables::active_rules::ActiveRules;
 use crate::tables::cursors::{Parked, Table};
 use crate::tables::definitions::Definitions;
 use crate::tables::former_accounts::FormerAccounts;
-use crate::tables::horizon::Horizon;
 use crate::tables::ledger_states::LedgerStates;
 use crate::tables::limit_table::CreditLimits;
 use crate::tables::open_transactions::OpenTransactions;
@@ -39,6 +40,7 @@ use crate::tables::ownership::OwnershipTable;
 use crate::tables::partners::Partners;
 use crate::tables::pending::{Pendings, Reservation, Slot};
 use crate::tables::transfer_table::{Counts, TransferTable};
+use crate::volumes::searches::OldSearches;
 
 /// All replicated state of a ledger except its clock and its digest.
 pub(crate) struct Books {
@@ -107,8 +109,7 @@ impl Books {
 
     /// Returns whether this cluster still has to be recorded as the origin of the group's history.
     pub(crate) fn lacks_origin_in(&self, cluster: u64) -> bool {
-        let origin = self.transfers.rows().old().origin;
-        self.features.origins && origin.is_none_or(|origin| origin.cluster != cluster)
+        self.features.origins && self.transfers.rows().old().lacks_origin_in(cluster)
     }
 
     /// Asks the operating system to page in the accounts of all events at once, so that the reads

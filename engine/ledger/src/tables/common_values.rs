@@ -10,10 +10,12 @@
 
 use core::ops::{ControlFlow, Range, RangeInclusive};
 
+use journal::chapter::key::each;
+
 use crate::chapter::Chapter;
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::{EventRow, RowKind};
-use crate::chapter::find_blocks::{Field, Key, each};
+use crate::chapter::find_blocks::{Field, Key};
 use crate::chapter::packed_rows::block_rows;
 
 /// The number of blocks that a search evaluates with one bitmap.

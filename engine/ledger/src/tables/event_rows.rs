@@ -13,6 +13,7 @@
 use core::ops::Range;
 use std::sync::Arc;
 
+use journal::limits::CHAPTER_ROW_BITS;
 use machine::state_machine::RestoreError;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
@@ -25,11 +26,11 @@ use crate::memory::pages::{CHUNK_BYTES, ChunkSource, Loan, Pages};
 use crate::memory::prefetch::prefetch;
 use crate::records::account::AccountFlags;
 use crate::records::filter::Period;
-use crate::records::limits::CHAPTER_ROW_BITS;
 use crate::records::row::TransferRow;
 use crate::records::transfer::TransferFlags;
 use crate::tables::horizon::OldRows;
-use crate::volumes::names::CHILDREN;
+use crate::volumes::old_chapter::OldEvents;
+use crate::volumes::searches::OldSearches;
 
 /// A chapter that is filled to less than one part in this many gets no padding, because its rows take little memory.
 const PADDED_FROM: usize = 64;
@@ -131,7 +132,7 @@ impl EventRows {
     }
 
     /// Keeps the first `whole` top-tier indexes in one file each, and splits every later one into
-    /// parts; see [`crate::chapter::chapter_order::Shape::whole`].
+    /// parts; see [`journal::chapter::chapter_order::Shape::whole`].
     pub(crate) const fn split_after(&mut self, whole: u64) {
         self.chapter_set.split_after(Some(whole));
     }
@@ -169,12 +170,7 @@ impl EventRows {
         if !self.chapter_set.has_all_indexes() {
             return 0;
         }
-        // Even if all attached chapters are old history, the newest must stay, because the next
-        // chapter's footer needs its checksum.
-        let size = CHILDREN << self.chapter_set.row_bits().unwrap_or(0);
-        self.old
-            .rows()
-            .min(self.attached.saturating_sub(1) / size * size)
+        self.old.first_kept(self.attached)
     }
 
     /// Attaches the next chapter, and frees the memory of its rows.

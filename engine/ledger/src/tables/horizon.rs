@@ -6,63 +6,24 @@
 //! - Read requests are not limited to the prefetched rows. They see all old history through [`Reader`].
 
 use core::cell::Cell;
-use core::ops::RangeInclusive;
+use core::ops::{Deref, DerefMut, RangeInclusive};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use zerocopy::little_endian::{U64, U128};
+use journal::PageCache;
+use journal::tiering::Tiering;
+use journal::volumes::reader::Reader;
+use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::tables::outcomes::Ended;
-use crate::volumes::PageCache;
-use crate::volumes::losses::Losses;
-use crate::volumes::reader::Reader;
-
-/// The operation of an entry that moves the horizon. `docs/internals/formats-ledger.md` has its payload.
-pub(crate) const MOVE_HORIZON: u8 = 226;
+use crate::volumes::old_chapter::OldEvents;
+use crate::volumes::row_format::EventFormat;
 
 /// The operation of an entry with rows from below the horizon, which the next command may need.
 /// Its payload is one byte, which is 1 if the rows add to those of the previous entry, and an array
 /// of rows.
 pub(crate) const RECALL: u8 = 227;
-
-/// The operation of an entry that records in which cluster the group's history (its timeline)
-/// began. Its payload is the cluster's number.
-pub(crate) const SET_ORIGIN: u8 = 237;
-
-/// The cluster in which a timeline began, and the time of the entry that recorded this. A restored
-/// cluster has another number, and so gets an origin of its own.
-#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
-#[repr(C)]
-pub(crate) struct Origin {
-    pub(crate) cluster: U64,
-    pub(crate) time: U64,
-}
-
-/// The position of the horizon, and the facts about the rows below it that need no search.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    FromBytes,
-    IntoBytes,
-    Immutable,
-    KnownLayout,
-    Unaligned,
-)]
-#[repr(C)]
-pub(crate) struct Horizon {
-    /// The number of rows below the horizon. They always fill a whole number of index volumes.
-    pub(crate) rows: U64,
-    pub(crate) timestamp_last: U64,
-    pub(crate) id_max: U128,
-    /// The checksum of the footer of the last chapter below the horizon.
-    pub(crate) seal: U128,
-}
 
 /// A row from below the horizon, as a log entry with prefetched rows and a snapshot hold it.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -76,49 +37,46 @@ pub(crate) struct PrefetchedRow {
 
 /// A group's view of the history below its horizon.
 pub(crate) struct OldRows {
-    pub(crate) horizon: Horizon,
+    tiering: Tiering,
     /// The group's row count at the time when a reservation of a cross-group transaction was last made
     /// or ended. It is meaningful only once the group has a horizon.
     pub(crate) promised_at: u64,
     /// True if this replica has applied the group's whole log, and has seen no reservation in it.
     pub(crate) has_never_promised: bool,
-    pub(crate) origin: Option<Origin>,
-    /// The rows whose loss an operator has accepted.
-    pub(crate) losses: Arc<Losses>,
     prefetched: BTreeMap<usize, PrefetchedRow>,
     ids: BTreeMap<u128, usize>,
     /// The timestamps of the prefetched transfers.
     timestamps: BTreeMap<u64, usize>,
-    pub(crate) reader: Reader,
     /// True while a read runs, and false while an entry is applied.
     pub(crate) is_reading: Cell<bool>,
+}
+
+impl Deref for OldRows {
+    type Target = Tiering;
+
+    #[inline]
+    fn deref(&self) -> &Tiering {
+        &self.tiering
+    }
+}
+
+impl DerefMut for OldRows {
+    fn deref_mut(&mut self) -> &mut Tiering {
+        &mut self.tiering
+    }
 }
 
 impl OldRows {
     pub(crate) fn new(row_bits: Option<u32>) -> Self {
         Self {
-            horizon: Horizon::default(),
+            tiering: Tiering::new(&EventFormat, PageCache::new(0), row_bits.unwrap_or(0)),
             promised_at: 0,
             has_never_promised: true,
-            origin: None,
-            losses: Arc::default(),
             prefetched: BTreeMap::new(),
             ids: BTreeMap::new(),
             timestamps: BTreeMap::new(),
-            reader: Reader::new(PageCache::new(0), row_bits.unwrap_or(0)),
             is_reading: Cell::new(false),
         }
-    }
-
-    /// Returns the number of rows below the horizon.
-    #[inline]
-    pub(crate) const fn rows(&self) -> usize {
-        self.horizon.rows.get() as usize
-    }
-
-    /// Returns the number of chapters below the horizon.
-    pub(crate) const fn chapters(&self) -> u64 {
-        self.reader.chapter_of(self.rows())
     }
 
     /// If this row's loss was accepted, returns the end of the range of lost rows around it.

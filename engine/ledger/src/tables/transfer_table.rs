@@ -37,7 +37,7 @@ use crate::records::row::{Record, TransferRow};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::event_rows::EventRows;
 use crate::tables::lane::Timestamps;
-use crate::volumes::names::CHILDREN;
+use crate::volumes::searches::OldSearches;
 
 /// The result of finding an id in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,10 +82,6 @@ pub(crate) struct TransferTable {
     /// The first row that a snapshot in progress may still read, or the maximum if there is none.
     pub(crate) pinned: usize,
 }
-
-/// Chapters of old history stay mapped until their index volume is built, but for at most this many
-/// volumes.
-const VOLUMES_UNINDEXED_MAX: usize = 4;
 
 impl TransferTable {
     pub(crate) fn new(rows_max: usize, row_bits: Option<u32>, hasher: IdHasher) -> Self {
@@ -613,9 +609,7 @@ impl TransferTable {
     pub(crate) fn unmap(&mut self) {
         let kept = self.rows.first_kept().min(self.forgotten).min(self.pinned);
         let (chapters, old) = self.rows.chapters_and_old();
-        let size = CHILDREN << chapters.row_bits().unwrap_or(0);
-        let unindexed = kept.saturating_sub(VOLUMES_UNINDEXED_MAX * size);
-        let first = kept.min(old.reader.trusted_rows()).max(unindexed) / size * size;
+        let first = old.first_mapped(kept);
         if first > chapters.first_row() {
             chapters.unmap_before(first);
         }

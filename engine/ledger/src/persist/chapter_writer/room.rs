@@ -1,9 +1,10 @@
 //! The scratch buffers of a chapter writer.
 
+use journal::chapter::hash_index::{Shape, joined};
+use journal::chapter::index_slice::IndexSlice;
+
 use crate::chapter::event_row::EventRow;
 use crate::chapter::find_blocks::{Field, Key, keys};
-use crate::chapter::hash_index::{Shape, joined};
-use crate::chapter::index_slice::IndexSlice;
 use crate::tables::common_values;
 
 /// Scratch buffers that are reused from one chapter to the next.

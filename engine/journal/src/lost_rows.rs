@@ -1,0 +1,76 @@
+//! The records with which an operator learns that every copy of some old rows is gone, and accepts
+//! their loss.
+
+use zerocopy::little_endian::{U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+/// The maximum number of records in one `accept_loss` (235) request, which is also the most that a
+/// group can accept in total.
+pub const LOSSES_MAX: usize = 4_096;
+
+/// A range of consecutive chapters (immutable files of history) that are lost. The body of
+/// `accept_loss` (235) is an array of these.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct LostRows {
+    /// The ordinal of the first chapter.
+    pub first: U64,
+    /// The ordinal of the chapter after the last one.
+    pub end: U64,
+    /// No lost row has an earlier timestamp.
+    pub timestamp_first: U64,
+    /// The timestamp of the last lost row.
+    pub timestamp_last: U64,
+    /// No lost row has a lower id.
+    pub id_min: U128,
+    /// No lost row has a higher id.
+    pub id_max: U128,
+    /// If whole index volumes are lost, these are the footer checksums of the chapter before the gap
+    /// and of the last chapter in it. They keep the chapters' hash chain verifiable. Otherwise they
+    /// are 0.
+    pub(crate) seals: [U128; 2],
+    /// The last lost index volume's `Summary::reach` (its highest increasing ids), which is needed
+    /// to build the next volume.
+    pub(crate) reach: [U128; 2],
+    pub(crate) seed: U64,
+}
+
+/// The start of the reply to `get_lost_rows` (236). The accepted [`LostRows`] follow it, and then
+/// those that the answering replica has found.
+#[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct LossReport {
+    /// The number of rows in a chapter.
+    pub chapter_rows: U64,
+    /// The number of accepted records.
+    pub accepted: U64,
+    /// The number of members that the replica cannot query for their files.
+    pub absent_peers: U64,
+    /// 1 while the replica is still searching for files, and otherwise 0.
+    pub is_searching: U64,
+    /// 1 if the replica has no object store in which it could have looked, and otherwise 0.
+    pub lacks_store: U64,
+}
+
+impl LossReport {
+    /// Returns the accepted losses in a reply to `get_lost_rows`.
+    pub fn accepted_in(reply: &[u8]) -> impl Iterator<Item = &LostRows> {
+        let (report, records) = Self::read_from_prefix(reply).unwrap_or_default();
+        let records = <[LostRows]>::ref_from_bytes(records).unwrap_or_default();
+        records.iter().take(report.accepted.get() as usize)
+    }
+}
