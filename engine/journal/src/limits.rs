@@ -1,4 +1,4 @@
-//! The limits of chapters, which are the immutable files of a history.
+//! The limits of chapters, which are the immutable files of a history, and of a journal's records.
 
 /// The number of rows that no history reaches.
 pub const HISTORY_ROWS_MAX: u64 = 1 << 49;
@@ -24,3 +24,23 @@ pub const PART_EVERY: u64 = 16;
 pub const CHAPTER_ROW_BITS: core::ops::RangeInclusive<u32> = 4..=16;
 
 const _: () = assert!(*CHAPTER_ROW_BITS.end() + FANOUT_BITS * (TIERS as u32 - 1) <= 28);
+
+/// The size of the largest record of a journal, together with its keys.
+pub const RECORD_BYTES_MAX: usize = 512 << 10;
+
+/// The most keys of one record.
+pub const KEYS_MAX: usize = 4_096;
+
+/// The most bytes of records that one query may read. Each record counts 64 bytes more than its size.
+pub const READ_BYTES_MAX: usize = 16 << 20;
+
+/// The size at which a journal's chapter closes at the latest. The checksums of eight such chapters fit into
+/// one read from a peer, as a volume's head must.
+pub(crate) const CHAPTER_BYTES_MAX: usize = 8 << 20;
+
+/// The average number of keys for each of its rows at which a journal's chapter closes. It bounds the memory
+/// that building a volume takes.
+pub(crate) const KEYS_PER_ROW: usize = 4;
+
+/// The number of closed chapters in memory at which a journal takes no further commands.
+pub(crate) const DRAFTS_MAX: u64 = 16;

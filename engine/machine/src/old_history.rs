@@ -9,6 +9,7 @@
 //! [`INDEX_FILES`] belong to *chapters* (immutable files of finished state), and the others to files
 //! that the state machine derives from chapters.
 
+use core::any::Any;
 use core::fmt;
 
 use crate::state_machine::{ChapterWork, QueryProgress};
@@ -228,7 +229,7 @@ pub struct Report {
 }
 
 /// The part of a state machine that manages its old history.
-pub trait OldHistory {
+pub trait OldHistory: Any {
     /// Continues the background work, and appends new file commands, each with a token and a file. Call
     /// it after answers, after a chapter was attached, after a read or a prefetch began to wait, and
     /// several times a second.

@@ -30,6 +30,12 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// The counts of a group without chapters that never writes an index as a chapter.
+    pub(crate) const WITHOUT_INDEXES: Self = Self {
+        indexed: 0,
+        ..Self::empty(None)
+    };
+
     /// Returns the counts of a group without chapters.
     pub const fn empty(whole: Option<u64>) -> Self {
         Self {

@@ -251,15 +251,16 @@ impl<'a> HashIndex<'a> {
     }
 }
 
-/// Builds a complete index in one call, for tests.
-#[cfg(test)]
+/// Builds a complete index in one call, from hashes that are [`joined`] with ascending positions.
 pub(crate) fn write_all(shape: Shape, entries: &[u64]) -> Vec<u8> {
+    let mut slices = vec![Vec::new(); shape.slices()];
+    for entry in entries {
+        slices[shape.slice_of((entry >> u32::BITS) as u32)].push(*entry);
+    }
     let (mut out, mut starts) = (Vec::new(), vec![0_u64]);
     let mut writing = crate::chapter::index_slice::IndexSlice::default();
-    for slice in 0..shape.slices() {
-        let here = |entry: &u64| shape.slice_of((entry >> 32) as u32) == slice;
-        let of_slice: Vec<u64> = entries.iter().copied().filter(here).collect();
-        writing.gather(shape, slice, &of_slice, &[]);
+    for (slice, entries) in slices.iter().enumerate() {
+        writing.gather(shape, slice, entries, &[]);
         writing.sort(shape);
         writing.write(&mut out);
         starts.push(out.len() as u64);

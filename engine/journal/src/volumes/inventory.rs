@@ -68,6 +68,13 @@ pub struct ChapterOrder {
     losses: Arc<Losses>,
 }
 
+impl Default for ChapterOrder {
+    /// Returns the order of a group whose chapters all have rows, and which has lost none.
+    fn default() -> Self {
+        Self::new(Shape::WITHOUT_INDEXES, Arc::default())
+    }
+}
+
 impl ChapterOrder {
     pub(crate) const fn new(shape: Shape, losses: Arc<Losses>) -> Self {
         Self { shape, losses }

@@ -79,6 +79,10 @@ pub struct Missed {
 }
 
 impl Missed {
+    pub(crate) const fn is_lost(&self) -> bool {
+        self.is_lost
+    }
+
     /// Returns whether the attempt has found all that it needed.
     pub const fn is_empty(&self) -> bool {
         self.parts.is_empty() && self.chapters.is_none() && !self.is_lost

@@ -136,7 +136,12 @@ impl Reader {
         found
     }
 
-    pub(crate) fn meet_loss(&self) {
+    /// Counts a miss for a search that ends early, because the attempt is saturated.
+    pub(crate) fn give_up(&self) {
+        self.misses.update(|misses| misses + 1);
+    }
+
+    fn meet_loss(&self) {
         self.losses_met.update(|met| met + 1);
         if !self.skips_losses.get() {
             self.misses.update(|misses| misses + 1);
@@ -352,7 +357,7 @@ impl Reader {
             return None;
         }
         if self.is_saturated() {
-            self.misses.update(|misses| misses + 1);
+            self.give_up();
             return None;
         }
         let (selected, mut found) = (select(head), None);

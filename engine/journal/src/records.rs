@@ -1,0 +1,13 @@
+//! The row format of a [`crate::Journal`], whose rows are records of any length.
+//!
+//! A chapter may close before it has as many records as rows. A record therefore has two numbers: its
+//! *position*, which counts all records, and its *row*, which index volumes use and which skips the
+//! unused rows. A record's *slot* is its index in its chapter. In a footer, the position plus one takes the
+//! place of the timestamp, so volumes find a position as they find a time.
+
+pub(crate) mod chapter_format;
+pub(crate) mod draft;
+pub(crate) mod entry;
+pub(crate) mod loaded;
+pub(crate) mod mapped;
+pub(crate) mod writer;

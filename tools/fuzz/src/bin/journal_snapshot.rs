@@ -1,0 +1,11 @@
+//! Fuzzes a journal's snapshot: a restore and its reads must not panic.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+#[allow(dead_code)]
+#[path = "../../../../engine/journal/tests/hostile.rs"]
+mod hostile;
+
+fuzz_target!(|input: &[u8]| _ = hostile::check_snapshot(input));
