@@ -17,7 +17,9 @@ use machine::levels::LEVEL_MIN;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::cluster::Cluster;
-use crate::processes::{CLUSTER, SetOnDrop, eventually, files_below, large_transfers, until};
+use crate::processes::{
+    CLUSTER, SetOnDrop, eventually, files_below, large_transfers, outcome, until,
+};
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_quorate");
 const BATCH: u128 = 200;
@@ -121,6 +123,12 @@ fn upgrade_running(older: &Path, codec: &str) {
             if step == 0 {
                 until("both versions lead", || {
                     cluster.leads(0) && (cluster.leads(1) || cluster.leads(2))
+                });
+                until("the trial balance waits for the upgrade", || {
+                    let mut command = Command::new(CURRENT);
+                    let addresses = cluster.address(0).to_string();
+                    command.args(["trial-balance", "--addresses", &addresses]);
+                    (outcome(&mut command).1).contains("try again after the upgrade")
                 });
             }
             await_progress(&cluster, &rounds);

@@ -28,6 +28,10 @@ use crate::books::{Posted, kind_of};
 const PAGE: u32 = 1_000;
 const MALFORMED: ClientError = ClientError::Refused(Status::Malformed);
 
+/// The reason why a group does not know the operation for a trial balance.
+pub const OLD_LEADER: &str =
+    "the group's leader runs an earlier version, which cannot compute this trial balance";
+
 /// The sums of the debit balances and of the credit balances, by ledger, code and account. The account is 0 in the sums
 /// of a code.
 pub type Lines = BTreeMap<(u32, u16, u128), Posted>;

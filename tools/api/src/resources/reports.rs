@@ -14,8 +14,8 @@ use crate::books::{self, Posted, StatementCursor};
 use crate::clients::{blocking, unread};
 use crate::details;
 use crate::limits::{DETAILED_ROW_BYTES, ROW_BYTES, ROWS_MAX};
-use crate::problem::{FORBIDDEN, IMPLAUSIBLE, Problem, UNKNOWN_CURSOR};
-use crate::trial_balance::{Lines, Trial};
+use crate::problem::{FORBIDDEN, IMPLAUSIBLE, Problem, UNAVAILABLE, UNKNOWN_CURSOR};
+use crate::trial_balance::{Lines, OLD_LEADER, Trial};
 
 /// The memory that is charged for reading a page of a trial balance, and for each entry that is kept between pages.
 const PAGE_BYTES: usize = 16 << 20;
@@ -102,7 +102,12 @@ impl Exchange {
             handler
                 .clients
                 .with_groups(holder, timeout, read)
-                .map_err(unread)?;
+                .map_err(|error| match error.is_unknown_operation() {
+                    true => {
+                        UNAVAILABLE.because(format!("{OLD_LEADER}; try again after the upgrade"))
+                    }
+                    false => unread(error),
+                })?;
             Ok((trial, lines))
         })
         .await

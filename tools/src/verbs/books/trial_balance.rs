@@ -2,7 +2,7 @@
 //! checks that their totals agree.
 
 use api::books::Posted;
-use api::trial_balance::{Lines, Trial};
+use api::trial_balance::{Lines, OLD_LEADER, Trial};
 use clap::{Args, ValueEnum};
 use engine::clock::SystemClock;
 use engine::{Client, ClientError, GroupId};
@@ -16,6 +16,7 @@ use tables::attachment::Attachment;
 use super::details::Scaling;
 use super::{Connection, ROWS_MAX, Zone, too_many_rows};
 use crate::answer::Answer;
+use crate::catalogue::cluster;
 use crate::choices::Format;
 use crate::client::{Ledger, unanswered, warn_of_duplicates};
 use crate::failure::Failure;
@@ -90,7 +91,11 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
         lines_of(client, directory, arguments, time, value_date)
     };
     let lines = ledger.client_of_groups()?.with_directory(read).flatten();
-    let lines = lines.map_err(|error| unanswered(&error, ledger.addresses_text()))?;
+    let lines = lines.map_err(|error| match error.is_unknown_operation() {
+        true => Failure::new(&cluster::NOT_UPGRADED, OLD_LEADER, ledger.addresses_text())
+            .with_fix(vec!["try again after the upgrade of all nodes".to_owned()]),
+        false => unanswered(&error, ledger.addresses_text()),
+    })?;
     if lines.len() > ROWS_MAX {
         return Err(too_many_rows(
             "add up the accounts with  --by code,  or choose one --ledger",
