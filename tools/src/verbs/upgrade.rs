@@ -21,7 +21,10 @@ Examples:
   quorate cluster upgrade --cluster 7 --addresses 10.0.0.1:4000
 
 First install the newer version on one node at a time. You can go back to the older version until \
-you run this command. Afterwards the cluster refuses nodes with the older version.";
+you run this command. Afterwards the cluster refuses nodes with the older version.
+
+From level 7 on, erasing an attachment that was written before makes the backup give up the times that need its text, \
+after a warning of 30 days. To keep those times, give the nodes a long --cold-retention expire:TIME.";
 
 /// Flags of `quorate cluster upgrade`.
 #[derive(Clone, Debug, Args)]

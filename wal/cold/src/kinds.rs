@@ -59,7 +59,8 @@ pub enum Kind {
     Erasures,
     /// An empty object whose name says for which erasures a group's objects have been redacted.
     Redaction,
-    /// An empty object whose name says up to which index a group's backup has erased data that cannot be redacted.
+    /// An empty object whose name says up to which index a group's backup has erased data that cannot be redacted,
+    /// and how many seconds after this object that part is removed.
     Notice,
 }
 
@@ -191,7 +192,7 @@ table! {
     Loss             "v2/losses/"            "{name}"                          Plain  None      Nobody    None   Anew;
     Erasures         "v2/erasures/"          "{time}-{cluster}-{hash}-{copy}"  Ledger Longest   Nobody    Reader Anew;
     Redaction        "v2/{group}/redactions/" "{hash}"                         Plain  None      Nobody    None   Anew;
-    Notice           "v2/{group}/notices/"   "{index}"                         Plain  None      Nobody    None   Anew;
+    Notice           "v2/{group}/notices/"   "{index}-{seconds}"               Plain  None      Writer    None   Anew;
 }
 
 impl Kind {

@@ -6,12 +6,14 @@
 //! ```
 //!
 //! - The notice's age is that of its object, so a change of the leader neither shortens nor prolongs the time to object.
+//!   A notice that was given under another retention is withdrawn, so a forgotten flag removes nothing without a new one.
 //! - Nothing is removed unless a later snapshot is whole, and a restore point follows it.
 //! - The log goes last, so an interrupted removal still finds a copy, and is repeated.
 
 use cold::kinds::Kind;
 use cold::manifest::Manifest;
 use cold::name::{range_of, segments_of};
+use cold::store::{Listed, Task};
 
 use super::segments;
 use crate::error::ObjectError;
@@ -41,15 +43,18 @@ impl<'a> Notices<'a> {
         group: u64,
         period: Option<u64>,
     ) -> Result<Self, ObjectError> {
-        let prefix = Kind::Notice.prefix(group);
-        let listed = store.list_all(&prefix).await?;
-        let all = listed.iter().filter_map(|one| {
-            let index = one.name.strip_prefix(&prefix)?.parse().ok()?;
-            let wait = period.unwrap_or(NOTICE_SECONDS);
-            Some((index, one.written.saturating_add(wait)))
-        });
+        let (prefix, wait) = (Kind::Notice.prefix(group), period.unwrap_or(NOTICE_SECONDS));
+        let (suffix, mut all) = (format!("-{wait:020}"), Vec::new());
+        for Listed { name, written, .. } in store.list_all(&prefix).await? {
+            let index = (name.strip_prefix(&prefix)).and_then(|rest| rest.strip_suffix(&suffix));
+            if let Some(index) = index.and_then(|index| index.parse().ok()) {
+                all.push((index, written.saturating_add(wait)));
+            } else if let Err(error) = store.perform(Task::Delete { name: name.clone() }).await {
+                return Err(ObjectError::of_task(&name, error));
+            }
+        }
         Ok(Self {
-            all: all.collect(),
+            all,
             store,
             group,
             period,
@@ -86,13 +91,14 @@ impl<'a> Notices<'a> {
     /// Gives notice of the copies up to this index, unless that was done, and returns the report about them.
     pub(super) async fn give(&self, index: u64) -> Result<ObjectError, ObjectError> {
         let (store, now) = (self.store, self.store.second());
-        let name = format!("{}{index:020}", Kind::Notice.prefix(self.group));
+        let wait = self.period.unwrap_or(NOTICE_SECONDS);
+        let name = format!("{}{index:020}-{wait:020}", Kind::Notice.prefix(self.group));
         let covering = self.all.iter().filter(|(upto, _)| *upto >= index);
         let until = match covering.map(|(_, at)| *at).min() {
             Some(at) => at,
             None => {
                 super::create_empty(store, &name).await?;
-                now.saturating_add(self.period.unwrap_or(NOTICE_SECONDS))
+                now.saturating_add(wait)
             }
         };
         let days = until.saturating_sub(now).div_ceil(DAY_SECONDS);
