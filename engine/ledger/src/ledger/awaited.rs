@@ -8,6 +8,7 @@ use machine::caller;
 
 use crate::instruction::{Read, Request};
 use crate::ledger::Ledger;
+use crate::records::cut::CutStep;
 use crate::records::filter::QueryFilter;
 use crate::tables::intents::Intent;
 
@@ -17,6 +18,8 @@ enum Subject {
     Transfers(Vec<u128>),
     /// The rows of a ledger, or of all ledgers if it is 0.
     Ledger(u32),
+    /// The outcomes of the transactions with these numbers.
+    Transactions(Vec<u128>),
 }
 
 impl Subject {
@@ -53,6 +56,9 @@ impl Subject {
             Read::GetTrialBalance(ref page) => {
                 is_open(page.head.time.get()).then(|| Self::Ledger(page.head.ledger.get()))
             }
+            Read::GetCut(CutStep::EndedParts(numbers)) => Some(Self::Transactions(
+                numbers.iter().map(|number| number.get()).collect(),
+            )),
             Read::QueryTransfers(filter) => of_query(filter),
             Read::FindTransfers(filter) => of_query(&filter.query),
             _ => None,
@@ -68,6 +74,7 @@ impl Subject {
             Self::Transfers(ids) => {
                 (intent.transfers().iter()).any(|one| ids.binary_search(&one.id.get()).is_ok())
             }
+            Self::Transactions(numbers) => numbers.binary_search(&intent.head.number.get()).is_ok(),
             Self::Ledger(ledger) => {
                 (intent.events.iter()).any(|one| *ledger == 0 || one.ledger == *ledger)
             }
@@ -90,10 +97,14 @@ impl Ledger {
         // Most reads name nothing that an intent holds, and need no pass over the intents.
         match &mut subject {
             Some(Subject::Accounts(ids)) => ids.retain(|id| intents.escrow(*id).is_some()),
-            Some(Subject::Transfers(ids)) => ids.retain(|id| intents.holds(*id)),
+            Some(Subject::Transfers(ids) | Subject::Transactions(ids)) => {
+                ids.retain(|id| intents.holds(*id));
+            }
             _ => {}
         }
-        if let Some(Subject::Accounts(ids) | Subject::Transfers(ids)) = &mut subject {
+        if let Some(Subject::Accounts(ids) | Subject::Transfers(ids) | Subject::Transactions(ids)) =
+            &mut subject
+        {
             if ids.is_empty() {
                 return Vec::new();
             }
@@ -102,7 +113,8 @@ impl Ledger {
         let Some(subject) = subject else {
             return Vec::new();
         };
-        let is_local = |intent: &&Intent| intent.head.context.gate == 0 && intent.may_post();
+        let is_local =
+            |intent: &&Intent| intent.head.record().is_within_cluster() && intent.may_post();
         (intents.all().filter(is_local))
             .filter(|intent| subject.is_changed_by(intent))
             .map(|intent| intent.head.number.get())

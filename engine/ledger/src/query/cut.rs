@@ -9,12 +9,12 @@ use crate::chapter::balances::Side;
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::chapter::find_blocks::{Field, Key};
 use crate::query::periods::side;
-use crate::query::walk::Walk;
+use crate::query::walk::{STEP_ROWS, Walk, read};
 use crate::query::{ROW, SEARCH, cursor, known};
 use crate::records::account::{Account, AccountFlags};
 use crate::records::cut::{CANDIDATES_MAX, CutStep, Span};
 use crate::records::filter::Period;
-use crate::records::limits::TIMESTAMP_MAX;
+use crate::records::limits::{EVENTS_MAX, TIMESTAMP_MAX};
 use crate::records::row::{Record, TransferRow};
 use crate::records::transaction::Framed;
 use crate::records::transfer::TransferFlags;
@@ -30,9 +30,13 @@ pub(crate) fn begin(
     now: u64,
 ) -> Box<dyn Cursor> {
     match *step {
-        CutStep::Candidates(0) => known(U128::new(now.into()).as_bytes().to_vec()),
+        CutStep::Candidates(0) => {
+            let times = [now, books.transfers.last_timestamp()].map(|time| U128::new(time.into()));
+            known(times.as_bytes().to_vec())
+        }
         CutStep::Candidates(time) => candidates(books, time.min(now), permit),
-        CutStep::Parts(_) => parts(),
+        CutStep::Parts(_) | CutStep::EndedParts(_) => parts(),
+        CutStep::Posted(span) => posted(books, span, permit),
         CutStep::Accounts(time, ..) => accounts(books, time, permit),
     }
 }
@@ -47,7 +51,7 @@ pub(super) fn rows_after(books: &Books, time: u64) -> Range<usize> {
 
 /// Returns whether a transaction has other parts in this cluster. A payment between regions often has none.
 const fn has_local_parts(record: &Record) -> bool {
-    record.gate == 0 || record.groups > 2
+    record.is_within_cluster() || record.groups > 2
 }
 
 /// Lists the transactions that are open, or were posted after `time`.
@@ -143,10 +147,51 @@ fn span_of(record: &Record) -> Option<Span> {
     Some(Span::new(ending.timestamp, ending.timestamp + length))
 }
 
+/// Lists the transactions of which the reader may see a transfer within a span. The record of a transaction follows
+/// its rows, so the scan goes on to the first record after the span, if that is near enough.
+fn posted(books: &Books, span: Span, permit: Permit) -> Box<dyn Cursor> {
+    let last = span.last.get().min(TIMESTAMP_MAX);
+    let first = span.first.get().min(last);
+    let within = books.transfers.range_within(Period { first, last });
+    let mut rows = within.start..books.transfers.len().min(within.end + EVENTS_MAX + 1);
+    let (mut shown_at, mut left, mut events) = (0, EVENTS_MAX, Vec::new());
+    cursor(move |slice| {
+        let books = slice.books;
+        let reader = &books.transfers.rows().old().reader;
+        while !rows.is_empty() {
+            let step = rows.start..rows.end.min(rows.start + STEP_ROWS);
+            rows.start = step.end;
+            events.clear();
+            reader.skipping_losses(|| read(books, step.clone(), &mut events));
+            for (row, event) in step.zip(&events) {
+                let fields = event.fields();
+                let is_transfer = !event.is_hidden() && event.kind() == RowKind::Transfer;
+                if is_transfer && row < within.end && permit.shows(fields.ledger.get()) {
+                    shown_at = fields.timestamp.get();
+                }
+                let part = event.as_record().as_ref().and_then(span_of);
+                if part.is_some_and(|part| part.first <= shown_at) {
+                    slice.reply.extend_from_slice(fields.id.as_bytes());
+                    left -= 1;
+                }
+                if left == 0 || row >= within.end && part.is_some() {
+                    return true;
+                }
+            }
+            if !(slice.spend)(STEP_ROWS) {
+                break;
+            }
+        }
+        rows.is_empty()
+    })
+}
+
 fn parts() -> Box<dyn Cursor> {
     let mut done = 0;
     cursor(move |slice| {
-        let (books, Some(CutStep::Parts(numbers))) = (slice.books, CutStep::parse(slice.body))
+        let books = slice.books;
+        let Some(CutStep::Parts(numbers) | CutStep::EndedParts(numbers)) =
+            CutStep::parse(slice.body)
         else {
             return true;
         };

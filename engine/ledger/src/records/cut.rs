@@ -11,6 +11,13 @@
 //! parts        transaction numbers      a Span for each
 //! accounts     Spans, then account ids  an Account for each id that the group has
 //! ```
+//!
+//! A reader of changes finds the other parts of the transactions on its page with two more:
+//!
+//! ```text
+//! posted       one Span                 the numbers of the transactions that have transfers in it
+//! ended parts  transaction numbers      as for parts, but only after their intents have ended
+//! ```
 
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -24,6 +31,8 @@ pub const CANDIDATES_MAX: usize = 50_000;
 const CANDIDATES: u32 = 0;
 const PARTS: u32 = 1;
 const ACCOUNTS: u32 = 2;
+const POSTED: u32 = 3;
+const ENDED_PARTS: u32 = 4;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -44,7 +53,7 @@ fn body(step: u32, time: u64, spans: &[Span], numbers: &[u128]) -> Vec<u8> {
 }
 
 /// Returns the body that asks for the transactions which may be late parts of a cut at this time. The time 0 asks only
-/// for the group's last timestamp.
+/// for the group's last timestamp, and that of its last transfer or expiry.
 #[must_use]
 pub fn candidates(time: u64) -> Vec<u8> {
     body(CANDIDATES, time, &[], &[])
@@ -54,6 +63,19 @@ pub fn candidates(time: u64) -> Vec<u8> {
 #[must_use]
 pub fn parts(numbers: &[u128]) -> Vec<u8> {
     body(PARTS, 0, &[], numbers)
+}
+
+/// Acts as [`parts`], but a group answers a linearizable read only when those of the transactions have ended that
+/// stay within its cluster.
+#[must_use]
+pub fn ended_parts(numbers: &[u128]) -> Vec<u8> {
+    body(ENDED_PARTS, 0, &[], numbers)
+}
+
+/// Returns the body that asks for the transactions which have posted transfers with these timestamps.
+#[must_use]
+pub fn posted(span: Span) -> Vec<u8> {
+    body(POSTED, 0, &[span], &[])
 }
 
 /// The timestamps of the rows that one transaction has added to a group.
@@ -125,6 +147,8 @@ impl GroupCut {
 pub(crate) enum CutStep<'a> {
     Candidates(u64),
     Parts(&'a [U128]),
+    EndedParts(&'a [U128]),
+    Posted(Span),
     Accounts(u64, &'a [Span], &'a [U128]),
 }
 
@@ -140,6 +164,8 @@ impl<'a> Framed<'a> for CutStep<'a> {
             _ if numbers.len() > EVENTS_MAX => None,
             (CANDIDATES, [], []) => Some(Self::Candidates(head.time.get())),
             (PARTS, [], _) => Some(Self::Parts(numbers)),
+            (ENDED_PARTS, [], _) => Some(Self::EndedParts(numbers)),
+            (POSTED, [span], []) => Some(Self::Posted(*span)),
             (ACCOUNTS, ..) => Some(Self::Accounts(head.time.get(), spans, numbers)),
             _ => None,
         }
@@ -149,9 +175,10 @@ impl<'a> Framed<'a> for CutStep<'a> {
 impl CutStep<'_> {
     pub(crate) const fn reply_bytes_max(&self) -> usize {
         match self {
-            Self::Candidates(0) => size_of::<U128>(),
+            Self::Candidates(0) => 2 * size_of::<U128>(),
             Self::Candidates(_) => (1 + CANDIDATES_MAX) * size_of::<U128>(),
-            Self::Parts(numbers) => numbers.len() * size_of::<Span>(),
+            Self::Parts(numbers) | Self::EndedParts(numbers) => numbers.len() * size_of::<Span>(),
+            Self::Posted(_) => EVENTS_MAX * size_of::<U128>(),
             Self::Accounts(_, _, ids) => ids.len() * size_of::<crate::records::account::Account>(),
         }
     }

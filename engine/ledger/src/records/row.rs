@@ -65,6 +65,12 @@ impl Record {
         self.events_hash != 0
     }
 
+    /// Returns whether the transaction is no payment between regions. Coordinators of older versions name no home
+    /// group in such a payment, but the address of its decider always has a cluster.
+    pub(crate) const fn is_within_cluster(&self) -> bool {
+        self.gate == 0 && self.first_group >> 32 == 0
+    }
+
     /// The record that is assumed when a client's row already has the record's id. The group then
     /// refuses the transaction.
     pub(crate) const FOREIGN: Self = Self {
