@@ -1,6 +1,7 @@
 //! The rules of the operations that write: each validates an event and applies it to the tables.
 
 mod amendments;
+mod announcements;
 pub(crate) mod attachments;
 pub(crate) mod batch;
 pub mod capacity;

@@ -365,6 +365,7 @@ impl Ledger {
                     transacting.resolve(&parts[at])
                 });
             }
+            Write::AnnounceIds(ids) => self.transact(0..1, time, reply, |it, _| it.announce(ids)),
             Write::MarkMoment(_) if !self.books.features.backup => {}
             Write::MarkMoment(body) => self.apply_barrier(body.get() & 1 == 1, command, reply),
             Write::RaiseLimits(parts) => {
@@ -416,6 +417,8 @@ impl Ledger {
             Ok(Request::Write(Write::ProposeReassignment(_) | Write::Reassign(_)))
                 if !self.books.features.directory => {}
             Ok(Request::Write(Write::PutAttachments(_))) if !self.books.features.details => {}
+            Ok(Request::Write(Write::AnnounceIds(_)))
+                if !self.books.features.unique_transfer_ids => {}
             Ok(Request::Write(request)) if self.has_moved(&request) => {}
             Ok(Request::Write(request)) => {
                 match caller {
@@ -638,7 +641,7 @@ fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
         Write::MarkMoment(_) => (features.backup, false),
         Write::RaiseLimits(_) => (features.growing_tables, false),
         Write::AcceptLoss(_) => (features.origins, false),
-        Write::SetUniqueIds(_) => (features.unique_transfer_ids, false),
+        Write::SetUniqueIds(_) | Write::AnnounceIds(_) => (features.unique_transfer_ids, false),
         Write::Reassign((Step::NarrowLane, _)) => (features.exclusive_lanes, false),
         Write::ProposeReassignment(_) | Write::Reassign(_) => (features.directory, false),
         Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => {

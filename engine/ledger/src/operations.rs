@@ -122,7 +122,7 @@ pub mod records {
     pub use crate::records::detail_lookup::{DetailKey, DetailPart};
     pub(crate) use crate::records::erasure::ERASURE_BOUNDS;
     pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
-    pub use crate::records::id_check::{Finding, QUESTION_MAX, SETTING_BYTES};
+    pub use crate::records::id_check::{ANNOUNCEMENT_MAX, Finding, QUESTION_MAX, SETTING_BYTES};
     pub(crate) use crate::records::limits::RAISES_MAX;
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX};
     pub(crate) use crate::records::mark::BarrierBody;

@@ -8,6 +8,7 @@
 //! Reserve --> Delegate --> ReserveRemote --------------> Follow --> Done     (the shortcut)
 //! Reserve (the others) --> Reserve (the decider) ------> Follow --> Done     (the last agent)
 //! Screen --> Reserve --> CheckIds --> Examine --> Decide --> Follow --> Done (checked ids)
+//! Reserve (the others) --> CheckIds --> Reserve (the decider) --> Follow     (both)
 //! ```
 //!
 //! Only accounts are screened, and only suspicious events are examined. A payment between regions checks its ids
@@ -32,7 +33,7 @@ use ledger::transaction::{Answer, CONCEALED, HELD, State};
 pub(crate) use ledger::transaction::{MOVED, RESTARTED};
 use ledger::transfer::Transfer;
 
-use self::id_checks::IdChecks;
+use self::id_checks::{Announced, IdChecks};
 pub(crate) use self::intents::IntentState;
 pub(crate) use self::sub_requests::SubRequest;
 use crate::mutants::{Mutant, is_planted};
@@ -226,6 +227,9 @@ impl CommitAttempt {
     /// Records the answer of the part with index `at`, and returns the backoff for the next round.
     pub(crate) fn answered(&mut self, at: usize, answer: Answer) -> Result<Backoff, Garbled> {
         let state = State::from_number(answer.state.get()).ok_or(Garbled)?;
+        if state != State::Reserved && self.declines(at) {
+            return Ok(Backoff::No);
+        }
         let (step, is_reserving) = (self.step, self.is_reserving());
         let reserved_at = self.parts[self.home_part]
             .answer
@@ -415,6 +419,11 @@ impl CommitAttempt {
     /// Returns the step that follows once the result of every local event is known.
     fn after_validation(&mut self) -> CommitStep {
         let is_valid = self.abort_reason.is_none() && self.local_parts().all(Part::is_reserved);
+        if is_valid && self.announces(self.decider) {
+            self.checks.announced = Announced::Checked;
+            self.parts[self.decider].answer = None;
+            return CommitStep::Reserve;
+        }
         if is_valid && self.across.is_some() {
             // The counters restart, because remote regions have separate retry limits.
             (self.busy, self.held_rounds) = (0, 0);

@@ -70,12 +70,50 @@ pub fn shared_ids<'a>(
         };
         all.extend(mentions(event, are_accounts).map(|id| (id, place(id))));
     }
+    keep_repeated(&mut all);
     all.sort_unstable();
     let differ = |pair: &&[(u128, u64)]| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1;
     all.windows(2)
         .filter(differ)
         .map(|pair| pair[0].0)
         .collect()
+}
+
+/// Returns the place of an id in a table whose size is a power of two. Collisions cost its callers no more than
+/// having no table would, so the hash needs no secret.
+const fn slot(id: u128, slots: usize) -> usize {
+    let folded = id as u64 ^ ((id >> 64) as u64).rotate_left(32);
+    (folded.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (64 - slots.trailing_zeros())) as usize
+}
+
+/// Drops most of the ids that occur only once, which is much cheaper than sorting them.
+fn keep_repeated(all: &mut Vec<(u128, u64)>) {
+    let slots = (32 * all.len()).next_power_of_two().max(64);
+    // Each pair has the bits of the slots that were hit once, and of those that were hit again.
+    let mut hits = vec![[0_u64; 2]; slots / 64];
+    for at in all.iter().map(|(id, _)| slot(*id, slots)) {
+        let ([once, again], bit) = (&mut hits[at / 64], 1 << (at % 64));
+        *again |= *once & bit;
+        *once |= bit;
+    }
+    all.retain(|(id, _)| {
+        let at = slot(*id, slots);
+        hits[at / 64][1] >> (at % 64) & 1 == 1
+    });
+}
+
+/// Returns the ids without most of their repetitions. `count` is about the number of ids.
+pub fn thinned(ids: impl Iterator<Item = u128>, count: usize) -> Vec<u128> {
+    let slots = (2 * count).next_power_of_two().max(2);
+    let (mut latest, mut kept) = (vec![0_u32; slots], Vec::with_capacity(count));
+    for id in ids {
+        let latest = &mut latest[slot(id, slots)];
+        if kept.get(*latest as usize) != Some(&id) {
+            *latest = kept.len() as u32;
+            kept.push(id);
+        }
+    }
+    kept
 }
 
 /// Returns the request that asks a group about the ids of the other groups, and about its own `accounts` and `holds`.
@@ -175,4 +213,18 @@ impl Findings {
         };
         Some(Conflict::fails(status.number()))
     }
+}
+
+#[test]
+fn the_filters_lose_no_id_and_drop_most_of_what_they_may() {
+    let once = (0..5_000_u128).map(|at| (at << 70 | (7 * at), 0));
+    let mut all = Vec::from_iter(once.clone().chain(once.step_by(100)));
+    let ids = BTreeSet::from_iter(all.iter().map(|(id, _)| *id));
+    let repeating = all.iter().flat_map(|(id, _)| [*id, 1 << 70 | 7]);
+    let kept = thinned(repeating, 2 * all.len());
+    assert!(kept.len() < 5_100 && BTreeSet::from_iter(kept) == ids);
+    let repeated = all[5_000..].to_vec();
+    keep_repeated(&mut all);
+    let is_twice = |one| all.iter().filter(|other| *other == one).count() == 2;
+    assert!(repeated.iter().all(is_twice) && all.len() < 1_000);
 }

@@ -18,7 +18,7 @@ use crate::sequence::Across;
 use crate::{address, numbers};
 
 /// The smallest number of chains for which it pays to first try them all as one transaction.
-const COMBINED_CHAINS_MIN: usize = 8;
+pub const COMBINED_CHAINS_MIN: usize = 8;
 
 /// The events of a request.
 #[derive(Debug, Default)]

@@ -67,12 +67,14 @@ impl Round {
         for (answer, senders) in answers.iter().zip(&self.in_flight) {
             let Some(answers) = crate::answers(answer.as_ref(), senders.len()) else {
                 // A malformed answer from a remote region is treated as no answer, so that the
-                // region cannot end a client's session.
+                // region cannot end a client's session. A local group below level 7 has no
+                // answer to an announcement.
                 for &(chain, part) in senders {
-                    if !chains[chain].is_remote(part) {
+                    if chains[chain].is_remote(part) {
+                        chains[chain].timed_out(part, &mut self.deciders);
+                    } else if !chains[chain].declines(part) {
                         return Err(Garbled);
                     }
-                    chains[chain].timed_out(part, &mut self.deciders);
                 }
                 continue;
             };

@@ -1,6 +1,7 @@
 //! Tests that with a [`transaction::sequence::IntentCoordinator`], several groups give the same answers
 //! as a single group.
 
+mod announcements;
 mod cluster;
 mod concurrent;
 mod contention;

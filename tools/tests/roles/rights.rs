@@ -181,7 +181,7 @@ fn body(row: &Operation) -> (Vec<u8>, bool) {
             ]
             .concat(),
         ),
-        PULSE | RESOLVE | CLOSE_TIME | GET_LIMITS => {
+        PULSE | RESOLVE | CLOSE_TIME | GET_LIMITS | ANNOUNCE_IDS => {
             write(&super::operations::bodies(row).swap_remove(0))
         }
         // The remaining reads cannot leave out single ledgers, so they must be refused.

@@ -61,7 +61,9 @@ impl Sieve {
     /// Checks a list of ids against the chapters, as `sift` does for events. Ids beyond the maximum
     /// size of a batch stay unchecked.
     pub(crate) fn sift_ids(&mut self, chapters: &ChapterSet, end: usize, ids: &[u128]) {
-        if end > chapters.first_row() && ids.len() >= EVENTS_MIN {
+        if end <= chapters.first_row() || ids.iter().all(|id| *id > chapters.id_max()) {
+            self.pass(ids.len());
+        } else if ids.len() >= EVENTS_MIN {
             self.sift_all(chapters, end, ids.iter().copied().take(EVENTS_MAX));
         }
     }

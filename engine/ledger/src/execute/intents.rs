@@ -612,6 +612,7 @@ impl Books {
         let mut intent = Intent {
             head,
             events,
+            announced: Vec::new(),
             escrows: Vec::new(),
             rule_decision,
         };
@@ -624,7 +625,12 @@ impl Books {
             true => Vec::from_iter(intent.events.iter().map(|event| (event.id.get(), alone))),
             false => self.escrows_of(intent.transfers()),
         };
-        let [accounts, transfers, pendings] = rows_for(self, &head.context, &intent.events);
+        self.enter_intent(intent);
+    }
+
+    /// Reserves the rows that an intent may add, and adds it to the open transactions.
+    pub(super) fn enter_intent(&mut self, intent: Intent) {
+        let [accounts, transfers, pendings] = rows_for(self, &intent.head.context, &intent.events);
         self.accounts.kept += accounts;
         self.transfers.keep(transfers);
         self.pendings.kept += pendings;

@@ -43,6 +43,16 @@ impl Transacting<'_> {
     /// Reserves this group's events of a transaction atomically, and records the result. `all` has the
     /// group's own events, followed by the transfers for other regions.
     pub(crate) fn reserve(&mut self, head: &Reserve, all: &[Transfer]) -> Answer {
+        let announcement = self.take_announcement(head);
+        let answer = self.reserve_unannounced(head, all);
+        // The coordinator repeats the request without checking the ids again.
+        if let Some(announcement) = announcement.filter(|_| answer.state == State::Busy as u32) {
+            self.books.enter_intent(announcement);
+        }
+        answer
+    }
+
+    fn reserve_unannounced(&mut self, head: &Reserve, all: &[Transfer]) -> Answer {
         let own = &all[..head.own_events()];
         let has_intent = makes_intent(self.books, head);
         self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
@@ -91,12 +101,8 @@ impl Transacting<'_> {
         let may_restart = answer.state == State::Void as u32 || answer.status == MOVED;
         self.is_queued |= answer.state == State::Busy as u32
             || may_restart && self.books.features.ordered_restarts;
-        if answer.state == State::Reserved as u32
-            && head.context().has(Context::AT_HOME)
-            && self.books.ownership.own.is_some()
-            && self.books.features.unique_transfer_ids
-        {
-            answer.skipped.set(HAS_SIBLINGS);
+        if answer.state == State::Reserved as u32 && head.context().has(Context::AT_HOME) {
+            answer.skipped.set(self.books.siblings());
         }
         answer
     }
@@ -195,6 +201,14 @@ impl Transacting<'_> {
 }
 
 impl Books {
+    /// Returns the value of [`Answer::skipped`] for an open intent.
+    pub(super) fn siblings(&self) -> u32 {
+        match self.ownership.own.is_some() && self.features.unique_transfer_ids {
+            true => HAS_SIBLINGS,
+            false => 0,
+        }
+    }
+
     /// Returns whether `is_foreign` holds for a group's events of a chain, without those that must fail wherever they
     /// are executed. A coordinator sends an event to the group of an earlier one if it repeats or resolves that
     /// event's id in another ledger, because only that group can tell its status.

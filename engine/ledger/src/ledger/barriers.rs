@@ -41,7 +41,7 @@ impl Ledger {
             Write::SetCreditLimits(events) => !events.is_empty(),
             Write::PutAttachments(events) => !events.is_empty(),
             Write::AmendAccounts(events) => !events.is_empty(),
-            Write::PutRules(_) | Write::AdoptRules(_) => true,
+            Write::PutRules(_) | Write::AdoptRules(_) | Write::AnnounceIds(_) => true,
             Write::ProposeReassignment(_) | Write::Reassign(_) => true,
             Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) | Write::MarkMoment(_) => {
                 true

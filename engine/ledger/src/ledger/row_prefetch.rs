@@ -122,6 +122,11 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
             let ended = numbers.filter(|number| books.transactions.intents.get(*number).is_none());
             ended.for_each(|number| need(Need::Id(number)));
         }
+        Write::AnnounceIds(body) => {
+            if let Some(number) = body.first() {
+                need(Need::Id(number.get()));
+            }
+        }
         Write::Pulse(())
         | Write::CloseTime(_)
         | Write::MarkMoment(_)

@@ -71,6 +71,8 @@ macro_rules! operation_table {
                     by [Client] once [193 194];
                 /// Tells group 0 which transfers' ids are checked against all groups, and returns the setting.
                 185 SET_UNIQUE_IDS SetUniqueIds [u8; SETTING_BYTES] => (u8) {} by [Operator];
+                /// Holds the ids of a transaction that this group will decide; see [`crate::id_check`].
+                188 ANNOUNCE_IDS AnnounceIds [U128; ANNOUNCEMENT_MAX] => (Answer) {} by [Client];
             }
             reads {
                 /// Returns the changes within a time range, in TigerBeetle's format.

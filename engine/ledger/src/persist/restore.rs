@@ -38,7 +38,7 @@ use crate::tables::definitions::Definitions;
 use crate::tables::digest::Digest;
 use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
 use crate::tables::horizon::PrefetchedRow;
-use crate::tables::intents::IntentHead;
+use crate::tables::intents::{IDS_PER_ELEMENT, IntentHead};
 use crate::tables::ownership::OwnershipTable;
 use crate::tables::partners::PartnerPayment;
 use crate::tables::waiters::Waiter;
@@ -491,6 +491,15 @@ fn restore_intents(books: &mut Books, mut section: &[u8]) -> Option<()> {
     while let Ok((head, rest)) = IntentHead::read_from_prefix(section) {
         let held = head.held.get() as usize;
         let (events, rest) = <[Transfer]>::ref_from_prefix_with_elems(rest, held).ok()?;
+        if head.is_announcement() {
+            let (ids, _) = section[size_of::<IntentHead>()..].as_chunks::<16>();
+            let ids = ids[..held * IDS_PER_ELEMENT].iter();
+            let ids = ids.map(|id| u128::from_le_bytes(*id)).filter(|id| *id != 0);
+            (books.is_sound(&head, &[]) && head.decision_bytes == 0).then_some(())?;
+            books.open_announcement(head, ids.collect());
+            section = rest;
+            continue;
+        }
         books.is_sound(&head, events).then_some(())?;
         let size = head.decision_bytes.get();
         let bytes = RuleDecision::bytes_of(size);

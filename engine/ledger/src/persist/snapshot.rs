@@ -65,7 +65,7 @@ use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::former_accounts::FormerAccount;
 use crate::tables::horizon::PrefetchedRow;
-use crate::tables::intents::IntentHead;
+use crate::tables::intents::{IDS_PER_ELEMENT, IntentHead};
 use crate::tables::limit_table::LIMIT_BYTES;
 use crate::tables::outcomes::Form;
 use crate::tables::owner_marks::OWNER_BYTES;
@@ -623,6 +623,11 @@ fn intents(books: &Books) -> Vec<Transfer> {
             ..intent.head
         }));
         elements.extend_from_slice(&intent.events);
+        for ids in intent.announced.chunks(IDS_PER_ELEMENT) {
+            let padded: [[u8; 16]; IDS_PER_ELEMENT] =
+                std::array::from_fn(|at| ids.get(at).map_or([0; 16], |id| id.to_le_bytes()));
+            elements.push(zerocopy::transmute!(padded));
+        }
         for bytes in archive.chunks(size_of::<Transfer>()) {
             let mut padded = Transfer::default();
             padded.as_mut_bytes()[..bytes.len()].copy_from_slice(bytes);

@@ -1,8 +1,8 @@
 //! The wire format of the check that keeps a transfer's id unique in a cluster with several groups.
 //!
-//! A write first announces its ids in its own group, by a *claim* of its session or by an intent. It then
-//! asks the other groups about them, and is executed only afterwards. Of two writes that race for an id, at least
-//! one therefore sees the other.
+//! A write first announces its ids in its own group, by a *claim* of its session, by an intent, or by an
+//! [`Announcement`]. It then asks the other groups about them, and is executed only afterwards. Of two writes
+//! that race for an id, at least one therefore sees the other.
 //!
 //! ```text
 //! operation                  request                                reply
@@ -11,6 +11,7 @@
 //! check_transfer_ids (183)   two counts, ids,   accounts, holds     the suspicious ones among them
 //! examine_transfers (184)    transfers                              a Finding for each
 //! examine_accounts (187)     accounts                               a Finding for each
+//! announce_ids (188)         an Announcement                        an Answer
 //! ```
 
 use zerocopy::little_endian::{U32, U64, U128};
@@ -30,13 +31,16 @@ pub const REVOKE_CLAIMS: u8 = 182;
 /// The most elements of a [`question`].
 pub const QUESTION_MAX: usize = 1 + 3 * EVENTS_MAX;
 
+/// The most elements of an encoded [`Announcement`].
+pub const ANNOUNCEMENT_MAX: usize = 2 + EVENTS_MAX;
+
 /// The size of the body of `set_unique_ids`.
 pub const SETTING_BYTES: usize = 1;
 
 /// Returns whether an operation belongs to the check. None of them changes a row of the ledger.
 #[must_use]
 pub const fn is_check(operation: u8) -> bool {
-    matches!(operation, CLAIM_IDS..=184 | 187)
+    matches!(operation, CLAIM_IDS..=184 | 187 | 188)
 }
 
 /// The transfers whose ids are checked against all groups.
@@ -98,6 +102,45 @@ pub struct Finding {
     pub pending_status: U32,
     /// The ledgers of the debit account and of the credit account, each 0 if the group lacks that account.
     pub ledgers: [U32; 2],
+}
+
+/// The ids that the deciding group of a transaction holds for it, until the group is asked to reserve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Announcement {
+    /// The transaction's number.
+    pub number: u128,
+    /// The hash of all events of the transaction.
+    pub fingerprint: u64,
+    /// The address of the deciding group.
+    pub decider: u64,
+    /// The ids of that group's events.
+    pub ids: Vec<u128>,
+}
+
+impl Announcement {
+    /// Returns the body of `announce_ids`.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let facts = u128::from(self.decider) << 64 | u128::from(self.fingerprint);
+        let all = [self.number, facts]
+            .into_iter()
+            .chain(self.ids.iter().copied());
+        Vec::from_iter(all.map(u128::to_le_bytes)).into_flattened()
+    }
+
+    /// Decodes a body, and drops the id 0, which no transfer can have. Returns `None` if it lacks the head.
+    pub(crate) fn decode(body: &[U128]) -> Option<Self> {
+        let ([number, facts], ids) = body.split_first_chunk::<2>()?;
+        let mut ids = Vec::from_iter(ids.iter().map(|id| id.get()));
+        ids.retain(|id| *id != 0);
+        let announcement = Self {
+            number: number.get(),
+            fingerprint: facts.get() as u64,
+            decider: (facts.get() >> 64) as u64,
+            ids,
+        };
+        (announcement.fingerprint != 0).then_some(announcement)
+    }
 }
 
 /// Returns the body of `check_transfer_ids`. A group answers with those of the `ids` that it has used or holds in an

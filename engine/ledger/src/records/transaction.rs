@@ -543,6 +543,9 @@ pub const CONCEALED: u32 = 1106;
 /// attempt is routed by a later version of the directory of ledgers.
 pub const MOVED: u32 = 1108;
 
+/// The status of an intent that holds only the ids of its events; see [`crate::id_check::Announcement`].
+pub(crate) const ANNOUNCED: u32 = 1109;
+
 /// Parses the body of a `reserve` request into headers with the group's own events. Returns `None` if
 /// the body is invalid.
 #[must_use]
@@ -632,6 +635,6 @@ impl<'a> Framed<'a> for Seen<'a> {
     }
 }
 
-const fn is_number(number: u128) -> bool {
+pub(crate) const fn is_number(number: u128) -> bool {
     number != 0 && number_of(number) == number
 }

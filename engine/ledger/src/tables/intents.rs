@@ -14,9 +14,12 @@ use crate::memory::prefetch::prefetch;
 use crate::records::encryption::zero_key;
 use crate::records::pieces;
 use crate::records::row::Record;
-use crate::records::transaction::Context;
+use crate::records::transaction::{ANNOUNCED, Context};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::RuleDecision;
+
+/// The number of an announcement's ids that take the place of one event, in a snapshot and in the limits.
+pub(crate) const IDS_PER_ELEMENT: usize = size_of::<Transfer>() / size_of::<u128>();
 
 /// The fixed-size header of an intent. A snapshot stores it as it is, followed by the intent's events
 /// and its `RuleDecision`.
@@ -67,6 +70,10 @@ impl IntentHead {
         self.objection[1] != 0
     }
 
+    pub(crate) fn is_announcement(&self) -> bool {
+        self.objection[1] == ANNOUNCED
+    }
+
     pub(crate) fn decision(&self) -> Option<Decision> {
         let all = [Decision::Post, Decision::Void, Decision::VoidAndSpend];
         all.into_iter()
@@ -108,6 +115,8 @@ pub(crate) struct Intent {
     /// The events as they will be stored, apart from their timestamps. Accounts have the same size,
     /// and are kept in this form too.
     pub(crate) events: Vec<Transfer>,
+    /// The ids that the intent holds in place of events, if it is an announcement.
+    pub(crate) announced: Vec<u128>,
     pub(crate) escrows: Vec<(u128, AccountEscrow)>,
     /// It is `None` if the group had no rules when it made the intent.
     pub(crate) rule_decision: Option<Box<RuleDecision>>,
@@ -259,7 +268,7 @@ impl Intent {
     /// Returns how much the intent counts against the limit on open reservations: one for each event,
     /// and at least one.
     pub(crate) fn weight(&self) -> usize {
-        self.events.len().max(1)
+        (self.events.len() + self.announced.len().div_ceil(IDS_PER_ELEMENT)).max(1)
     }
 
     fn imports(&self) -> bool {
@@ -275,7 +284,8 @@ impl Intent {
             .map(|event| event.id)
             .chain([self.head.number])
             .map(U128::get);
-        ids.filter(|id| *id != 0).chain(self.resolved_ids())
+        let ids = ids.filter(|id| *id != 0).chain(self.resolved_ids());
+        ids.chain(self.announced.iter().copied())
     }
 
     /// Returns the ids of the pending transfers that the intent posts or voids.

@@ -203,6 +203,7 @@ impl ClientRequest {
             remote: routing.remote.as_ref(),
             checks_ids: self.checks_ids() && directory.groups_at(version) > 1,
             chains: self.chains(),
+            is_only_coordinator: routing.own.is_none(),
         }
     }
 

@@ -146,7 +146,8 @@ impl IdCheck {
             });
             let holds = events.iter().filter_map(named_hold);
             let holds = ascending(holds.filter(|id| own.binary_search(id).is_err()));
-            let accounts = ascending(events.iter().filter_map(accounts_of).flatten());
+            let accounts = events.iter().filter_map(accounts_of).flatten();
+            let accounts = id_check::thinned(accounts, 2 * events.len());
             let ask = id_check::ask(group, &ids, &accounts, &holds);
             PlannedRequest {
                 group,

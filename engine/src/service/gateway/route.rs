@@ -32,7 +32,7 @@ use rustc_hash::FxHashMap;
 use transaction::address;
 use transaction::id_check::{mentions, shared_ids};
 use transaction::mutants::{Mutant, is_planted};
-use transaction::request_chains::ChainSpan;
+use transaction::request_chains::{COMBINED_CHAINS_MIN, ChainSpan};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::service::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
@@ -406,6 +406,11 @@ fn split_chains<T: Event>(
         // compares the flag `imported` with the first event of its own part, which may not be the first
         // event of the batch.
         let is_mixed = (events[start..end].iter()).any(|event| event.seen().imported != imports);
+        let goes_back_whole = hands_back
+            && (is_mixed
+                || T::CAN_CROSS
+                    && ledgers.is_only_coordinator
+                    && has_short_parts(&events[start..end], &of[start..end]));
         for chain in chains(&events[start..end]) {
             let chain = start + chain.start..start + chain.end;
             let (own, groups) = (&events[chain.clone()], &of[chain.clone()]);
@@ -417,9 +422,8 @@ fn split_chains<T: Event>(
                 || ledgers.moved.contains(&only)
                 || is_mixed
                 || spreading.crossed.binary_search(&only).is_ok();
-            if hands_back && is_mixed {
-                // The whole batch goes back to the client unexecuted, because its first event
-                // determines whether the batch is an import.
+            if goes_back_whole {
+                // A mixed batch goes back whole because its first event determines whether it is an import.
                 spreading.refuse(repeat_n(NOT_BEGUN, own.len()));
             } else if !is_remote(only) && !must_wait && groups.iter().all(|group| *group == only) {
                 spreading.take(only, batch, counts.len(), own);
@@ -439,6 +443,30 @@ fn split_chains<T: Event>(
         start = end;
     }
     spreading
+}
+
+/// Returns whether so little of a batch precedes its chains over several groups that it is faster to run the whole
+/// batch as one transaction. The parts would take up to three more round trips. `of` has the group of each event.
+fn has_short_parts<T: Event>(events: &[T], of: &[u64]) -> bool {
+    let (mut crossed, mut in_parts, mut transactions) = (Vec::new(), 0, 0);
+    for groups in chains(events).map(|chain| &of[chain]) {
+        if groups.iter().any(|group| *group != groups[0]) {
+            for group in groups {
+                if !crossed.contains(group) {
+                    crossed.push(*group);
+                }
+            }
+        }
+        match crossed.contains(&groups[0]) {
+            true => transactions += 1,
+            false => in_parts += groups.len(),
+        }
+        if 4 * in_parts > events.len() {
+            return false;
+        }
+    }
+    let is_closed = events.last().is_some_and(|last| !last.seen().linked);
+    transactions >= COMBINED_CHAINS_MIN && is_closed && !of.iter().any(|group| is_remote(*group))
 }
 
 /// Returns the index ranges of a batch's chains. A chain is a run of linked events plus the event

@@ -5,17 +5,24 @@
 //! queries all other groups for its ids. Of two chains that race for an id, at least one thus sees the
 //! other's intent or row. If each sees the other's intent, the chain in the higher-numbered group
 //! gives way. Only the events that this query makes *suspects* are then examined in full.
+//!
+//! A last agent has no intent before it decides, so it *announces* its ids in the round in which the other groups
+//! reserve. It gets its events after the check.
 
 use std::collections::BTreeSet;
 
 use ledger::account::{Account, AccountFlags};
+use ledger::id_check::Announcement;
+use ledger::instruction::operation::ANNOUNCE_IDS;
 use ledger::pieces::is_piece;
 use ledger::status::{CreateAccountStatus, CreateTransferStatus};
 use ledger::transaction::{Context, HAS_SIBLINGS, ID_EXISTS, ID_INTENDED};
 use ledger::transfer::Transfer;
 
 use crate::address;
-use crate::attempt::{CommitAttempt, CommitStep, HELD_ROUNDS_MAX, MOVED, RESTARTED, Reason};
+use crate::attempt::{
+    CommitAttempt, CommitStep, HELD_ROUNDS_MAX, MOVED, RESTARTED, Reason, SubRequest,
+};
 use crate::id_check::{Conflict, Findings, mentions};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
@@ -45,9 +52,22 @@ const BEFORE_OTHER_GROUPS: [&str; 11] = [
 /// The position of an event in its chain, and the plain number of its group.
 type Place = (usize, u64);
 
+/// The state of a last agent's announcement.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Announced {
+    /// The ids have yet to be checked. An answer of the deciding group stands for the announcement.
+    #[default]
+    Unchecked,
+    /// No other group has one of the ids, so the last agent may decide.
+    Checked,
+    /// The deciding group has declined, and makes an ordinary intent.
+    Declined,
+}
+
 /// The progress of an attempt's checks.
 #[derive(Default)]
 pub(super) struct IdChecks {
+    pub(super) announced: Announced,
     suspects: Vec<Place>,
     /// True if the suspect is examined before anything is reserved.
     is_screening: bool,
@@ -92,12 +112,48 @@ impl CommitAttempt {
         self.intents.shares_ids
     }
 
+    /// Returns whether the part with this index is a last agent that only announces its ids so far.
+    pub(super) fn announces(&self, at: usize) -> bool {
+        at == self.decider
+            && self.intents.has_last_agent
+            && self.intents.checks_ids
+            && self.checks.announced == Announced::Unchecked
+    }
+
+    pub(super) fn announcement(&self, at: usize) -> SubRequest {
+        let part = &self.parts[at];
+        let events = part.positions.iter().map(|at| &self.events[*at]);
+        let own = events.filter(|event| !is_piece(event));
+        let announcement = Announcement {
+            number: self.number,
+            fingerprint: self.intents.fingerprint,
+            decider: part.group,
+            ids: own.map(|event| event.id.get()).collect(),
+        };
+        SubRequest {
+            part: at,
+            group: part.group,
+            operation: ANNOUNCE_IDS,
+            bytes: announcement.encode(),
+        }
+    }
+
+    /// Notes that a group has not done what it was asked, and returns whether that was only an announcement.
+    pub(crate) fn declines(&mut self, at: usize) -> bool {
+        let was_announcement = self.step == CommitStep::Reserve && self.announces(at);
+        if was_announcement {
+            self.checks.announced = Announced::Declined;
+        }
+        was_announcement
+    }
+
     /// Returns whether the other groups must be asked, now that the local groups have answered.
     pub(super) fn needs_check(&self) -> bool {
         let has_siblings = |part: &Part| part.answer.is_some_and(|one| one.skipped == HAS_SIBLINGS);
         let is_final =
             |reason: Reason| Some(reason) == self.first_failed_event() && reason.1 != MOVED;
         self.intents.checks_ids
+            && self.checks.announced != Announced::Checked
             && (self.intents.knows_siblings || self.local_parts().any(has_siblings))
             && self.local_parts().all(Part::is_reserved)
             && self.abort_reason.is_none_or(is_final)
@@ -117,7 +173,8 @@ impl CommitAttempt {
             let own = own.filter(|at| *at < end && !is_piece(&self.events[*at]));
             places.extend(own.map(|at| (at, address::group(part.group))));
         }
-        places.sort_unstable();
+        // The stable sort merges the parts' ascending runs.
+        places.sort();
         places
     }
 
@@ -158,7 +215,10 @@ impl CommitAttempt {
 
     /// Takes the ids that the groups have reported for [`Self::checked_ids`].
     pub(crate) fn transfer_ids_checked(&mut self, suspicious: &BTreeSet<u128>) {
-        let mut suspects = self.open_to_conflicts();
+        let mut suspects = match suspicious.is_empty() && self.abort_reason.is_none() {
+            true => Vec::new(),
+            false => self.open_to_conflicts(),
+        };
         suspects.retain(|(at, _)| {
             suspicious.contains(&self.events[*at].id.get()) || self.lacks_reference(*at)
         });

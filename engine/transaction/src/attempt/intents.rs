@@ -4,7 +4,7 @@
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
 
-use crate::attempt::id_checks::redirection;
+use crate::attempt::id_checks::{Announced, redirection};
 use crate::attempt::{CommitAttempt, CommitStep, GIVEN_UP, MOVED, RESTARTED, Reason, SPLIT};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
@@ -246,10 +246,10 @@ impl CommitAttempt {
     }
 
     /// Returns the other parts if the part with this index is the last agent, which votes last and
-    /// decides. A chain that checks its ids has none, because every group must show those ids before the check.
+    /// decides. In a chain that checks its ids, it does so only after that check.
     pub(super) fn before_last_agent(&self, at: usize) -> Option<impl Iterator<Item = &Part>> {
-        let is_last_agent =
-            at == self.decider && self.intents.has_last_agent && !self.intents.checks_ids;
+        let is_checked = !self.intents.checks_ids || self.checks.announced == Announced::Checked;
+        let is_last_agent = at == self.decider && self.intents.has_last_agent && is_checked;
         let others = self.parts.iter().enumerate();
         is_last_agent.then(|| others.filter_map(move |(other, part)| (other != at).then_some(part)))
     }

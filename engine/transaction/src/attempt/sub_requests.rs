@@ -39,6 +39,7 @@ impl CommitAttempt {
             let reserve = || self.reserve(at, after, is_behind(part.group));
             let resolve = |action| self.resolve(at, action, after, is_behind(part.group));
             match self.step {
+                CommitStep::Reserve if self.announces(at) => is_due.then(|| self.announcement(at)),
                 CommitStep::Reserve => {
                     (is_due && !part.is_remote && !self.awaits_others(at)).then(reserve)
                 }

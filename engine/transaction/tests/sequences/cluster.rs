@@ -62,6 +62,16 @@ impl Cluster {
 
     /// Returns a coordinator that runs every chain of a request as a transaction.
     pub(crate) fn coordinator(&self, request: u64, events: &[Transfer]) -> Coordinator {
+        Coordinator::new(self.members(request, events))
+    }
+
+    /// Acts as [`Self::coordinator`], and checks the ids against all groups.
+    pub(crate) fn checking_coordinator(&self, request: u64, events: &[Transfer]) -> Coordinator {
+        let sequence = IntentCoordinator::new(self.members(request, events), 0, &[]);
+        Coordinator::of(sequence.unique_among(self.groups.len() as u64, false))
+    }
+
+    fn members(&self, request: u64, events: &[Transfer]) -> Vec<Member> {
         let imports = events[0].flags().has(TransferFlags::IMPORTED);
         let member = |(at, chain): (u16, &[Transfer])| {
             let with_group = |event: &Transfer| (self.group_of(event.ledger.get()), *event);
@@ -73,8 +83,7 @@ impl Cluster {
             member.imports = imports;
             member
         };
-        let members = (0..).zip(chains(events)).map(member).collect();
-        Coordinator::new(members)
+        (0..).zip(chains(events)).map(member).collect()
     }
 
     /// Lets a group's resolver end all transactions, as if they had been open for too long.
@@ -126,7 +135,10 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     pub(crate) fn new(members: Vec<Member>) -> Self {
-        let mut sequence = IntentCoordinator::new(members, 0, &[]);
+        Self::of(IntentCoordinator::new(members, 0, &[]))
+    }
+
+    fn of(mut sequence: IntentCoordinator) -> Self {
         Self {
             requests: sequence.asks(),
             sequence,

@@ -173,6 +173,7 @@ mod tests {
         let intent = Intent {
             head: IntentHead::default(),
             events: intended.to_vec(),
+            announced: Vec::new(),
             escrows: books.escrows_of(intended),
             rule_decision: None,
         };

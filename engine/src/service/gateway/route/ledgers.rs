@@ -17,6 +17,8 @@ pub(crate) struct Ledgers<'a> {
     /// True if the events are accounts whose ids must be new to all groups. Each chain is then a transaction.
     pub(crate) checks_ids: bool,
     pub(crate) chains: Chains,
+    /// True if no coordinator of another version can get a retry of the request, and expect other parts.
+    pub(crate) is_only_coordinator: bool,
 }
 
 /// The way in which a request's chains over several groups are executed.
@@ -41,6 +43,7 @@ impl<'a> Ledgers<'a> {
             remote: None,
             checks_ids: false,
             chains: Chains::AfterParts,
+            is_only_coordinator: false,
         }
     }
 

@@ -14,7 +14,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 use crate::service::gateway::shapes::shape_of;
 
 use super::{
-    Filter, Ledgers, Spread, has_id, has_moment, join_filter, join_lookup, transfers_among,
+    Chains, Filter, Ledgers, Spread, has_id, has_moment, join_filter, join_lookup, transfers_among,
     unknown_ledgers,
 };
 
@@ -307,4 +307,27 @@ fn filters_merge_by_time() {
         )
         .is_none()
     );
+}
+
+#[test]
+fn a_clients_own_coordinator_hands_a_batch_back_whole_if_few_events_precede_its_exchange() {
+    let events_in_parts = |before: usize, after: usize, is_only_coordinator| {
+        let (plain, exchange) = ([(1, false)], [(1, true), (2, false)]);
+        let batch = [plain.repeat(before), exchange.to_vec(), plain.repeat(after)].concat();
+        let (body, directory) = (body(&[&batch]), Directory::new(2));
+        let ledgers = Ledgers {
+            chains: Chains::HandedBack,
+            is_only_coordinator,
+            ..Ledgers::local(&directory)
+        };
+        let batches = Batches::parse(&body, 128).expect("a body");
+        let spread = transfers_among(&body, &batches, ledgers, &[], |_| None);
+        let parts = spread.parts.iter().map(|part| part.transfers().len());
+        parts.sum::<usize>()
+    };
+    assert_eq!(events_in_parts(5, 20, true), 0);
+    assert_eq!(events_in_parts(5, 20, false), 5);
+    assert_eq!(events_in_parts(10, 20, true), 10);
+    // So few chains would not run as one transaction.
+    assert_eq!(events_in_parts(1, 6, true), 1);
 }
