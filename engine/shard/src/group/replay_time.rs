@@ -2,14 +2,14 @@
 //!
 //! A replay applies the entries after each group's snapshot again, so the time for which the core
 //! has applied them is the estimate. It holds for every machine and every kind of entry, which a number
-//! of bytes does not. A start also reads and checks these entries, and takes about half as long again.
+//! of bytes does not. A start also reads and checks these entries, and writes their chapters, which can take twice as long again.
 //!
 //! - The groups of a core are replayed one after the other, so their times add up.
 //! - A snapshot must save many times what it costs. A group with a very large state therefore
 //!   replays for longer, and its load is not slowed.
 
 /// The replay of all groups of a core from which they take snapshots, in nanoseconds.
-pub(crate) const REPLAY_NS_MAX: u64 = 4_000_000_000;
+pub(crate) const REPLAY_NS_MAX: u64 = 2_500_000_000;
 /// A snapshot must save a replay that is this many times as long as the core works on the snapshot.
 const SAVING_FACTOR: u64 = 16;
 /// The cost of a snapshot beside its content, which is mostly that of creating its files, in nanoseconds.

@@ -30,9 +30,9 @@ fn replayed_at_start(world: &mut World, node: u32) -> usize {
         .sum()
 }
 
-/// Adds payloads to all groups in turn. Each takes a tenth of a second to apply.
+/// Adds payloads to all groups in turn. Each takes a sixteenth of a second to apply.
 fn add_slowly(world: &mut World, count: u64) {
-    APPLY_NS.set(SECOND / 10);
+    APPLY_NS.set(SECOND / 16);
     (0..count).for_each(|number| world.add(number % world.groups, b"slow"));
     world.run_for(SECOND);
 }
@@ -57,7 +57,7 @@ fn a_crash_leaves_a_few_seconds_to_replay_in_all_groups_of_a_core_together() {
 #[test]
 fn a_costly_snapshot_waits_until_it_saves_many_times_its_cost() {
     let mut world = roomy(1, 1);
-    PIECE_NS.set(SECOND);
+    PIECE_NS.set(SECOND * 10 / 16);
     add_slowly(&mut world, 180);
     assert_eq!(snapshots(&world), 1);
     add_slowly(&mut world, 40);
@@ -71,7 +71,7 @@ fn what_a_start_has_replayed_counts_towards_the_next_snapshot() {
     add_many(&mut world, 0..40, 50_000);
     world.kill(1, Crash::Everything);
     assert_eq!(replayed_at_start(&mut world, 1), 40);
-    APPLY_NS.set(4 * SECOND - SECOND / 100);
+    APPLY_NS.set(SECOND * 5 / 2 - SECOND / 100);
     world.add(0, b"just short of the limit");
     world.run_for(SECOND);
     assert_eq!(snapshots(&world), 1);
