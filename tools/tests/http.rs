@@ -1,9 +1,11 @@
 //! Tests the HTTP API on real nodes: its operations, its errors, its limits and its stream.
 
 pub(crate) mod client;
+mod closed_periods;
 mod details;
 mod duplicates;
 mod erasures;
+mod holds;
 mod lists;
 mod mistakes;
 mod month_end;

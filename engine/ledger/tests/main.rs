@@ -26,6 +26,7 @@ mod imports;
 mod indexes;
 mod lanes;
 mod last_copies;
+mod ledger_states;
 mod limits;
 mod machine;
 mod memory;

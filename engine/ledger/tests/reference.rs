@@ -46,6 +46,8 @@ struct State {
     changes: Vec<ChangeEvent>,
     /// True once the rules of format level 5 apply.
     has_safe_retries: bool,
+    /// The last closed time of each ledger.
+    closed: BTreeMap<u32, u64>,
 }
 
 pub(crate) struct Model {
@@ -90,6 +92,7 @@ impl Model {
             last_expiry: 0,
             changes: Vec::new(),
             has_safe_retries: false,
+            closed: BTreeMap::new(),
         };
         Self {
             limits,

@@ -9,9 +9,10 @@ use engine::{
 use ledger::detail_lookup::{DetailKey, DetailLookup};
 use ledger::filter::AccountFilter;
 use ledger::instruction::operation as op;
+use ledger::ledger_state::{LedgerState, StateChange};
 use ledger::pieces::{self, Subject};
 use ledger::value_dates::ValueDates;
-use zerocopy::{FromBytes, FromZeros};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::cluster::{Cluster, LIMITS};
 use super::events::{Events, LEDGERS, ledger_of};
@@ -186,6 +187,34 @@ impl Run {
         }
     }
 
+    /// Closes or reopens a ledger at one of the value dates that are drawn, or directly beside it.
+    fn change_period(&mut self) {
+        let ledger = 1 + self.random.below(LEDGERS) as u32;
+        let date = (1 + self.random.below(2)) << (40 + 10 * self.random.below(2));
+        let time = date - 1 + self.random.below(3);
+        let (change, expected) = if self.random.below(3) == 0 {
+            let found = self
+                .look_up(Subject::LedgerState, &[ledger.into()])
+                .remove(0);
+            let state = found.and_then(|one| LedgerState::decode(&one.attachment));
+            let changed_at = state.map_or(0, |state| state.closed_period().changed_at);
+            let change = StateChange::Reopen {
+                from: time,
+                changed_at,
+            };
+            (change, self.model.reopen(ledger, time))
+        } else {
+            let expected = self.model.close(ledger, time, self.cluster.wall);
+            (StateChange::Close(time), expected)
+        };
+        let body = pieces::Events {
+            bytes: change.event(ledger).as_bytes().to_vec(),
+            counts: vec![0],
+        };
+        let found = self.send(op::PUT_ATTACHMENTS, &body);
+        assert_eq!(found, [expected.number()], "seed {}: {change:?}", self.seed);
+    }
+
     /// Checks that a statement by value date would find each of these transfers in both of its accounts.
     fn check_value_dates(&mut self, ids: &[u128]) {
         let transfers: Vec<Transfer> = self.cluster.call(op::LOOKUP_TRANSFERS, &[ids]);
@@ -266,6 +295,7 @@ impl Run {
                     ));
                 }
                 1 => self.change_accounts(),
+                2 if self.cluster.splitter.is_none() => self.change_period(),
                 _ => {}
             }
         }
@@ -273,7 +303,8 @@ impl Run {
     }
 }
 
-fn compare_with_the_model(make: fn(u64) -> Cluster) {
+/// Returns the number of events that got each status.
+fn compare_with_the_model(make: fn(u64) -> Cluster) -> BTreeMap<u32, usize> {
     let (mut seed, mut statuses) = (0, BTreeMap::new());
     while statuses.values().sum::<usize>() < events_wanted() {
         Run::new(seed, make(seed)).run(&mut statuses);
@@ -286,11 +317,14 @@ fn compare_with_the_model(make: fn(u64) -> Cluster) {
             .all(|status| statuses.contains_key(status)),
         "{statuses:?}"
     );
+    statuses
 }
 
 #[test]
 fn four_groups_treat_details_as_the_model_does() {
-    compare_with_the_model(|_| Cluster::new(4).of_client());
+    let statuses = compare_with_the_model(|_| Cluster::new(4).of_client());
+    let period_closed = engine::DetailStatus::PeriodClosed.number();
+    assert!(statuses.contains_key(&period_closed), "{statuses:?}");
 }
 
 #[test]

@@ -13,6 +13,10 @@ const STATES_MAX: usize = 100_000;
 pub(crate) struct LedgerStates(BTreeMap<u32, LedgerState>);
 
 impl LedgerStates {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn find(&self, ledger: u32) -> Option<&LedgerState> {
         self.0.get(&ledger)
     }

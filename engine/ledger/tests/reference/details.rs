@@ -39,6 +39,8 @@ trait Owner: Event {
     const EXISTS: u32;
     fn id(&self) -> u128;
     fn accounts(&self) -> [u128; 2];
+    /// Returns the ledger in which the event would book, unless it names a wrong one.
+    fn booked_in(&self, state: &State) -> Option<u32>;
 }
 
 impl Owner for Account {
@@ -51,6 +53,10 @@ impl Owner for Account {
     fn accounts(&self) -> [u128; 2] {
         [0; 2]
     }
+
+    fn booked_in(&self, _: &State) -> Option<u32> {
+        None
+    }
 }
 
 impl Owner for Transfer {
@@ -62,6 +68,18 @@ impl Owner for Transfer {
 
     fn accounts(&self) -> [u128; 2] {
         [self.debit_account_id.get(), self.credit_account_id.get()]
+    }
+
+    fn booked_in(&self, state: &State) -> Option<u32> {
+        let hold = self.pending_id.get();
+        let ledger = match resolves(self) {
+            true if state.outcomes.get(&hold) == Some(&Ended::Open) => {
+                state.transfers[&hold].ledger
+            }
+            true => return None,
+            false => state.accounts.get(&self.debit_account_id.get())?.ledger,
+        };
+        (self.ledger == ledger || self.ledger == 0 && resolves(self)).then_some(ledger.get())
     }
 }
 
@@ -96,6 +114,11 @@ impl<E: Owner> Event for Detailed<'_, E> {
             return (D::MalformedDetails.number(), at);
         }
         let is_new = !state.transfers.contains_key(&id) && !state.failed.contains(&id);
+        let closed = (event.booked_in(state)).and_then(|ledger| state.closed.get(&ledger));
+        let is_closed = closed.is_some_and(|through| (1..=*through).contains(&details.value_date));
+        if is_new && is_closed && ![0, u128::MAX].contains(&id) {
+            return (D::PeriodClosed.number(), at);
+        }
         let has_changed = |side: &usize| {
             state
                 .accounts
@@ -133,7 +156,7 @@ impl<E: Owner> Event for Detailed<'_, E> {
     }
 
     fn fail(&self, state: &mut State, status: u32) {
-        match CHANGED.map(D::number).contains(&status) {
+        match CHANGED.map(D::number).contains(&status) || status == D::PeriodClosed.number() {
             true => _ = state.failed.insert(self.0.id()),
             false => self.0.fail(state, status),
         }
@@ -210,6 +233,27 @@ impl DetailedModel {
                 PutStatus::Created
             }
         }
+    }
+
+    /// Closes a ledger that has accounts through a time, when the clock shows `now`.
+    pub(crate) fn close(&mut self, ledger: u32, through: u64, now: u64) -> PutStatus {
+        match self.plain.state.closed.entry(ledger).or_default() {
+            closed if through <= *closed => PutStatus::Exists,
+            _ if through >= now => PutStatus::PeriodNotOver,
+            closed => {
+                *closed = through;
+                PutStatus::Created
+            }
+        }
+    }
+
+    pub(crate) fn reopen(&mut self, ledger: u32, from: u64) -> PutStatus {
+        let closed = self.plain.state.closed.entry(ledger).or_default();
+        if from > *closed {
+            return PutStatus::Exists;
+        }
+        *closed = from - 1;
+        PutStatus::Created
     }
 
     pub(crate) fn details(&self, transfer: u128) -> Option<Expected> {

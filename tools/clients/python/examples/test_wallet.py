@@ -55,3 +55,23 @@ def test_a_statement_has_only_its_month(wallet, quorate_ledger):
     ]
     assert months == [[("Top-up", "100.00")], [("Exchange", "90.00")]]
     assert wallet.available("bakery", "JPY") == "1630"
+
+
+def test_a_raised_hold_is_captured_in_parts(wallet, quorate_ledger):
+    wallet.hold("hotel", "bakery", "50", "Hotel")
+    quorate_ledger.advance(timedelta(days=6))
+    assert [wallet.raise_hold("longer", "hotel", "80") for _ in range(2)] == ["booked"] * 2
+    assert wallet.capture("first-week", "hotel", "45", is_final=False) == "booked"
+    quorate_ledger.advance(timedelta(days=6))
+    assert wallet.available("bakery") == "20.00"
+    assert wallet.capture("check-out", "hotel", "30") == "booked"
+    assert wallet.available("bakery") == "25.00"
+
+
+def test_a_closed_month_takes_no_further_fee(wallet, quorate_ledger):
+    quorate_ledger.advance(date(2100, 2, 3))
+    assert wallet.charge("january", "bakery", "2", date(2100, 1, 31)) == "booked"
+    wallet.close(2100, 1)
+    assert wallet.charge("january", "bakery", "2", date(2100, 1, 31)) == "booked"
+    assert wallet.charge("forgotten", "bakery", "3", date(2100, 1, 31)) == "period_closed"
+    assert wallet.available("bakery") == "98.00"

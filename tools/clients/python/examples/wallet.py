@@ -4,9 +4,10 @@ import calendar
 from datetime import date
 
 from quorate import Client
-from quorate.types import AccountFlag, NewAccount, NewLeg, NewReversal, StatementLine
+from quorate.types import AccountFlag, NewAccount, NewCapture, NewLeg, NewReversal, StatementLine
 
 LEDGERS = {"EUR": (978, "Euro", 2), "JPY": (392, "Yen", 0)}
+WEEK = 7 * 86_400
 
 
 def leg(payer: str, payee: str, amount: str, currency: str = "EUR") -> NewLeg:
@@ -46,12 +47,17 @@ class Wallet:
         return self.book(key, purpose, leg(payer, payee, amount), leg(payer, "fees", "0.10"))
 
     def hold(self, key: str, name: str, amount: str, merchant: str) -> str:
-        hold: NewLeg = {**leg(name, "cards", amount), "flags": ["pending"], "timeout": 7 * 86_400}
+        hold: NewLeg = {**leg(name, "cards", amount), "flags": ["pending"], "timeout": WEEK}
         return self.book(key, merchant, hold)
 
-    def capture(self, key: str, hold: str, amount: str) -> str:
-        post = NewLeg(pending_id=f"@{hold}", amount=amount, flags=["post_pending_transfer"])
-        return self.book(key, "Card payment", post)
+    def raise_hold(self, key: str, hold: str, total: str) -> str:
+        """Raises a hold to a new total, and keeps it for another week."""
+        outcome = self.client.change_hold(f"@{hold}", {"id": f"@{key}", "amount": total, "timeout": WEEK})
+        return outcome.get("reason", "booked")
+
+    def capture(self, key: str, hold: str, amount: str, is_final: bool = True) -> str:
+        capture = NewCapture(id=f"@{key}", description="Card payment", amount=amount, final=is_final)
+        return self.client.capture_hold(f"@{hold}", capture).get("reason", "booked")
 
     def exchange(self, key: str, name: str, euros: str, yen: str) -> str:
         return self.book(key, "Exchange", leg(name, "bank", euros), leg("bank", name, yen, "JPY"))
@@ -63,6 +69,16 @@ class Wallet:
         """Pays back a part of a payment, and keeps its fee."""
         refund = NewReversal(id=f"@{key}", description=purpose, legs=[{"leg": 0, "amount": amount}])
         return self.client.create_reversal(f"@{payment}", refund).get("reason", "booked")
+
+    def charge(self, key: str, name: str, amount: str, day: date) -> str:
+        """Charges a fee that counts on a given day, unless its month is closed."""
+        legs = [leg(name, "fees", amount)]
+        outcome = self.client.create_transaction({"id": f"@{key}", "value_date": day, "legs": legs})
+        return outcome.get("reason", "booked")
+
+    def close(self, year: int, month: int) -> None:
+        for ledger, *_ in LEDGERS.values():
+            self.client.close_period(ledger, timestamp_max=f"{year}-{month:02}")
 
     def available(self, name: str, currency: str = "EUR") -> str:
         return self.client.get_available(f"@{name}:{currency}")["available"]

@@ -61,3 +61,26 @@ test("a statement has only its month", async (context) => {
   assert.deepEqual([await lines(1), await lines(2)], [["Top-up 100.00"], ["Exchange 90.00"]]);
   assert.equal(await wallet.available("bakery", "JPY"), "1630");
 });
+
+test("a raised hold is captured in parts", async (context) => {
+  const { ledger, wallet } = await setUp(context);
+  await wallet.hold("hotel", "bakery", "50", "Hotel");
+  await ledger.advance("6d");
+  const raise = () => wallet.raiseHold("longer", "hotel", "80");
+  assert.deepEqual([await raise(), await raise()], ["booked", "booked"]);
+  assert.equal(await wallet.capture("first-week", "hotel", "45", false), "booked");
+  await ledger.advance("6d");
+  assert.equal(await wallet.available("bakery"), "20.00");
+  assert.equal(await wallet.capture("check-out", "hotel", "30"), "booked");
+  assert.equal(await wallet.available("bakery"), "25.00");
+});
+
+test("a closed month takes no further fee", async (context) => {
+  const { ledger, wallet } = await setUp(context);
+  await ledger.advance(new Date("2100-02-03"));
+  assert.equal(await wallet.charge("january", "bakery", "2", "2100-01-31"), "booked");
+  await wallet.close("2100-01");
+  assert.equal(await wallet.charge("january", "bakery", "2", "2100-01-31"), "booked");
+  assert.equal(await wallet.charge("forgotten", "bakery", "3", "2100-01-31"), "period_closed");
+  assert.equal(await wallet.available("bakery"), "98.00");
+});

@@ -6,6 +6,7 @@ const LEDGERS = [
   { ledger: 978, name: "Euro", currency: "EUR", scale: 2 },
   { ledger: 392, name: "Yen", currency: "JPY", scale: 0 },
 ];
+const WEEK = 7 * 86_400;
 
 function leg(payer: string, payee: string, amount: string, currency = "EUR"): NewLeg {
   return { debit_account_id: `@${payer}:${currency}`, credit_account_id: `@${payee}:${currency}`, amount };
@@ -46,11 +47,18 @@ export class Wallet {
   }
 
   hold(key: string, name: string, amount: string, merchant: string): Promise<string> {
-    return this.book(key, merchant, { ...leg(name, "cards", amount), flags: ["pending"], timeout: 7 * 86_400 });
+    return this.book(key, merchant, { ...leg(name, "cards", amount), flags: ["pending"], timeout: WEEK });
   }
 
-  capture(key: string, hold: string, amount: string): Promise<string> {
-    return this.book(key, "Card payment", { pending_id: `@${hold}`, amount, flags: ["post_pending_transfer"] });
+  /** Raises a hold to a new total, and keeps it for another week. */
+  async raiseHold(key: string, hold: string, total: string): Promise<string> {
+    const change = { id: `@${key}`, amount: total, timeout: WEEK };
+    return (await this.client.changeHold(`@${hold}`, change)).reason ?? "booked";
+  }
+
+  async capture(key: string, hold: string, amount: string, final = true): Promise<string> {
+    const capture = { id: `@${key}`, description: "Card payment", amount, final };
+    return (await this.client.captureHold(`@${hold}`, capture)).reason ?? "booked";
   }
 
   exchange(key: string, name: string, euros: string, yen: string): Promise<string> {
@@ -65,6 +73,17 @@ export class Wallet {
   async refund(key: string, payment: string, amount: string, purpose: string): Promise<string> {
     const refund = { id: `@${key}`, description: purpose, legs: [{ leg: 0, amount }] };
     return (await this.client.createReversal(`@${payment}`, refund)).reason ?? "booked";
+  }
+
+  /** Charges a fee that counts on a given day, unless its month is closed. */
+  async charge(key: string, name: string, amount: string, day: string): Promise<string> {
+    const fee = { id: `@${key}`, value_date: day, legs: [leg(name, "fees", amount)] };
+    return (await this.client.createTransaction(fee)).reason ?? "booked";
+  }
+
+  /** Closes the books through a month such as `2026-06`. */
+  async close(month: string): Promise<void> {
+    for (const { ledger } of LEDGERS) await this.client.closePeriod(ledger, { timestamp_max: month });
   }
 
   async available(name: string, currency = "EUR"): Promise<string> {

@@ -80,24 +80,37 @@ impl TransferCreation<'_> {
                     && terms.versions[*side] != account.to_wire().version()
             })
         };
-        let is_closed = |value_date: u64| {
-            let ledger = match owner.ledger.get() {
-                0 => (books.open_pending(owner.pending_id.get())).map_or(0, |one| one.ledger.get()),
-                named => named,
-            };
-            books.ledger_states.is_closed(ledger, value_date)
-                && books.rules.allows(Right::Pay, ledger)
-        };
         // Both failures make the transfer's id unusable for good. If the id cannot be recorded as used, the piece
         // passes, and the transfer's own event fails instead.
         let may_spend = ![0, u128::MAX].contains(&id)
             && !books.transfers.full()
             && !books.transactions.has_promised(id);
-        let failure = match is_closed(terms.value_date.get()) {
+        let failure = match self.is_in_closed_period(owner, terms.value_date.get()) {
             true => Some(PERIOD_CLOSED),
             false => (0..2).find(has_changed).map(|side| CHANGED[side]),
         };
         failure.filter(|_| may_spend).map_or(Ok(()), Err)
+    }
+
+    /// Returns whether a value date lies in the closed period of the transfer's ledger. A transfer that names another
+    /// ledger than that of its debit account or its hold fails for that reason.
+    fn is_in_closed_period(&self, owner: &Transfer, value_date: u64) -> bool {
+        let books = &*self.books;
+        if value_date == 0 || books.ledger_states.is_empty() {
+            return false;
+        }
+        let ledger = match owner.flags().has(TransferFlags::RESOLVING) {
+            true => (books.open_pending(owner.pending_id.get()))
+                .map(|hold| hold.ledger.get())
+                .filter(|ledger| [0, *ledger].contains(&owner.ledger.get())),
+            false => (books.accounts.find(owner.debit_account_id.get()))
+                .map(|row| books.accounts.row(row).ledger)
+                .filter(|ledger| owner.ledger == *ledger),
+        };
+        ledger.is_some_and(|ledger| {
+            books.ledger_states.is_closed(ledger, value_date)
+                && books.rules.allows(Right::Pay, ledger)
+        })
     }
 
     /// Stores the pieces before the event with this index, whose transfer is the newest row.
