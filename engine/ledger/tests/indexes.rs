@@ -160,6 +160,9 @@ fn the_changes_of_an_account_include_those_of_its_limit_and_its_attachment() {
         (limit.amount, limit.ledger) = (first.into(), 1.into());
         apply(&mut ledger, 4_000, op::SET_CREDIT_LIMITS, limit.as_bytes());
     }
+    let mut erasure = Events::default();
+    erasure.replacement(7, 1, b"", [0; 16], 0);
+    apply(&mut ledger, 5_000, op::PUT_ATTACHMENTS, &erasure.bytes);
     attach_due(&mut ledger, 1 << 20);
     let mut expected = Vec::new();
     for number in (0..17_000).step_by(2_000) {
@@ -174,7 +177,7 @@ fn the_changes_of_an_account_include_those_of_its_limit_and_its_attachment() {
         read::<Change>(&mut ledger, op::GET_CHANGES, filters(0, 7)[1].as_bytes());
     assert_eq!(found.remove(0).number, 0);
     found.retain(|one| !one.is_bookmark());
-    assert_eq!((found.len(), found), (1 + 1 + 2 * (8 + 1), expected));
+    assert_eq!((found.len(), found), (1 + 2 + 2 * (8 + 1), expected));
     assert!(cost < 4_000, "{cost}");
 }
 

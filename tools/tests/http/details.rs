@@ -639,6 +639,35 @@ fn the_stream_from_now_has_nothing_old_after_a_split() {
 }
 
 #[test]
+fn the_stream_of_one_account_has_its_creation_once_after_splits() {
+    let (cluster, mut http) = books();
+    cluster.remote().text("cluster split --ledgers 1,3");
+    http.write(
+        "/v1/accounts",
+        &json!([{ "id": 7, "ledger": 3, "code": 1 }]),
+    );
+    http.request("DELETE /v1/accounts/@shop/attachment", "", "");
+    cluster.remote().text("cluster split --ledgers 1");
+    http.pay(&[deposit(1, json!({}))]);
+    let mut types = |id: &str| {
+        column(
+            &http.get(&format!("/v1/changes?account_id={id}"))["changes"],
+            "type",
+        )
+    };
+    assert_eq!(
+        types("@shop"),
+        [
+            "account",
+            "single_phase",
+            "attachment_erased",
+            "single_phase"
+        ]
+    );
+    assert_eq!(types("7"), ["account"]);
+}
+
+#[test]
 fn a_post_that_names_only_its_hold_keeps_its_ledger_and_its_transactions_conditions() {
     let cluster = Cluster::of(1).groups(2).with_http().started();
     let mut http = Http::of(&cluster, 0);

@@ -90,33 +90,26 @@ fn a_hold_is_raised_extended_and_captured_in_parts_and_keeps_its_name() {
     let by_successor = format!("/v1/holds/{}", column(&open, "id")[0]);
     assert_eq!(http.get(&by_successor), http.get("/v1/holds/@card"));
 
+    end_after_repetitions(&mut http, &raise, &night);
+}
+
+/// Ends the hold of the test above, repeats its requests, and refunds its first capture.
+fn end_after_repetitions(http: &mut Http, raise: &Value, night: &Value) {
     let last = json!({ "id": "@last", "amount": 500, "final": true });
     assert_eq!(
-        column(&send(&mut http, "captures", &last)["legs"], "amount"),
+        column(&send(http, "captures", &last)["legs"], "amount"),
         ["500"]
     );
-    for (kind, body) in [
-        ("changes", &raise),
-        ("captures", &night),
-        ("captures", &last),
-    ] {
-        assert_eq!(send(&mut http, kind, body)["status"], "booked", "{body}");
+    for (kind, body) in [("changes", raise), ("captures", night), ("captures", &last)] {
+        assert_eq!(send(http, kind, body)["status"], "booked", "{body}");
     }
     assert_eq!(
-        send(
-            &mut http,
-            "captures",
-            &json!({ "id": "@night", "amount": 1 })
-        )["status"],
+        send(http, "captures", &json!({ "id": "@night", "amount": 1 }))["status"],
         409
     );
-    let late = send(
-        &mut http,
-        "captures",
-        &json!({ "id": "@late", "amount": 1 }),
-    );
+    let late = send(http, "captures", &json!({ "id": "@late", "amount": 1 }));
     assert_eq!(late["reason"], "pending_transfer_already_posted");
-    assert_eq!(standing(&mut http), json!(["posted", "3000", "0", "7000"]));
+    assert_eq!(standing(http), json!(["posted", "3000", "0", "7000"]));
     assert_eq!(
         http.get("/v1/accounts/@shop/statement")["closing_balance"],
         "7000"

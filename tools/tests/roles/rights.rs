@@ -14,6 +14,7 @@ use ledger::detail_lookup::DetailKey;
 use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
 use ledger::instruction::operation::GET_DIRECTORY;
 use ledger::instruction::operation::*;
+use ledger::ledger_state::StateChange;
 use ledger::operations::{Body, OPERATIONS, Operation};
 use ledger::period::{Moment, SumsFilter};
 use ledger::pieces;
@@ -458,6 +459,8 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
     for (path, methods) in description["paths"].as_object().expect("a table") {
         let filled = path
             .replace("transactions/{id}", "transactions/25")
+            .replace("holds/{id}", "holds/23")
+            .replace("{ledger}/reopen", "2/reopen?timestamp_min=2020-01")
             .replace("{ledger}", "2")
             .replace("{id}", "20")
             .replace("{account_id}", "20")
@@ -499,6 +502,33 @@ fn no_route_of_the_api_reaches_a_forbidden_ledger() {
     check_repetitions_without_the_right(&mut wide, &mut narrow);
 }
 
+#[test]
+fn closing_a_period_needs_the_right_to_mark_and_reopening_it_the_right_to_unmark() {
+    let bank = open();
+    let put = |name: &str, change: StateChange<'_>| {
+        let mut events = pieces::Events::default();
+        events.bytes.extend_from_slice(change.event(2).as_bytes());
+        let client = bank.client(name);
+        let results: Vec<engine::CreateResult> =
+            results_of(client.submit_events(PUT_ATTACHMENTS, events));
+        results[0]
+    };
+    let forbidden = Some(engine::PutStatus::Forbidden);
+    assert_eq!(
+        put("client-narrow", StateChange::Close(1 << 60)).put_status(),
+        forbidden
+    );
+    let closed = put("client-wide", StateChange::Close(1 << 60));
+    assert!(closed.is_created());
+    let (from, changed_at) = (1, closed.timestamp.get());
+    let reopened = put("client-wide", StateChange::Reopen { from, changed_at });
+    assert_eq!(reopened.put_status(), forbidden);
+    assert_contains!(
+        bank.run_as("auditor-a", "rules log"),
+        "closed ledger 2 through 2006"
+    );
+}
+
 /// Checks that such a repetition neither tells a right description from a wrong one, nor has an unknown outcome.
 fn check_repetitions_without_the_right<S: Read + Write>(wide: &mut Http<S>, narrow: &mut Http<S>) {
     let transfer = json!({ "id": 95, "debit_account_id": 20, "credit_account_id": 21, "amount": 0, "ledger": 2, "code": 1 });
@@ -528,6 +558,11 @@ fn check_repetitions_without_the_right<S: Read + Write>(wide: &mut Http<S>, narr
 /// Acts as [`body`] for a route of the API.
 fn body_of(method: &str, path: &str) -> (&'static str, bool) {
     match (method, path) {
+        ("get", "/v1/holds/{id}" | "/v1/ledgers/{ledger}/closed-period") => ("", false),
+        (_, "/v1/ledgers/{ledger}/close" | "/v1/ledgers/{ledger}/reopen") => ("{}", false),
+        (_, "/v1/holds/{id}/changes" | "/v1/holds/{id}/captures") => {
+            (r#"{"id":92,"amount":0}"#, false)
+        }
         ("get", _) => ("", !path.contains("groups") && !path.contains("refusals")),
         (_, "/v1/lookup/balances") => (r#"[{"account_id":20}]"#, true),
         (_, "/v1/lookup/accounts" | "/v1/lookup/transfers") => ("[20]", true),

@@ -272,14 +272,17 @@ impl FindBlocks {
     }
 }
 
-/// Passes a row's search keys to `add`: both accounts and each non-zero user-data field. A spent id
-/// has no keys.
+/// Passes a row's search keys to `add`: both accounts and each non-zero user-data field. The change of
+/// an attachment has its account, and any other row that moves no money has no keys.
 #[inline(always)]
 pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
+    let fields = row.fields();
     if row.kind() == RowKind::Spent {
+        if row.is_attachment_change() {
+            add(Key::new(Field::Account, fields.debit_account_id.get()));
+        }
         return;
     }
-    let fields = row.fields();
     add(Key::new(Field::Account, fields.debit_account_id.get()));
     add(Key::new(Field::Account, fields.credit_account_id.get()));
     for (field, value) in [

@@ -1,15 +1,15 @@
 //! Lets a reader of the change stream skip the rows that do not name its account.
 //!
-//! The index of accounts finds transfers and expiries, and the changes of a credit limit link to each
-//! other. Nothing leads to the changes of an attachment, so the rows up to the last of those are scanned.
+//! The index of accounts finds transfers, expiries and the changes of an attachment. The changes of a credit limit link
+//! to each other.
 
 use core::ops::{ControlFlow, Range};
 
 use crate::chapter::event_row::EventRow;
 use crate::chapter::find_blocks::{Field, Key};
-use crate::query::cut::rows_after;
 use crate::query::periods::side;
 use crate::query::walk::Walk;
+use crate::records::account::AccountFlags;
 use crate::records::row::TransferRow;
 use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
@@ -45,15 +45,15 @@ impl OfAccount {
             return own;
         };
         if books.accounts.find(id).is_none() {
-            // A split has taken the account's limit and details along.
-            own.scanned_end = rows;
+            // A split has taken the account's credit limit along, and with it the link to its last change.
+            let limited = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS
+                | AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS;
+            if account.flags.has(limited) && books.credit_limits.len() > 0 {
+                own.scanned_end = rows;
+            }
             return own;
         }
         let event = |row| books.transfers.event(TransferRow::new(row));
-        let changed_at = books.account_details.of(id).changed_at.get();
-        if changed_at > account.timestamp && changed_at >= event(start).fields().timestamp.get() {
-            own.scanned_end = rows_after(books, changed_at).start;
-        }
         let newest = books.credit_limits.of(&account).map(|limit| limit.change);
         let mut next = newest.filter(|row| *row != NO_CHANGE);
         while let Some(row) = next.map(|row| row as usize)

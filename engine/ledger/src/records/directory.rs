@@ -161,6 +161,15 @@ impl Directory {
         group
     }
 
+    /// Returns a group and all groups that descend from it by splits.
+    #[must_use]
+    pub fn descendants(&self, group: u64) -> Vec<u64> {
+        let parent = |child: &u64| Some(self.birth_of(*child)?.from);
+        let descends =
+            |other: &u64| std::iter::successors(Some(*other), parent).any(|one| one == group);
+        (group..self.groups()).filter(descends).collect()
+    }
+
     /// Returns the last version that has changed a group's ledgers.
     #[must_use]
     pub fn version_of(&self, group: u64) -> u32 {

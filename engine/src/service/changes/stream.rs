@@ -390,6 +390,10 @@ impl Stream {
             } else {
                 0
             };
+            let account = self.account.map(|account| OneAccount {
+                id: account,
+                groups: self.directory.descendants(id.0),
+            });
             self.pages[group] = read_page(
                 source,
                 id,
@@ -397,7 +401,7 @@ impl Stream {
                 rows,
                 (!self.is_of_first_family).then_some(flags),
                 self.reads_details,
-                self.account,
+                account.as_ref(),
             )?;
             if self.reads_details {
                 self.pages[group].read_attachments(source, &self.directory)?;
@@ -443,6 +447,13 @@ impl Stream {
     }
 }
 
+/// The account to which a stream is limited.
+struct OneAccount {
+    id: u128,
+    /// The groups that may have it now, if the group that is read has created it.
+    groups: Vec<u64>,
+}
+
 /// Reads at most `rows` changes of a group and as many accounts, and merges them by time. Without
 /// `account_flags` for their filter, it reads no accounts.
 fn read_page(
@@ -452,10 +463,13 @@ fn read_page(
     rows: usize,
     account_flags: Option<u32>,
     reads_details: bool,
-    account: Option<u128>,
+    account: Option<&OneAccount>,
 ) -> Result<Page, ChangesError> {
-    let unknown = ChangesError::UnknownPosition(group);
-    let (changes, bookmark) = match read_changes(source, group, seen.change, rows, account) {
+    let (unknown, id) = (
+        ChangesError::UnknownPosition(group),
+        account.map(|one| one.id),
+    );
+    let (changes, bookmark) = match read_changes(source, group, seen.change, rows, id) {
         Err(ChangesError::UnknownCursor(_)) => return Err(unknown),
         changes => changes?,
     };
@@ -474,9 +488,8 @@ fn read_page(
         filter.timestamp_max = times.chain(first).fold(1, u64::max).into();
     }
     let accounts: Vec<Account> = match (account_flags, account) {
-        // A lookup does not tell whether a group that took part in a split has created the account.
-        (Some(0), Some(id)) => read_one_account(source, group, filter, id)?,
-        (Some(_), _) => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
+        (Some(_), Some(account)) => read_one_account(source, group, filter, account)?,
+        (Some(_), None) => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
         (None, _) => Vec::new(),
     };
     let mut accounts = &accounts[..];
@@ -512,13 +525,13 @@ fn read_page(
     Ok(page)
 }
 
-/// Returns the account at the filter's lower bound if it has one, and then the account with this id if it comes later
+/// Returns the account at the filter's lower bound if it has one, and then the stream's account if the group has created it later
 /// within the bounds.
 fn read_one_account(
     source: &mut impl Source,
     group: GroupId,
     mut filter: QueryFilter,
-    id: u128,
+    account: &OneAccount,
 ) -> Result<Vec<Account>, ClientError> {
     filter.limit.set(1);
     let (first, last) = (filter.timestamp_min.get(), filter.timestamp_max.get());
@@ -526,9 +539,24 @@ fn read_one_account(
         0 => Vec::new(),
         _ => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
     };
-    let own: Vec<Account> = source.records(group, LOOKUP_ACCOUNTS, &id.to_le_bytes())?;
     let is_within = |time: u64| time > first && (last == 0 || time <= last);
-    accounts.extend(own.into_iter().filter(|one| is_within(one.timestamp.get())));
+    for other in &account.groups {
+        let id = account.id.to_le_bytes();
+        let found: Vec<Account> = source.records(GroupId(*other), LOOKUP_ACCOUNTS, &id)?;
+        for one in found
+            .into_iter()
+            .filter(|one| is_within(one.timestamp.get()))
+        {
+            // A lookup does not tell whether a group that took part in a split has created the account.
+            (filter.timestamp_min, filter.timestamp_max) = (one.timestamp, one.timestamp);
+            let created: Vec<Account> = match filter.flags.get() {
+                0 => vec![one],
+                _ => source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?,
+            };
+            accounts.extend(created.into_iter().filter(|same| same.id == one.id));
+        }
+    }
+    accounts.sort_by_key(|one| one.timestamp.get());
     Ok(accounts)
 }
 
