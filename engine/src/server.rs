@@ -6,7 +6,6 @@
 
 mod builder;
 mod ledgers;
-mod rebuilding;
 pub mod restore;
 mod test_ledger;
 mod workload;

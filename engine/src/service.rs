@@ -14,5 +14,4 @@ pub(crate) mod operations;
 pub(crate) mod prefault;
 pub mod region;
 pub mod resolver;
-pub(crate) mod restore_points;
 pub mod spill;

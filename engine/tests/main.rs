@@ -13,6 +13,7 @@ macro_rules! on_both_drivers {
     };
 }
 
+mod backups;
 mod bad_streams;
 mod choices;
 mod client_log;

@@ -7,7 +7,7 @@
 
 use cold::kinds::Kind;
 use cold::store::{Listed, StoreError, Task};
-use ledger::inventory::Position;
+use journal::inventory::Position;
 use machine::old_history::INDEX_FILES;
 use machine::ownership::Split;
 

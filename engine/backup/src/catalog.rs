@@ -333,7 +333,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns the time of the cluster's first entry, or 0 if it is unknown. A restore to an earlier
-    /// time would give an empty ledger, so such a request is surely a mistake.
+    /// time would give an empty state, so such a request is surely a mistake.
     async fn beginning(&mut self, groups: usize) -> Result<u64, ObjectError> {
         let times = self.groups(groups).iter_mut().map(GroupObjects::beginning);
         let (mut times, mut earliest) = (InOrder::new(times, 4), None::<u64>);

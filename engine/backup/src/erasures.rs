@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use cold::kinds::Kind;
 use cold::name::ContentHash;
 use cold::store::Listed;
-use ledger::erasure::Erasure;
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::little_endian::{U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::error::ObjectError;
 use crate::runner::{InOrder, Store};
@@ -26,11 +26,25 @@ const COPIES_MAX: u8 = 16;
 /// The number of objects that are read concurrently.
 const OBJECTS_AT_ONCE: usize = 16;
 
+/// The latest erasure of one record's data.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub struct Erasure {
+    /// The record's id.
+    pub owner: U128,
+    /// The time of the erasure.
+    pub time: U64,
+    /// Only the state machine reads these bytes.
+    rest: [u8; 40],
+}
+
 /// The erasures that a restore must repeat.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Later {
-    /// The latest erasure of each account, in the order of the ids.
+    /// The latest erasure of each record, in the order of the ids.
     pub erasures: Vec<Erasure>,
     /// The defects of the lists that cannot be read.
     pub lost: Vec<ObjectError>,
@@ -83,7 +97,7 @@ pub async fn after(store: &Store, cluster: u64, time: u64) -> Result<Later, Obje
             Err(error) if error.is_loss() => lost.push(error),
             list => {
                 for erasure in list?.into_iter().filter(|one| one.time > time) {
-                    let known = latest.entry(erasure.account.get()).or_insert(erasure);
+                    let known = latest.entry(erasure.owner.get()).or_insert(erasure);
                     known.time = known.time.max(erasure.time);
                 }
             }

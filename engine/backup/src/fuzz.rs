@@ -16,7 +16,11 @@ use crate::state::{self, State};
 /// Panics if a check fails.
 pub fn archives(archive: &[u8]) -> usize {
     let mut accepted = 0;
-    if let Some(read) = Moment::access(&[&moment::MAGIC[..], archive].concat()) {
+    for magic in [moment::MAGIC, moment::MAGIC_WITH_LABEL] {
+        let content = [&magic[..], archive].concat();
+        let Some(read) = Moment::access(&content) else {
+            continue;
+        };
         let restore_point = rkyv::deserialize::<Moment, Failure>(read).expect("it was validated");
         let content = restore_point.encode();
         let again = Moment::access(&content).map(rkyv::deserialize::<Moment, Failure>);

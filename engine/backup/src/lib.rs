@@ -1,12 +1,14 @@
-//! Continuous backup of a ledger cluster in an object store, and its restore to any time.
+//! Continuous backup of a cluster in an object store, and its restore to any time.
 //!
 //! A restore needs three things from the store.
 //!
 //! - A stored snapshot ([`state`]) of each group, which includes the group's chapters (immutable files
-//!   of past transfers).
+//!   of past rows).
 //! - Each group's log from that snapshot on, which the store keeps in immutable files called sealed
 //!   segments.
 //! - A restore point ([`moment`]), which says that the store has every group's entries up to a certain time.
+//!
+//! This crate knows no particular state machine. What it needs of one comes in through [`restorable`].
 //!
 //! The procedures of this crate are `async` functions that do no I/O of their own and read no
 //! clock. A [`runner::Runner`] polls them and passes their requests to an object store, so the
@@ -15,7 +17,7 @@
 mod ancestry;
 pub mod catalog;
 mod clock;
-pub mod cut;
+pub mod clocked;
 
 pub mod erasures;
 pub mod error;
@@ -40,6 +42,7 @@ pub mod old_history;
 pub mod ownership;
 pub mod redaction;
 pub mod replay;
+pub mod restorable;
 pub mod retention;
 
 pub mod runner;

@@ -5,7 +5,7 @@
 //! which is stored once the store has every group's log up to its barrier. Writing barriers never waits
 //! for the store.
 //!
-//! - A restore point's time comes from the groups' ledgers and never from the maker's clock, so a
+//! - A restore point's time comes from the groups' states and never from the maker's clock, so a
 //!   wrong clock cannot put a restore point into the future.
 //! - A maker's restore points have strictly rising times, after those that the store had at its start.
 //! - Every barrier of a restore point has been found in the stored log, so a restore point never
@@ -36,20 +36,21 @@ use std::rc::Rc;
 use bytes::Bytes;
 use cold::offload::Policy;
 use futures_lite::future::or;
-use ledger::erasure::Erasure;
+use machine::Ask;
 use machine::ownership::Split;
-use shard::sessions::Once;
-use transaction::Ask;
 
 use self::barrier_writer::BarrierWriter;
 use self::damage::Damage;
 use self::holdings::Summary;
 use self::redactor::Erased;
 pub use self::report::{Obstacle, Report};
+pub use self::requests::Requests;
 use crate::catalog::newest_moment;
+use crate::erasures::Erasure;
 use crate::error::ObjectError;
 use crate::moment::{Moment, Source, StoredMoment};
 use crate::ownership::claim;
+use crate::restorable::Restorable;
 use crate::retention::{LeapWatch, extend_longest, thin_moments};
 use crate::runner::{Port, Store};
 
@@ -80,8 +81,6 @@ pub struct Settings {
     pub policy: Policy,
     /// The nanoseconds between two removals of old restore points, which is also the period of the scrub.
     pub thin_every: u64,
-    /// The operations of sessions, in whose entries a redaction must find keys too.
-    pub once: &'static [Once],
 }
 
 impl Settings {
@@ -96,7 +95,6 @@ impl Settings {
             state_every: 3_600 * SECOND,
             policy: Policy::Keep,
             thin_every: 3_600 * SECOND,
-            once: &[],
         }
     }
 }
@@ -116,7 +114,8 @@ struct Draft {
 /// The data that the parts of the maker share.
 struct MakerState<'a> {
     store: Store,
-    groups: Groups,
+    requests: Requests,
+    machines: &'a dyn Restorable,
     settings: Settings,
     /// The splits that have created further groups since the cluster was formatted.
     splits: Vec<Split>,
@@ -151,14 +150,23 @@ impl MakerState<'_> {
 pub async fn make_moments(
     store: &Store,
     groups: Groups,
+    machines: &dyn Restorable,
     settings: Settings,
     on_report: impl Fn(&Report),
 ) -> Infallible {
     let (mut splits, report) = (Vec::new(), RefCell::default());
     loop {
         store.learn_splits(&splits);
-        splits =
-            make_until_split(store, groups.clone(), settings, splits, &report, &on_report).await;
+        splits = make_until_split(
+            store,
+            groups.clone(),
+            machines,
+            settings,
+            splits,
+            &report,
+            &on_report,
+        )
+        .await;
     }
 }
 
@@ -167,6 +175,7 @@ pub async fn make_moments(
 async fn make_until_split(
     store: &Store,
     groups: Groups,
+    machines: &dyn Restorable,
     settings: Settings,
     splits: Vec<Split>,
     report: &RefCell<Report>,
@@ -176,7 +185,11 @@ async fn make_until_split(
     let shared = MakerState {
         splits,
         store: store.with_attempts(ATTEMPTS),
-        groups,
+        requests: Requests {
+            groups,
+            store: store.clone(),
+        },
+        machines,
         settings,
         drafts: RefCell::default(),
         published: Cell::new(None),

@@ -9,10 +9,11 @@ use machine::ownership::Split;
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
 use zerocopy::FromBytes;
-use zerocopy::little_endian::U64;
+use zerocopy::little_endian::{U32, U64};
 
 use crate::error::ObjectError;
 use crate::name;
+use crate::restorable::Label;
 use crate::runner::Store;
 
 pub(crate) const MAGIC: &[u8; 8] = b"QRTMOMT1";
@@ -21,8 +22,24 @@ pub(crate) const MAGIC: &[u8; 8] = b"QRTMOMT1";
 /// rkyv archive.
 const MAGIC_WITH_SPLITS: &[u8; 8] = b"QRTMOMT2";
 
+/// The magic number of a restore point that another application than the built-in ledger has made. The
+/// application's version and name follow, and then a restore point with one of the other magic numbers.
+pub(crate) const MAGIC_WITH_LABEL: &[u8; 8] = b"QRTMOMT3";
+
+/// Divides the content of a restore point's object into its application and the rest.
+fn labelled(content: &[u8]) -> Option<(Option<Label>, &[u8])> {
+    let Some(rest) = content.strip_prefix(MAGIC_WITH_LABEL) else {
+        return Some((None, content));
+    };
+    let ([version, bytes], rest) = <[U32; 2]>::read_from_prefix(rest).ok()?;
+    let (name, rest) = rest.split_at_checked(bytes.get() as usize)?;
+    let (name, version) = (str::from_utf8(name).ok()?.to_owned(), version.get());
+    Some((Some(Label { name, version }), rest))
+}
+
 /// Divides the content of a restore point's object into the list of group splits and the rkyv archive.
 fn parts(content: &[u8]) -> Option<(Vec<Split>, &[u8])> {
+    let (_, content) = labelled(content)?;
     let Some(rest) = content.strip_prefix(MAGIC_WITH_SPLITS) else {
         return Some((Vec::new(), content.strip_prefix(MAGIC)?));
     };
@@ -62,9 +79,9 @@ pub struct Source {
 pub struct Mark {
     /// The index of the entry.
     pub index: u64,
-    /// The ledger's time after the entry, in nanoseconds since the Unix epoch.
+    /// The state's time after the entry, in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// The ledger's digest just before the entry, against which a replay is checked.
+    /// The state's digest just before the entry, against which a replay is checked.
     pub digest: u128,
 }
 
@@ -109,14 +126,16 @@ impl Moment {
     /// # Errors
     /// Fails if the store fails, or has another restore point at this time.
     pub async fn put(&self, store: &Store) -> Result<(), ObjectError> {
-        self.put_with(store, &[]).await
+        self.put_with(store, &[], None).await
     }
 
-    /// Acts as [`Self::put`], and also records the splits by which the cluster has gained groups.
+    /// Acts as [`Self::put`], and also records the splits by which the cluster has gained groups, and its
+    /// application.
     pub(crate) async fn put_with(
         &self,
         store: &Store,
         splits: &[Split],
+        label: Option<&Label>,
     ) -> Result<(), ObjectError> {
         let (name, mut content) = (name::moment(self.time), self.encode());
         if !splits.is_empty() {
@@ -128,6 +147,11 @@ impl Moment {
                 ..MAGIC.len(),
                 head.into_iter().chain(fields).flat_map(u64::to_le_bytes),
             );
+        }
+        if let Some(Label { name, version }) = label {
+            let numbers = [*version, name.len() as u32].map(u32::to_le_bytes);
+            let head = numbers.as_flattened();
+            content = [&MAGIC_WITH_LABEL[..], head, name.as_bytes(), &content].concat();
         }
         store.put(&name, &content, ContentHash::of(&content)).await
     }
@@ -169,6 +193,12 @@ impl StoredMoment {
     #[must_use]
     pub fn splits(&self) -> Vec<Split> {
         parts(&self.0).expect("it was validated").0
+    }
+
+    /// Returns the application that has made the restore point, or `None` for the built-in ledger.
+    #[must_use]
+    pub fn label(&self) -> Option<Label> {
+        labelled(&self.0).expect("it was validated").0
     }
 
     /// Returns the number of groups that the cluster had at this time. The time 0 gives the founding ones.

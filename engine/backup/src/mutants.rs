@@ -9,7 +9,7 @@ pub enum Mutant {
     IdleGroupUnconfirmed,
     /// A restore point is published before the store has its entries.
     MomentBeforeItsLog,
-    /// A restore cuts each log by the clock in the entries' heads, and not by the ledger's time.
+    /// A restore cuts each log by the clock in the entries' heads, and not by the group's time.
     CutByEntryClock,
     /// Retention removes the newest stored snapshot before the period that is kept.
     BaseStateRemoved,
@@ -19,7 +19,7 @@ pub enum Mutant {
     /// A restore gives up on a lost chapter file of the old history, although it could be rebuilt from
     /// the log.
     OldChapterNotRebuilt,
-    /// Retention computes the ages of ledger times and of objects from the node's own clock.
+    /// Retention computes the ages of the groups' times and of objects from the node's own clock.
     AgesByOwnClock,
 }
 

@@ -29,7 +29,7 @@ pub fn time_of_moment(name: &str) -> Option<u64> {
     (moment(time) == name).then_some(time)
 }
 
-/// Returns the name of the object that records a *leap*: a span that the ledger's time has skipped.
+/// Returns the name of the object that records a *leap*: a span that the group's time has skipped.
 pub(crate) fn leap(span: &Range<u64>) -> String {
     format!(
         "{}{:020}-{:020}",

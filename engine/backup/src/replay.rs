@@ -29,11 +29,7 @@ mod splits;
 mod trimming;
 
 use cold::name::Segment;
-use ledger::erasure::{Erasure, REPEAT_ERASURES};
-use ledger::instruction::operation::CLOSE_TIME;
-use ledger::ledger::Ledger;
 use machine::ids::{EntryId, Index, Term};
-use machine::levels::BACKUP_LEVEL;
 use machine::state_machine::{Command, StateMachine};
 use raft::membership::Membership;
 use sealed::{OwnedEntry, SegmentReader};
@@ -42,19 +38,17 @@ use shard::group::entry::{Entry, EntryHead, EntryKind};
 use shard::group::fault::Fault;
 use shard::group::manifest::chapter_name;
 use shard::group::manifest::{FileId, Manifest};
-use shard::sessions::Sessions;
 use shard::turn::apply::raise;
 use wal::archive::{Archive, ArchiveError};
-use zerocopy::IntoBytes;
 
 pub use self::files::Finding;
 pub use self::files::{Files, remove_all_but};
 pub use self::rebuilding::{Rebuilder, store_chapter};
 use crate::catalog::{GroupRoute, Route};
-use crate::cut;
-use crate::erasures;
+use crate::erasures::{self, Erasure};
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
+use crate::restorable::Restorable;
 use crate::runner::{InOrder, Store};
 
 /// The index and the term that a restored group's snapshot has in the new cluster's log.
@@ -65,25 +59,6 @@ pub const FIRST_ENTRY: EntryId = EntryId {
 
 /// The number of segments that are downloaded while an earlier one is applied.
 const SEGMENTS_AT_ONCE: usize = 8;
-
-/// The state machine of a group whose backup can be replayed.
-pub trait Machine: StateMachine {
-    /// Returns the group's ledger with its sessions.
-    fn sessions(&self) -> &Sessions<Ledger>;
-
-    /// Forgets all clients.
-    fn forget_sessions(&mut self);
-}
-
-impl Machine for Sessions<Ledger> {
-    fn sessions(&self) -> &Self {
-        self
-    }
-
-    fn forget_sessions(&mut self) {
-        self.forget_all();
-    }
-}
 
 /// The reason why a group could not be rebuilt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -126,6 +101,14 @@ pub enum ReplayError {
         /// The chapter's object and its defect.
         cause: ObjectError,
     },
+    /// The state machine has stopped for good, for example because it lacks the rules of an old version.
+    #[error("the replay of group {group} cannot go on: {cause}")]
+    Halted {
+        /// The group whose replay has ended.
+        group: u64,
+        /// The state machine's own words.
+        cause: String,
+    },
     /// The replay did not arrive at the state that the cluster had.
     #[error(
         "before entry {index}, group {group} has the digest {found:032x}, but the cluster had {expected:032x}"
@@ -135,7 +118,7 @@ pub enum ReplayError {
         group: u64,
         /// The index of the restore point's barrier.
         index: u64,
-        /// The digest of the replayed ledger.
+        /// The digest of the replayed state.
         found: u128,
         /// The digest in the restore point.
         expected: u128,
@@ -149,7 +132,7 @@ impl ReplayError {
         match self {
             Self::Object(error) => error.is_permanent(),
             Self::Gap { .. } | Self::OldHistory { .. } | Self::ChapterLost { .. } => true,
-            Self::Disk(_) | Self::File(_) | Self::Diverged { .. } => false,
+            Self::Disk(_) | Self::File(_) | Self::Halted { .. } | Self::Diverged { .. } => false,
         }
     }
 }
@@ -162,37 +145,32 @@ pub struct RestoredGroup {
     pub manifest: Manifest,
     /// The index of the last entry of the old cluster that the state includes.
     pub cut: u64,
-    /// The ledger's digest after that entry.
+    /// The state's digest after that entry.
     pub digest_at_cut: u128,
 }
 
-/// Restores the groups that `is_own` selects into one archive. `machine` creates the empty state
-/// machine of a group.
+/// Restores the groups that `is_own` selects into one archive.
 ///
 /// # Errors
 /// Fails if an object of the route or the archive cannot be used.
-pub async fn replay<M: Machine>(
+pub async fn replay(
     store: &Store,
     route: &Route,
     archive: &mut dyn Archive,
     is_own: impl Fn(u64) -> bool,
-    machine: impl Fn(u64) -> M,
+    machines: &dyn Restorable,
     members: &Membership,
 ) -> Result<Vec<RestoredGroup>, ReplayError> {
-    let (mut files, mut restored) = (Files::new(store, archive, &|_| {}), Vec::new());
+    let (mut files, mut restored) = (Files::new(store, archive, machines, &|_| {}), Vec::new());
     let groups = route.moment.groups_at(0);
     store.learn_splits(&route.moment.splits());
     let mut later = erasures::after(store, route.moment.source().cluster, route.time).await?;
     later.lost.pop().map_or(Ok(()), Err)?;
     for (group, part) in (0..).zip(&route.groups).filter(|(group, _)| is_own(*group)) {
         let mut replay = Replay::new(group, groups);
-        (replay.advance(&mut files, &machine, part, route.time)).await?;
-        replay.verify(&mut files, &machine, part).await?;
-        restored.push(
-            replay
-                .finish(&mut files, &machine, members, &later.erasures)
-                .await?,
-        );
+        (replay.advance(&mut files, part, route.time)).await?;
+        replay.verify(&mut files, part).await?;
+        restored.push(replay.finish(&mut files, members, &later.erasures).await?);
     }
     let manifests = Vec::from_iter(restored.iter().map(|one| one.manifest.clone()));
     remove_all_but(files.archive, &manifests)?;
@@ -200,13 +178,13 @@ pub async fn replay<M: Machine>(
 }
 
 /// The replay of one group's backup.
-pub struct Replay<M> {
+pub struct Replay {
     group: u64,
     groups: u64,
     /// The group whose state this is. It is an ancestor of `group` while the time before a split is replayed.
     ancestor: u64,
     /// The state, which is `None` until it is needed.
-    machine: Option<M>,
+    machine: Option<Box<dyn StateMachine>>,
     /// The highest format level that was passed to `machine`.
     level: u8,
     /// The index of the last entry of the old cluster that the state includes.
@@ -228,7 +206,7 @@ pub struct Replay<M> {
     trimmed: Option<u64>,
 }
 
-impl<M: Machine> Replay<M> {
+impl Replay {
     /// Begins with the empty state of a group, in a cluster that was formatted with `groups` groups.
     #[must_use]
     pub const fn new(group: u64, groups: u64) -> Self {
@@ -275,8 +253,8 @@ impl<M: Machine> Replay<M> {
 
     /// Returns the state, unless it has not been loaded yet.
     #[must_use]
-    pub const fn machine(&self) -> Option<&M> {
-        self.machine.as_ref()
+    pub fn machine(&self) -> Option<&dyn StateMachine> {
+        self.machine.as_deref()
     }
 
     /// Answers a read from the loaded state, with its old history from the archive.
@@ -341,7 +319,6 @@ impl<M: Machine> Replay<M> {
     pub async fn advance(
         &mut self,
         files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
         route: &GroupRoute,
         time: u64,
     ) -> Result<(), ReplayError> {
@@ -349,16 +326,16 @@ impl<M: Machine> Replay<M> {
             if time < self.time {
                 self.forget_volumes(files);
             }
-            self.load_base(files, machine, route).await?;
-            self.pass_splits(files, machine, route).await?;
+            self.load_base(files, route).await?;
+            self.pass_splits(files, route).await?;
         }
-        self.load_saved(files, machine)?;
+        self.load_saved(files)?;
         self.time = time;
         self.apply_log(files, route, false).await?;
-        self.complete_old_history(files, machine).await
+        self.complete_old_history(files).await
     }
 
-    /// Compares the ledger's digest with the one recorded for the route's barrier, unless
+    /// Compares the state's digest with the one recorded for the route's barrier, unless
     /// [`Self::advance`] has done so on the same route. The state is saved, replayed up to the barrier
     /// and then loaded again, so it does not change.
     ///
@@ -367,16 +344,15 @@ impl<M: Machine> Replay<M> {
     pub async fn verify(
         &mut self,
         files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
         route: &GroupRoute,
     ) -> Result<(), ReplayError> {
         if self.applied + 1 >= route.mark.index {
             return Ok(());
         }
-        let checkpoint = self.checkpoint(files, machine).await?;
+        let checkpoint = self.checkpoint(files).await?;
         let at_cut = Self::resume(checkpoint, self.groups, self.time);
         let mut ahead = std::mem::replace(self, at_cut);
-        ahead.load_saved(files, machine)?;
+        ahead.load_saved(files)?;
         ahead.time = u64::MAX;
         ahead.apply_log(files, route, true).await
     }
@@ -414,8 +390,8 @@ impl<M: Machine> Replay<M> {
         ReplayError::Gap { group, index }
     }
 
-    const fn loaded(&mut self) -> &mut M {
-        self.machine.as_mut().expect("the state was loaded")
+    fn loaded(&mut self) -> &mut dyn StateMachine {
+        self.machine.as_deref_mut().expect("the state was loaded")
     }
 
     /// Applies the entries of a segment, and returns true if the cut lies among them.
@@ -437,11 +413,12 @@ impl<M: Machine> Replay<M> {
             let entry = parse(entry).map_err(damaged)?;
             let is_barrier = entry.index.0 == route.mark.index;
             if is_barrier {
-                self.check_digest(route)?;
+                self.check_digest(files.machines, route)?;
             }
-            if !self.apply(&entry, &mut room, &mut reply) {
+            if !self.apply(files.machines, &entry, &mut room, &mut reply) {
                 return Ok(true);
             }
+            check_health(self.group, self.loaded())?;
             self.write_chapters(files).await?;
             if is_barrier || self.heir(files).is_some() || self.chapters.end() > self.last_chapter {
                 return Ok(true);
@@ -450,8 +427,12 @@ impl<M: Machine> Replay<M> {
         Ok(false)
     }
 
-    fn check_digest(&mut self, route: &GroupRoute) -> Result<(), ReplayError> {
-        let (found, expected) = (self.loaded().sessions().inner().digest(), route.mark.digest);
+    fn check_digest(
+        &mut self,
+        machines: &dyn Restorable,
+        route: &GroupRoute,
+    ) -> Result<(), ReplayError> {
+        let (found, expected) = (machines.digest(self.loaded()), route.mark.digest);
         (found == expected)
             .then_some(())
             .ok_or(ReplayError::Diverged {
@@ -463,8 +444,14 @@ impl<M: Machine> Replay<M> {
     }
 
     /// Applies an entry as a shard does. Returns false, and changes nothing, if it is after the cut.
-    fn apply(&mut self, entry: &Entry, room: &mut Vec<u8>, reply: &mut Vec<u8>) -> bool {
-        let machine = self.machine.as_mut().expect("the state was loaded");
+    fn apply(
+        &mut self,
+        machines: &dyn Restorable,
+        entry: &Entry,
+        room: &mut Vec<u8>,
+        reply: &mut Vec<u8>,
+    ) -> bool {
+        let machine = self.machine.as_deref_mut().expect("the state was loaded");
         let command = (entry.head.kind() == EntryKind::Command).then(|| Command {
             index: entry.index,
             time: entry.head.time.get(),
@@ -473,7 +460,7 @@ impl<M: Machine> Replay<M> {
         });
         let begins_at = |command: Command<'_>| match is_planted(Mutant::CutByEntryClock) {
             true => command.time,
-            false => cut::first_timestamp(machine.sessions(), entry.head.asker(), command),
+            false => machines.first_timestamp(&*machine, entry.head.asker(), command),
         };
         if command.map_or(0, begins_at) > self.time {
             return false;
@@ -509,28 +496,20 @@ impl<M: Machine> Replay<M> {
     ///
     /// # Errors
     /// Fails if the archive cannot be written.
-    pub async fn checkpoint(
-        &mut self,
-        files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
-    ) -> Result<Manifest, ReplayError> {
+    pub async fn checkpoint(&mut self, files: &mut Files<'_>) -> Result<Manifest, ReplayError> {
         let is_current = |saved: &&Manifest| loading::applied_in(saved) == self.applied;
         if let Some(saved) = self.saved.as_ref().filter(is_current) {
             return Ok(saved.clone());
         }
-        self.load_saved(files, machine)?;
+        self.load_saved(files)?;
         let manifest = loading::manifest(self.group, self.applied);
         let manifest = self.write_snapshot(files, manifest).await?;
         Ok(self.saved.insert(manifest).clone())
     }
 
     /// Saves the state and drops its state machine, which is loaded again when it is needed.
-    async fn reload(
-        &mut self,
-        files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
-    ) -> Result<Manifest, ReplayError> {
-        let saved = self.checkpoint(files, machine).await?;
+    async fn reload(&mut self, files: &mut Files<'_>) -> Result<Manifest, ReplayError> {
+        let saved = self.checkpoint(files).await?;
         *self = Self {
             ancestor: self.ancestor,
             ..Self::resume(saved.clone(), self.groups, self.time)
@@ -571,31 +550,13 @@ impl<M: Machine> Replay<M> {
     pub async fn finish(
         mut self,
         files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
         members: &Membership,
         erasures: &[Erasure],
     ) -> Result<RestoredGroup, ReplayError> {
-        self.load_saved(files, machine)?;
+        self.load_saved(files)?;
         let (time, machine) = (self.time, self.loaded());
-        let digest_at_cut = machine.sessions().inner().digest();
-        // The restored state may predate the format level that allows backups, and the new cluster
-        // needs that level.
-        machine.raise(BACKUP_LEVEL);
-        // Later transfers get timestamps after the cut, even if the new nodes' clocks are behind.
-        let close = Command {
-            index: FIRST_ENTRY.index,
-            time,
-            operation: CLOSE_TIME,
-            payload: &time.to_le_bytes(),
-        };
-        machine.apply(close, &mut Vec::new());
-        let erase = Command {
-            operation: REPEAT_ERASURES,
-            payload: erasures.as_bytes(),
-            ..close
-        };
-        machine.apply(erase, &mut Vec::new());
-        machine.forget_sessions();
+        let digest_at_cut = files.machines.digest(machine);
+        files.machines.found(machine, time, erasures);
         let manifest = Manifest {
             last: FIRST_ENTRY,
             membership: members.clone(),
@@ -610,6 +571,11 @@ impl<M: Machine> Replay<M> {
             digest_at_cut,
         })
     }
+}
+
+fn check_health(group: u64, machine: &dyn StateMachine) -> Result<(), ReplayError> {
+    let cause = machine.hooks().health.failure().map(str::to_owned);
+    cause.map_or(Ok(()), |cause| Err(ReplayError::Halted { group, cause }))
 }
 
 /// Returns the segments of a route that hold the entries from after `applied` to the barrier.

@@ -12,7 +12,7 @@
 //!   never removes.
 //!
 //! Chapters (files of past transfers) are never removed, because every later stored snapshot needs
-//! them. No decision trusts the node's clock. The module `ages` computes the age of a ledger time, and
+//! them. No decision trusts the node's clock. The module `ages` computes the age of a group's time, and
 //! the store's own clock determines the ages of objects and locks.
 
 mod ages;

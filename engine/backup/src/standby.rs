@@ -1,11 +1,11 @@
 //! Finds the *route* (the objects to replay) by which a standby follows a backup, and decides when to
 //! look for one. A standby is an unfinished restore that keeps applying new restore points.
 //!
-//! The catalog's route checks every chapter of a base snapshot, so its cost grows with the ledger.
+//! The catalog's route checks every chapter of a base snapshot, so its cost grows with the state.
 //! A standby has the state already, and needs only the segments after it.
 //!
 //! Only a listing finds a new restore point, and a listing costs as much as twelve reads. So the
-//! listings become rare while the ledger does not change. A change is noticed between them by
+//! listings become rare while the state does not change. A change is noticed between them by
 //! probing for the next edit of a manifest, whose name is known in advance.
 
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ const LIST_NS_MAX: u64 = 60 * SECOND;
 /// last, and after a quiet minute to the groups in turn.
 const PROBE_NS: u64 = 4 * SECOND;
 
-/// The most nanoseconds by which the ledger's clock, after applying an entry, can be behind the time in
+/// The most nanoseconds by which a group's clock, after applying an entry, can be behind the time in
 /// that entry's header.
 const ROUNDING_NS: u64 = 1_000_000;
 

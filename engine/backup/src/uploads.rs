@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cold::offload::Policy;
-use ledger::limits::{EVENTS_MAX, LANES_MAX};
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::{FileId, Manifest};
 use wal::archive::{FileKind, Name, PIECE_BYTES_MAX};
@@ -28,10 +27,9 @@ use crate::state::{self, BLOCK_BYTES, Block, File, State, StoredState};
 const BLOCKS_AT_ONCE: usize = 4;
 /// The number of concurrent reads of one block's pieces, and of concurrent requests for locks.
 const REQUESTS_AT_ONCE: usize = 8;
-/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that the ledger
-/// reports. It allows for 64 full batches at the widest spacing of timestamps, which is `LANES_MAX`
-/// nanoseconds.
-const LEAD_NS_MAX: u64 = 64 * LANES_MAX * EVENTS_MAX as u64;
+/// The nanoseconds by which a state's newest timestamp can be ahead of the time that it reports. It allows
+/// for 64 batches of 8,190 events whose timestamps are 64 nanoseconds apart.
+pub const LEAD_NS_MAX: u64 = 64 * 8_190 * 64;
 const DAY_SECONDS: u64 = 86_400;
 
 /// A procedure's access to the leader's files. A request has a file, an offset and a length, and its
@@ -58,7 +56,7 @@ pub(crate) struct StateUpload {
     pub cluster: u64,
     /// The list of the leader's files.
     pub manifest: Manifest,
-    /// The time that the ledger reported at or after the snapshot.
+    /// The time that the state machine reported at or after the snapshot.
     pub time: u64,
     /// The chapters that a failed attempt has stored, by number. The next attempt skips them.
     pub stored_chapters: BTreeMap<u64, File>,

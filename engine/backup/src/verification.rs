@@ -8,8 +8,8 @@ mod old_history;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledger::inventory::Link;
-use ledger::limits::Limits;
+use cold::manifest::Manifest;
+use journal::inventory::Link;
 
 use self::old_history::OfStates;
 use crate::catalog::restore_points::page;
@@ -17,6 +17,7 @@ use crate::catalog::{check_cluster, identity_of, own_restore_point};
 use crate::error::ObjectError;
 use crate::identity;
 use crate::name::{self, Owner, StateName};
+use crate::restorable::Restorable;
 use crate::runner::{InOrder, Store};
 use crate::state::{self, StoredState};
 
@@ -29,7 +30,7 @@ pub struct Verification<'a> {
     store: &'a Store,
     has_keys: bool,
     progress: &'a dyn Fn(u64),
-    limits: Limits,
+    machines: Option<&'a dyn Restorable>,
     /// The files of the current group that could not be decrypted, by the hash of their content.
     sealed: BTreeMap<[u8; 32], String>,
     /// The number of restore points that were read.
@@ -74,7 +75,7 @@ impl<'a> Verification<'a> {
             store,
             has_keys,
             progress,
-            limits: Limits::default(),
+            machines: None,
             sealed: BTreeMap::new(),
             moments: 0,
             states: 0,
@@ -86,10 +87,11 @@ impl<'a> Verification<'a> {
         }
     }
 
-    /// Sets the number of rows in a chapter, which only tests and the simulator change.
+    /// Names the state machine of the backup. Only its snapshots say which missing chapters an operator has
+    /// given up, or which hold no rows.
     #[must_use]
-    pub const fn with_chapter_rows(mut self, rows: usize) -> Self {
-        self.limits.chapter_rows = rows;
+    pub const fn of(mut self, machines: &'a dyn Restorable) -> Self {
+        self.machines = Some(machines);
         self
     }
 
@@ -200,6 +202,32 @@ impl<'a> Verification<'a> {
         let listing = self.list_old_history(group, &readable).await?;
         self.check_old_history(&listing, &chapters).await?;
         self.has_lacked_keys |= lacks_keys || !std::mem::take(&mut self.sealed).is_empty();
+        Ok(())
+    }
+
+    /// Reads every segment of a group's stored log. It needs the keys.
+    ///
+    /// # Errors
+    /// Fails if the store or the key provider fails.
+    pub async fn check_log(&mut self, group: u64) -> Result<(), ObjectError> {
+        let store = self.store;
+        let manifest = match store.manifest(Manifest::empty(group), 0..=u64::MAX).await {
+            Ok(manifest) => manifest,
+            Err(error) => return self.note(Err(error)),
+        };
+        let checks = manifest.segments().iter().map(|line| async move {
+            let Err(error) = store.segment(line.segment).await else {
+                return Ok(());
+            };
+            // The segment may have expired, or may have been merged into another.
+            let indexes = line.segment.first..=line.segment.first;
+            let newer = store.manifest(Manifest::empty(group), indexes).await?;
+            (!newer.names(&line.segment)).then_some(()).ok_or(error)
+        });
+        let mut checks = InOrder::new(checks, BLOCKS_AT_ONCE);
+        while let Some(result) = checks.next_result().await {
+            self.note(result)?;
+        }
         Ok(())
     }
 

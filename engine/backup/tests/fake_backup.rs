@@ -1,5 +1,7 @@
 //! Writes the objects of a made-up cluster, as its leaders would.
 
+#![allow(dead_code, reason = "two programs include this file")]
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -6,18 +6,10 @@
 )]
 
 mod catalog;
-#[path = "../../ledger/tests/commands.rs"]
-mod commands;
-mod cut;
-mod erasures;
+mod clocked;
 mod fake_backup;
-mod maker;
 mod objects;
-mod old_history;
-mod redaction;
-mod replay;
 mod retention;
 mod simulated_time;
-mod standby;
 mod uploader;
 mod verification;

@@ -1,5 +1,7 @@
 //! Runs procedures in simulated time.
 
+#![allow(dead_code, reason = "two programs include this file")]
+
 use backup::runner::Runner;
 use cold::store::ObjectStore;
 

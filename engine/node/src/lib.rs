@@ -2,15 +2,19 @@
 //!
 //! - [`Node`] replicates a [`StateMachine`], and [`Client`] sends requests to it.
 //! - A [`Supervisor`] formats the folder, runs services beside the node, and restarts both.
+//! - A node with an object store keeps a backup there, from which a [`restore::Restorer`] makes a new cluster.
 //! - An [`Application`] gives the node the access table, the names of operations and the counters.
 //!
 //! The crate knows nothing of the built-in ledger. Each of its folders imports only from those before
-//! it: `config`, `telemetry`, `network`, `runtime`, `storage`, `client`, `node`, `supervisor`.
+//! it: `config`, `telemetry`, `network`, `runtime`, `storage`, `client`, `restore_points`, `node`,
+//! `supervisor`, `restore`.
 
 pub mod client;
 pub mod config;
 pub mod network;
 mod node;
+pub mod restore;
+mod restore_points;
 pub mod runtime;
 pub mod storage;
 pub mod supervisor;

@@ -4,6 +4,7 @@
 //!   ended.
 
 pub mod application;
+mod backups;
 mod builder;
 mod erased;
 mod host;
@@ -37,6 +38,7 @@ pub use crate::node::builder::NodeBuilder;
 use crate::node::plan::Plan;
 pub use crate::node::plan::try_port;
 use crate::node::security::{Security, SecurityReport};
+use crate::restore_points::BackupThreads;
 use crate::runtime::core::{Cores, Stopper};
 use crate::runtime::cpus::{self, reservations::CpuReservations};
 use crate::runtime::driver::gateway_channel::GatewayChannel;
@@ -56,6 +58,7 @@ pub struct Node {
     // Fields are dropped in this order: the gateway closes, the cores end, the lock is released.
     gateway: Option<Box<dyn RunningGateway>>,
     cores: Cores,
+    backup: BackupThreads,
     _revocation_exchange: ServiceThread,
     last_start: LastStart,
     folder: Folder,
@@ -85,6 +88,8 @@ impl Node {
             cold_keys: None,
             clear_accounts: None,
             backup: None,
+            restorable: None,
+            cold_every: Default::default(),
             old_history: Default::default(),
             location: String::new(),
             stale_reads_ms: None,
@@ -114,22 +119,10 @@ impl Node {
         self.folder.node()
     }
 
-    /// Returns the number of cores with which the cluster was founded.
-    #[must_use]
-    pub const fn founding_cores(&self) -> u16 {
-        self.folder.founding_cores
-    }
-
     /// Returns what the clients within this node demand of the nodes that they reach.
     #[must_use]
     pub fn expected_founding(&self) -> ExpectedFounding {
         self.expected_founding.clone()
-    }
-
-    /// Returns the node's knowledge of its object store, if it has one.
-    #[must_use]
-    pub fn expected_store(&self) -> Option<backup::identity::Expectation> {
-        self.expected_store.clone()
     }
 
     /// Returns the nanoseconds since the previous start of this folder.
@@ -165,7 +158,7 @@ impl Node {
     /// A handle that stops the node, for signal handlers and other threads.
     #[must_use]
     pub fn stopper(&self) -> Stopper {
-        self.cores.stopper()
+        self.backup.awaited_by(self.cores.stopper())
     }
 
     /// Waits until the node has ended, by a `Stopper` or an error.
@@ -177,6 +170,7 @@ impl Node {
         let Self {
             gateway,
             cores,
+            backup,
             _revocation_exchange,
             last_start,
             folder,
@@ -196,10 +190,14 @@ impl Node {
             Ok(()) => notices.say(Severity::Info, "end", 0, "has stopped".to_owned()),
             Err(error) => notices.say(Severity::Error, "end", 0, format!("failed: {error}")),
         }
+        // The writer's lines go first, as they have happened first.
+        drop((notices, writer));
+        backup.end();
         result
     }
 
-    /// Stops the node and waits until it has ended.
+    /// Stops the node and waits until it has ended. A node with an object store first waits up to five seconds
+    /// until the backup has every acknowledged change, and logs a warning otherwise.
     ///
     /// # Errors
     /// Returns the error if the node had already failed.
@@ -298,6 +296,7 @@ impl Start<'_> {
         Ok(Node {
             gateway: gateway.transpose()?,
             cores,
+            backup: BackupThreads::default(),
             _revocation_exchange: exchange,
             last_start,
             folder,

@@ -6,7 +6,6 @@
 
 mod builder;
 
-use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,7 +17,6 @@ use crate::client::Client;
 use crate::client::discovery::Discovery;
 use crate::client::revocation_exchange::RevocationExchange;
 use crate::config::Layout;
-use crate::config::archive::Periods;
 use crate::config::clock::NodeClock;
 use crate::config::error::EngineError;
 use crate::network::revocations::{Revocations, RevokedTokens};
@@ -49,29 +47,6 @@ pub trait Workload {
     ) -> Result<Vec<ServiceThread>, EngineError> {
         Ok(Vec::new())
     }
-
-    /// Adds the backup's threads to `services`, if the node has an object store.
-    ///
-    /// # Errors
-    /// Fails if a thread cannot be started.
-    fn start_restore_points(
-        &mut self,
-        _node: &Node,
-        _settings: &NodeBuilder,
-        _periods: Periods,
-        _services: &mut Vec<ServiceThread>,
-    ) -> std::io::Result<Option<Arc<dyn AwaitedAtStop>>> {
-        Ok(None)
-    }
-}
-
-/// The backup's final restore point, for which a stopping node waits.
-pub trait AwaitedAtStop: Debug + Send + Sync {
-    /// Stops the cores, and makes them wait for the final restore point.
-    fn stop(&self, cores: &Stopper);
-
-    /// Warns if the node has stopped before the backup had everything.
-    fn report(&self);
 }
 
 /// A running node with its services. Dropping it stops them.
@@ -209,7 +184,6 @@ pub struct SupervisorStopper(Arc<Mutex<Stopping>>);
 struct Stopping {
     is_requested: bool,
     node: Option<Stopper>,
-    final_restore_point: Option<Arc<dyn AwaitedAtStop>>,
 }
 
 impl SupervisorStopper {
@@ -218,18 +192,10 @@ impl SupervisorStopper {
     pub fn stop(&self) -> bool {
         let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stopping.is_requested = true;
-        match (&stopping.node, &stopping.final_restore_point) {
-            (Some(node), Some(final_restore_point)) => final_restore_point.stop(node),
-            (Some(node), None) => node.stop(),
-            (None, _) => {}
+        if let Some(node) = &stopping.node {
+            node.stop();
         }
         stopping.node.is_some()
-    }
-
-    /// Makes a stop of the running node wait for this final restore point of the backup.
-    fn awaits(&self, final_restore_point: Option<Arc<dyn AwaitedAtStop>>) {
-        let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        stopping.final_restore_point = final_restore_point;
     }
 
     /// Records which node is running, if any, and returns whether a stop was requested.
@@ -238,7 +204,7 @@ impl SupervisorStopper {
         if let Some(node) = node.as_ref().filter(|_| stopping.is_requested) {
             node.stop();
         }
-        (stopping.node, stopping.final_restore_point) = (node, None);
+        stopping.node = node;
         stopping.is_requested
     }
 }

@@ -18,7 +18,7 @@ use node::{Supervisor, SupervisorBuilder};
 
 use crate::server::ledgers::Memory;
 use crate::server::workload::LedgerWorkload;
-use crate::server::{Server, ServerStopper, rebuilding};
+use crate::server::{Server, ServerStopper};
 use crate::service::ledger_node::ledger_application;
 use crate::service::spill;
 
@@ -191,15 +191,14 @@ impl ServerBuilder {
     /// Returns the errors of [`format`](crate::format) and [`node::NodeBuilder::start`], and an error if
     /// the peering port cannot be opened.
     pub fn start(self) -> Result<Server, EngineError> {
-        let (memory, dir) = (self.memory, self.supervisor.node.dir.clone());
-        let started = self.supervisor.start(move |folder, options| {
-            rebuilding::tidy(&dir);
-            LedgerWorkload {
+        let memory = self.memory;
+        let started = self
+            .supervisor
+            .start(move |folder, options| LedgerWorkload {
                 new_ledger: memory.clone().ledgers(folder, options),
-                origin: folder.origin(),
+                limits: folder.layout().limits,
                 memory,
-            }
-        });
+            });
         started.map(Server)
     }
 }

@@ -5,7 +5,6 @@ use std::any::Any;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-use ledger::instruction::operation::{CLOSE_TIME, MARK_MOMENT};
 use machine::ids::GroupId;
 use machine::state_machine::StateMachine;
 use node::application::{Application, LedgerParts};
@@ -26,7 +25,7 @@ pub fn ledger_application() -> Application {
         allows: access::allows,
         operation_name: operations::operation_name,
         counters: None,
-        operations_of_backup: &[CLOSE_TIME, MARK_MOMENT],
+        version: 0,
         ledger: Some(LedgerParts {
             find_events: operations::find_events,
             open_gateway: Gateway::open,

@@ -59,4 +59,10 @@ entries! {
         explanation: "A chapter of the old history is missing, damaged or under a key that was not given, and the store no \
             longer has the log from which it could be made again. Balances are not affected. After a restore with \
             --accept-loss, quorate backup accept-loss names the rows and periods, and lets the new cluster do without them." }
+    OTHER_APPLICATION { code: "E6212", title: "the backup belongs to another application", exit: Failed,
+        fix: ["restore it with the program that has made it; see docs/embedding.md",
+              "or check the address in --store"],
+        explanation: "A restore replays the stored log, and only the state machine that has applied this log can do that. The \
+            restore points of this store name an application that embeds Quorate with its own rules, while this command has \
+            only the built-in ledger. Nothing was changed." }
 }

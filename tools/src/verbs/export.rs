@@ -11,7 +11,7 @@ use backup::catalog::Route;
 use clap::Args;
 use engine::GroupId;
 use engine::changes::{ChangesError, Source};
-use engine::restore::{GroupCopy, RouteError};
+use engine::restore::{GroupCopy, RouteError, restorer};
 use engine::spill::is_on_encrypted_volume;
 use export::{Export, ExportError};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -356,7 +356,8 @@ impl Backup {
                 Entry::Occupied(kept) => kept.into_mut(),
                 Entry::Vacant(vacant) => {
                     fs::create_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
-                    let copy = GroupCopy::open((&route, group), &dir, self.session.has_keys);
+                    let ledger = restorer(None).map_err(refuse)?;
+                    let copy = ledger.copy(&route, group, &dir, self.session.has_keys);
                     vacant.insert(copy.map_err(refuse)?)
                 }
             };

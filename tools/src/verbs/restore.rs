@@ -442,6 +442,7 @@ pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
         RestoreFailure::OtherSource { .. } => {
             (&entries::OTHER_BACKUP, "--store and --from-cluster")
         }
+        RestoreFailure::OtherApplication { .. } => (&entries::OTHER_APPLICATION, "--store"),
         RestoreFailure::OtherRestore(_) => (&entries::OTHER_RESTORE, dir),
         RestoreFailure::Finished(_) => (&entries::ALREADY_RESTORED, dir),
         RestoreFailure::NoStandby(_) => (&entries::NO_STANDBY, dir),

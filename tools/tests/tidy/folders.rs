@@ -33,7 +33,7 @@ const CRATES: [Layers; 5] = [
     },
     Layers {
         root: "engine/node/src/",
-        order: "config telemetry network runtime storage client node supervisor",
+        order: "config telemetry network runtime storage client restore_points node supervisor restore",
         exempts_tests: true,
     },
     Layers {

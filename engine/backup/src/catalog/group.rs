@@ -60,7 +60,7 @@ pub(crate) enum Condition {
 pub(super) struct Span {
     pub(super) first: u64,
     pub(super) last: u64,
-    /// The time of the base, or 0 for the empty ledger.
+    /// The time of the base, or 0 for the empty state.
     pub(super) since: u64,
     /// True if the log is also unbroken from entry 2 up to the base snapshot. In a group that was split
     /// off another, entry 2 is the first after the split.

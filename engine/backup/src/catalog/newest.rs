@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cold::manifest::Manifest;
-use ledger::instruction::operation::MARK_MOMENT;
+use machine::barriers::MARK_MOMENT;
 use sealed::SegmentReader;
 use shard::group::entry::{EntryHead, EntryKind};
 

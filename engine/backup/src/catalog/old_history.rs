@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use cold::object::{HEAD_BYTES_MAX, read_head};
 use cold::store::Listed;
-use ledger::inventory::{ChapterOrder, LINK_BYTES, Link};
+use journal::inventory::{ChapterOrder, LINK_BYTES, Link};
 use machine::old_history::INDEX_FILES;
 
 use crate::error::ObjectError;

@@ -12,9 +12,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_lite::future::or;
-use ledger::directory::Listing;
-use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
-use ledger::mark::{Marked, Marks};
+use machine::barriers::{CLOSE_TIME, GET_MARKS, MARK_MOMENT, Marked, Marks};
 use machine::levels::Features;
 use machine::ownership::Split;
 use zerocopy::FromBytes;
@@ -145,7 +143,7 @@ impl<'a> BarrierWriter<'a> {
                 self.retry_ns *= 2;
                 return;
             }
-            let barrier_status = self.send_to::<Marks>(0, GET_MARKS, None).await;
+            let barrier_status = self.send_to::<Marks>(0, GET_MARKS, 0).await;
             if barrier_status.is_ok_and(|barrier_status| self.is_request(barrier_status)) {
                 return;
             }
@@ -196,7 +194,7 @@ impl<'a> BarrierWriter<'a> {
             return Ok(());
         }
         let mut earliest = match due.is_empty() {
-            true => (self.send_to::<U64>(0, CLOSE_TIME, Some(0)).await?.get(), 0),
+            true => (self.send_to::<U64>(0, CLOSE_TIME, 0).await?.get(), 0),
             false => (u64::MAX, 0),
         };
         loop {
@@ -223,19 +221,13 @@ impl<'a> BarrierWriter<'a> {
 
     /// Fails if a group was split before its barrier and the maker does not know the new group.
     async fn check_groups(&mut self) -> Result<(), Obstacle> {
-        let Listing {
-            published,
-            proposed,
-        } = self.shared.directory().await?;
-        let (known, newest) = (
-            self.shared.splits.len(),
-            proposed.as_ref().unwrap_or(&published),
-        );
-        self.new_splits = Some(Vec::from_iter(published.splits())).filter(|all| all.len() > known);
-        newest
-            .splits()
-            .nth(known)
-            .map_or(Ok(()), |split| Err(Obstacle::Silent(split.child)))
+        let MakerState {
+            requests, machines, ..
+        } = self.shared;
+        let splits = requests.splits(machines.splits()).await?;
+        let known = self.shared.splits.len();
+        self.new_splits = Some(splits.published).filter(|all| all.len() > known);
+        (splits.proposed.get(known)).map_or(Ok(()), |split| Err(Obstacle::Silent(split.child)))
     }
 
     /// Passes the new erasures of the groups that have new barriers to the publisher and the redactor.
@@ -249,7 +241,8 @@ impl<'a> BarrierWriter<'a> {
         let mut answers = Vec::new();
         {
             let read = |&group: &usize| {
-                (self.shared).erasures_of(group as u64, self.groups[group].erased_at)
+                let (shared, after) = (self.shared, self.groups[group].erased_at);
+                (shared.machines).erasures(&shared.requests, group as u64, after)
             };
             let mut reads = InOrder::new(due.iter().map(read), AT_ONCE);
             while let Some(answer) = reads.next_result().await {
@@ -346,7 +339,7 @@ impl<'a> BarrierWriter<'a> {
     }
 
     async fn read(&mut self, groups: &[usize]) -> Result<(), Obstacle> {
-        let answers: Vec<Marks> = self.send_to_each(groups, GET_MARKS, |_| None).await?;
+        let answers: Vec<Marks> = self.send_to_each(groups, GET_MARKS, |_| 0).await?;
         for (&group, barrier_status) in groups.iter().zip(answers) {
             let known = &mut self.groups[group];
             if barrier_status.snapshot_at != known.barrier_status.snapshot_at {
@@ -368,7 +361,7 @@ impl<'a> BarrierWriter<'a> {
             .map(|group| tag | u64::from(self.wants_snapshot(*group)));
         let tags = Vec::from_iter(tags);
         let answers: Vec<Marked> = self
-            .send_to_each(groups, MARK_MOMENT, |at| Some(tags[at]))
+            .send_to_each(groups, MARK_MOMENT, |at| tags[at])
             .await?;
         let mut earliest = (u64::MAX, 0);
         for ((&group, marked), tag) in groups.iter().zip(answers).zip(tags) {
@@ -388,7 +381,7 @@ impl<'a> BarrierWriter<'a> {
         &self,
         groups: &[usize],
         operation: u8,
-        body: impl Fn(usize) -> Option<u64>,
+        body: impl Fn(usize) -> u64,
     ) -> Result<Vec<A>, Obstacle> {
         let requests = (groups.iter().enumerate())
             .map(|(at, group)| self.send_to(*group, operation, body(at)));
@@ -403,12 +396,10 @@ impl<'a> BarrierWriter<'a> {
         &self,
         group: usize,
         operation: u8,
-        body: Option<u64>,
+        body: u64,
     ) -> Result<A, Obstacle> {
-        let group = group as u64;
-        let body = Vec::from_iter(body.into_iter().flat_map(u64::to_le_bytes));
-        let reply = self.shared.request(group, operation, body).await;
-        let answer = reply.and_then(|reply| A::read_from_bytes(&reply).ok());
-        answer.ok_or(Obstacle::Silent(group))
+        let request = (self.shared.machines).barrier_request(group as u64, operation, body);
+        let decode = |reply: &[u8]| A::read_from_bytes(reply).ok();
+        self.shared.requests.send(request, decode).await
     }
 }

@@ -9,6 +9,7 @@
 use std::ops::RangeInclusive;
 
 use cold::manifest::Manifest;
+use machine::barriers::SUFFIX;
 
 use super::SECOND;
 use crate::error::ObjectError;
@@ -98,7 +99,7 @@ impl Holdings {
         of_state.max(self.log.as_ref().map_or(0, |log| *log.end()))
     }
 
-    /// Returns the index of the newest base snapshot for a barrier and a time, which is 0 for the empty ledger.
+    /// Returns the index of the newest base snapshot for a barrier and a time, which is 0 for the empty state.
     pub(super) fn base(&self, barrier: Mark, time: u64) -> u64 {
         let mut states = self.states.iter();
         let base = states.rfind(|state| state.index <= barrier.index && state.time <= time);
@@ -218,7 +219,8 @@ impl Holdings {
         };
         let entry = entry_near_end(store, line.segment, index).await;
         // A failed read triggers a new survey, because the segment may have been merged into another.
-        let is_own = entry.inspect_err(|_| self.survey_again())?.payload == tag.to_le_bytes();
+        let payload = entry.inspect_err(|_| self.survey_again())?.payload;
+        let is_own = payload.strip_suffix(SUFFIX).unwrap_or(&payload) == tag.to_le_bytes();
         if is_own {
             self.recognized = (index, tag);
         }

@@ -132,7 +132,11 @@ async fn publish(
     }
     put_erasures(shared).await?;
     leaps.pass(store, time, draft.marked_at).await?;
-    draft.restore_point.put_with(store, &shared.splits).await?;
+    let label = shared.machines.label();
+    (draft
+        .restore_point
+        .put_with(store, &shared.splits, label.as_ref()))
+    .await?;
     if let Policy::Lock(seconds) = shared.settings.policy {
         store.lock_for(&name::moment(time), seconds).await?;
     }

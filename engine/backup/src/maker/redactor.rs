@@ -3,12 +3,11 @@
 //! - An erasure is redacted only after a restore point has included it. Every restore then erases the attachment too.
 //! - A redaction reads much of the backup, so it takes all erasures that have come since the last one.
 //! - A locked backup is not redacted. Its objects expire when their locks end.
-//! - From a ledger's first erasure on, the old versions that a bucket keeps are deleted as often as a redaction runs.
+//! - From a cluster's first erasure on, the old versions that a bucket keeps are deleted as often as a redaction runs.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use cold::kinds::Kind;
 use cold::name::segments_of;
@@ -16,15 +15,12 @@ use cold::offload::Policy;
 use cold::store::{StoreError, Task};
 use foundation::executor::until;
 use futures_lite::future::or;
-use ledger::erasure::Erasure;
-use ledger::redaction::Redaction;
-use shard::sessions::redaction::SessionRedactor;
-use xxhash_rust::xxh3::Xxh3;
-use zerocopy::IntoBytes;
 
-use super::{MakerState, Obstacle, SECOND};
+use super::{MakerState, SECOND};
+use crate::erasures::Erasure;
 use crate::error::ObjectError;
 use crate::redaction::{GroupRedaction, delete_old_versions, is_passing, is_refusal};
+use crate::restorable::Redaction;
 
 /// The periods of maintenance between two redactions, which make a day by default.
 const PERIODS_BETWEEN: u64 = 24;
@@ -50,13 +46,6 @@ impl Erased {
             self.is_due.set(true);
         }
     }
-}
-
-/// The erasures of one redaction.
-struct Batch {
-    redactor: SessionRedactor,
-    /// The groups that may have their keys, each with the name of the object that records its redaction.
-    records: Vec<(u64, String)>,
 }
 
 pub(super) async fn run(shared: &MakerState<'_>) -> Infallible {
@@ -87,10 +76,15 @@ async fn keep_redacting(shared: &MakerState<'_>) -> Infallible {
         until(|| (!is_locked && erased.is_due.take()).then_some(())).await;
         let newest = erased.newest.get();
         let time = until(|| shared.published.get().filter(|time| *time >= newest)).await;
-        let Ok(batch) = erasures_until(shared, time).await else {
-            erased.is_due.set(true);
-            shared.store.pause(retry_ns).await;
-            continue;
+        let erasing = erased.groups.borrow().clone();
+        let batch = match (shared.machines.redaction(&shared.requests, erasing, time)).await {
+            Ok(Some(batch)) => batch,
+            Ok(None) => continue,
+            Err(_) => {
+                erased.is_due.set(true);
+                shared.store.pause(retry_ns).await;
+                continue;
+            }
         };
         let outcome = redact(shared, batch, &mut groups).await;
         let pause = match &outcome {
@@ -104,42 +98,16 @@ async fn keep_redacting(shared: &MakerState<'_>) -> Infallible {
     }
 }
 
-/// Returns the erasures that the restore point of this time includes. They are read afresh, because an accepted loss
-/// may have undone one that the store never got, and its position would then cover live keys.
-async fn erasures_until(shared: &MakerState<'_>, time: u64) -> Result<Batch, Obstacle> {
-    let groups = shared.erased.groups.borrow().clone();
-    let (directory, mut redaction) = (shared.directory().await?.published, Redaction::default());
-    // A split copies all keys of a group, so an erasure concerns all groups with the same founding group.
-    let mut hashes = BTreeMap::<u64, Xxh3>::new();
-    for group in groups {
-        let (_, mut erasures) = shared.erasures_of(group, 0).await?;
-        erasures.retain(|one| one.time <= time);
-        erasures.sort_unstable_by_key(|one| one.account.get());
-        redaction.add(group, &directory, &erasures);
-        let hash = hashes.entry(directory.ancestor_at(group, 0)).or_default();
-        hash.update(erasures.as_bytes());
-    }
-    let record = |group| {
-        let hash = hashes.get(&directory.ancestor_at(group, 0))?.digest128();
-        Some((
-            group,
-            format!("{}{hash:032x}", Kind::Redaction.prefix(group)),
-        ))
-    };
-    Ok(Batch {
-        redactor: SessionRedactor::new(Arc::new(redaction), shared.settings.once),
-        records: Vec::from_iter((0..shared.summaries.len() as u64).filter_map(record)),
-    })
-}
-
 /// Redacts the groups for which the store lacks the record. Returns false if there is none.
 async fn redact(
     shared: &MakerState<'_>,
-    batch: Batch,
+    batch: Redaction,
     groups: &mut BTreeMap<u64, GroupRedaction>,
 ) -> Result<bool, ObjectError> {
-    let (store, redactor, mut due) = (&shared.store, &batch.redactor, Vec::new());
-    for (group, name) in batch.records {
+    let (store, redactor, mut due) = (&shared.store, &*batch.redactor, Vec::new());
+    let is_backed_up = |(group, _): &&(u64, u128)| *group < shared.summaries.len() as u64;
+    for &(group, hash) in batch.groups.iter().filter(is_backed_up) {
+        let name = format!("{}{hash:032x}", Kind::Redaction.prefix(group));
         if !store.has(&name).await? {
             groups.entry(group).or_default().restart();
             due.push((group, name));

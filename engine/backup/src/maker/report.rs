@@ -21,6 +21,9 @@ pub enum Obstacle {
     /// A group's time is not after that of the last restore point.
     #[error("the time of group {0} is behind that of the last restore point")]
     Time(u64),
+    /// The cluster's format level is too low for the barriers of this state machine.
+    #[error("the cluster is at format level {0}, at which only the built-in ledger has a backup")]
+    Level(u64),
 }
 
 impl From<ObjectError> for Obstacle {

@@ -2,46 +2,50 @@
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use ledger::directory::Listing;
-use ledger::erasure::{Erasure, ErasureLookup};
-use ledger::instruction::operation::{GET_DIRECTORY, GET_ERASURES};
-use transaction::Ask;
+use machine::Ask;
 
-use super::{MakerState, Obstacle, SECOND};
+use super::{Groups, Obstacle, SECOND};
+use crate::restorable::{Splits, SplitsRead};
+use crate::runner::Store;
 
 /// The time after which a request to a group is given up.
 const REQUEST_TIMEOUT_NS: u64 = 10 * SECOND;
 
-impl MakerState<'_> {
-    pub(super) async fn request(&self, group: u64, operation: u8, body: Vec<u8>) -> Option<Bytes> {
+/// The maker's access to the groups' leaders.
+pub struct Requests {
+    pub(super) groups: Groups,
+    /// It serves only as the clock.
+    pub(super) store: Store,
+}
+
+impl Requests {
+    /// Sends a request, and returns what `decode` makes of the reply.
+    ///
+    /// # Errors
+    /// Fails if the group refuses the request or does not answer in time, or if `decode` returns `None`.
+    pub async fn send<T>(
+        &self,
+        request: Ask,
+        decode: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> Result<T, Obstacle> {
+        let silent = Obstacle::Silent(request.group);
         let timeout = async {
             self.store.pause(REQUEST_TIMEOUT_NS).await;
-            None
+            None::<Bytes>
         };
-        let ask = Ask {
-            group,
+        let reply = or(self.groups.ask(request), timeout).await;
+        reply.as_deref().and_then(decode).ok_or(silent)
+    }
+
+    pub(super) async fn splits(&self, read: Option<SplitsRead>) -> Result<Splits, Obstacle> {
+        let Some(SplitsRead { operation, decode }) = read else {
+            return Ok(Splits::default());
+        };
+        let request = Ask {
+            group: 0,
             operation,
-            body,
+            body: Vec::new(),
         };
-        or(self.groups.ask(ask), timeout).await
-    }
-
-    pub(super) async fn directory(&self) -> Result<Listing, Obstacle> {
-        let reply = self.request(0, GET_DIRECTORY, Vec::new()).await;
-        (reply.as_deref().and_then(Listing::decode)).ok_or(Obstacle::Silent(0))
-    }
-
-    /// Returns a time up to which all of a group's erasures have been read, and those after the time `after`.
-    pub(super) async fn erasures_of(
-        &self,
-        group: u64,
-        after: u64,
-    ) -> Result<(u64, Vec<Erasure>), Obstacle> {
-        let mut lookup = ErasureLookup::after(after);
-        while let Some(body) = lookup.next_request() {
-            let reply = self.request(group, GET_ERASURES, body).await;
-            (reply.and_then(|reply| lookup.answered(&reply))).ok_or(Obstacle::Silent(group))?;
-        }
-        Ok(lookup.finish())
+        self.send(request, decode).await
     }
 }

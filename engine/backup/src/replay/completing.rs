@@ -15,7 +15,7 @@ use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::chapter_name;
 
 use super::old_history::{Stop, Trust};
-use super::{Files, Finding, Machine, Rebuilder, Replay, ReplayError};
+use super::{Files, Finding, Rebuilder, Replay, ReplayError};
 use crate::catalog::old_history::missing_chapters;
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
@@ -25,38 +25,30 @@ use crate::old_history::PartReader;
 /// Consecutive chapters that cannot be read from the store, and the defect of the first.
 type Wanted = (Range<u64>, ObjectError);
 
-impl<M: Machine> Replay<M> {
+impl Replay {
     /// Copies the old history to the archive, or checks that the store has the part that stays there.
     /// [`Self::advance`] ends with this.
     ///
     /// # Errors
     /// Fails with `ChapterLost` if neither the store nor its log has a chapter, and otherwise if the
     /// store or the archive fails.
-    pub async fn complete_old_history(
-        &mut self,
-        files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
-    ) -> Result<(), ReplayError> {
-        self.load_saved(files, machine)?;
+    pub async fn complete_old_history(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
+        self.load_saved(files)?;
         if files.copies_old_history {
-            return self.copy_old_history(files, machine).await;
+            return self.copy_old_history(files).await;
         }
         if !self.is_store_checked {
             let mut wanted = self.missing_chapters(files).await?;
             if wanted.first().is_none_or(|(numbers, _)| numbers.start > 0) {
                 wanted.splice(..0, self.unreadable_first(files).await?);
             }
-            self.rebuild(files, machine, wanted).await?;
+            self.rebuild(files, wanted).await?;
             self.is_store_checked = true;
         }
         self.trim_stored(files).await
     }
 
-    async fn copy_old_history(
-        &mut self,
-        files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
-    ) -> Result<(), ReplayError> {
+    async fn copy_old_history(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         let (group, mut trust, mut rebuilt) = (self.group, Trust::Everything, BTreeSet::new());
         while let Some(stop) = files.copy_old_history(group, self.loaded(), trust).await? {
             let wanted = match (stop, trust) {
@@ -96,9 +88,9 @@ impl<M: Machine> Replay<M> {
             };
             // Reloading restarts the maintenance of index volumes, which then ends its backoff and
             // forgets the files of another timeline.
-            self.reload(files, machine).await?;
-            self.load_saved(files, machine)?;
-            self.rebuild(files, machine, wanted).await?;
+            self.reload(files).await?;
+            self.load_saved(files)?;
+            self.rebuild(files, wanted).await?;
         }
         Ok(())
     }
@@ -108,7 +100,7 @@ impl<M: Machine> Replay<M> {
         &mut self,
         files: &mut Files<'_>,
     ) -> Result<Vec<Wanted>, ReplayError> {
-        let (group, chapter_order) = (self.group, self.loaded().sessions().inner().chapter_order());
+        let (group, chapter_order) = (self.group, files.machines.chapter_order(self.loaded()));
         let mut wanted = Vec::<Wanted>::new();
         for gap in missing_chapters(files.store, group, self.chapters.listed().0).await? {
             for number in gap
@@ -133,7 +125,7 @@ impl<M: Machine> Replay<M> {
         &mut self,
         files: &mut Files<'_>,
     ) -> Result<Option<Wanted>, ReplayError> {
-        let (group, chapter_order) = (self.group, self.loaded().sessions().inner().chapter_order());
+        let (group, chapter_order) = (self.group, files.machines.chapter_order(self.loaded()));
         let is_left = self.chapters.listed().0 > 0 && chapter_order.needs(0);
         if !is_left || files.holds(chapter_name(group, 0)).await? {
             return Ok(None);
@@ -149,7 +141,6 @@ impl<M: Machine> Replay<M> {
     async fn rebuild(
         &mut self,
         files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
         wanted: Vec<Wanted>,
     ) -> Result<(), ReplayError> {
         let (group, mut rebuilder) = (self.group, Rebuilder::beside(self));
@@ -157,7 +148,7 @@ impl<M: Machine> Replay<M> {
             let mut is_any_rebuilt = false;
             for number in numbers {
                 if !is_planted(Mutant::OldChapterNotRebuilt) {
-                    match rebuilder.chapter(files, machine, number).await {
+                    match rebuilder.chapter(files, number).await {
                         Ok(_) => {
                             is_any_rebuilt = true;
                             continue;

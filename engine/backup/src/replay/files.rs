@@ -15,17 +15,22 @@ use wal::archive::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::ReplayError;
+use super::{ReplayError, check_health};
 use crate::error::ObjectError;
+use crate::restorable::Restorable;
 use crate::runner::Store;
 
 /// The nanoseconds between two polls of an archive that is at work.
 pub(super) const POLL_NS: u64 = 200_000;
 
+/// The steps without a byte after which a state machine is taken to wait for another thread.
+const IDLE_STEPS_MAX: u32 = 1_024;
+
 /// The source and the destination of the replays of one core.
 pub struct Files<'a> {
     pub(super) store: &'a Store,
     pub(super) archive: &'a mut dyn Archive,
+    pub(super) machines: &'a dyn Restorable,
     progress: &'a dyn Fn(u64),
     /// False if the old history stays in the store, from which the new cluster reads it.
     pub(super) copies_old_history: bool,
@@ -91,11 +96,17 @@ pub fn remove_all_but(archive: &mut dyn Archive, states: &[Manifest]) -> Result<
 }
 
 impl<'a> Files<'a> {
-    /// Combines a store and an archive. `progress` is called with the bytes of each step.
-    pub fn new(store: &'a Store, archive: &'a mut dyn Archive, progress: &'a dyn Fn(u64)) -> Self {
+    /// Combines a store, an archive and a kind of state machine. `progress` is called with the bytes of each step.
+    pub fn new(
+        store: &'a Store,
+        archive: &'a mut dyn Archive,
+        machines: &'a dyn Restorable,
+        progress: &'a dyn Fn(u64),
+    ) -> Self {
         Self {
             store,
             archive,
+            machines,
             progress,
             copies_old_history: true,
             accepts_loss: false,
@@ -166,8 +177,19 @@ impl<'a> Files<'a> {
         mut next: impl FnMut(&mut Vec<u8>) -> bool,
     ) -> Result<(Contents, FileId), ArchiveError> {
         let (mut writer, mut piece, mut is_last) = (self.begin(name), Vec::new(), false);
+        let mut idle_steps = 0;
         while !is_last {
+            let before = piece.len();
             is_last = next(&mut piece);
+            idle_steps = if piece.len() > before {
+                0
+            } else {
+                idle_steps + 1
+            };
+            if idle_steps == IDLE_STEPS_MAX {
+                idle_steps = 0;
+                writer.files.store.pause(POLL_NS).await;
+            }
             if is_last || piece.len() >= PIECE_BYTES_MAX / 2 {
                 writer.append(&piece).await?;
                 piece.clear();
@@ -179,7 +201,7 @@ impl<'a> Files<'a> {
     /// Writes the chapter that is due, and attaches the file to the state machine.
     pub(super) async fn write_chapter(
         &mut self,
-        machine: &mut impl StateMachine,
+        machine: &mut dyn StateMachine,
         group: u64,
         number: u64,
     ) -> Result<FileId, ReplayError> {
@@ -194,17 +216,25 @@ impl<'a> Files<'a> {
 
     pub(super) async fn write_snapshot(
         &mut self,
-        machine: &mut impl StateMachine,
+        machine: &mut dyn StateMachine,
         name: Name,
-    ) -> Result<FileId, ArchiveError> {
+    ) -> Result<FileId, ReplayError> {
         debug_assert_eq!(name.kind, FileKind::Snapshot);
-        assert!(machine.begin_snapshot(), "a ledger has snapshots");
-        let next = |piece: &mut _| machine.next_snapshot_piece(PIECE_BYTES_MAX / 2, piece);
+        if !machine.begin_snapshot() {
+            check_health(name.group, machine)?;
+            let (group, cause) = (name.group, "the state machine has no snapshots".to_owned());
+            return Err(ReplayError::Halted { group, cause });
+        }
+        let next = |piece: &mut _| {
+            machine.next_snapshot_piece(PIECE_BYTES_MAX / 2, piece)
+                || machine.hooks().health.failure().is_some()
+        };
         let written = self.write(name, next).await;
         machine.abandon_snapshot();
-        if self.archive.has_lost() || machine.is_damaged() {
+        check_health(name.group, machine)?;
+        if self.archive.has_lost() || machine.hooks().health.is_damaged() {
             // The state may rest on bytes that the disk or the memory has not returned intact.
-            return Err(ArchiveError::Missing);
+            return Err(ArchiveError::Missing.into());
         }
         Ok(written?.1)
     }

@@ -8,7 +8,7 @@ use shard::group::manifest::{FileId, Manifest};
 use shard::snapshot::restoring::restore_one;
 use wal::archive::{FileKind, Name};
 
-use super::{FIRST_ENTRY, Files, Machine, Replay, ReplayError};
+use super::{FIRST_ENTRY, Files, Replay, ReplayError, check_health};
 use crate::catalog::GroupRoute;
 use crate::error::ObjectError;
 use crate::name::{Owner, StateName};
@@ -61,13 +61,12 @@ fn id(file: &ArchivedFile) -> FileId {
     }
 }
 
-impl<M: Machine> Replay<M> {
+impl Replay {
     /// Replaces the state by the base snapshot of a route, or by the empty state. The snapshot may
     /// belong to a group from which this one was split off.
     pub(super) async fn load_base(
         &mut self,
         files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
         route: &GroupRoute,
     ) -> Result<(), ReplayError> {
         let old = std::mem::replace(self, Self::new(self.group, self.groups));
@@ -93,7 +92,7 @@ impl<M: Machine> Replay<M> {
             ancestor,
             ..Self::resume(manifest, self.groups, name.time)
         };
-        match self.load_saved(files, machine) {
+        match self.load_saved(files) {
             // The file has the bytes that the cluster stored, so the stored snapshot itself is unusable.
             Err(ReplayError::File(fault)) if fetched.contains(&fault.name) => {
                 Err(ObjectError::damaged(&name.object(), fault).into())
@@ -104,19 +103,17 @@ impl<M: Machine> Replay<M> {
 
     /// Creates the state machine with the saved state, unless it exists. A file that cannot be
     /// loaded is deleted, and the replay begins again.
-    pub(super) fn load_saved(
-        &mut self,
-        files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
-    ) -> Result<(), ReplayError> {
+    pub(super) fn load_saved(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         if self.machine.is_some() {
             return Ok(());
         }
-        let mut machine = machine(self.group);
-        machine.assign_group(self.ancestor, self.groups);
+        let mut machine = files.machines.machine(self.group);
+        machine.hooks_mut().assign_group(self.ancestor, self.groups);
         if let Some(saved) = &self.saved
-            && let Err(fault) = restore_one(files.archive, saved, &mut machine, &mut |_| {})
+            && let Err(fault) = restore_one(files.archive, saved, &mut *machine, &mut |_| {})
         {
+            // The file is intact if the state machine refuses its content.
+            check_health(self.group, &*machine)?;
             *self = Self::new(self.group, self.groups);
             return Err(discard(files, fault));
         }

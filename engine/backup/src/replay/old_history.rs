@@ -251,7 +251,7 @@ impl Files<'_> {
     pub(super) async fn copy_old_history(
         &mut self,
         group: u64,
-        machine: &mut impl StateMachine,
+        machine: &mut dyn StateMachine,
         trust: Trust,
     ) -> Result<Option<Stop>, ReplayError> {
         let has_any = |old: &&mut dyn OldHistory| old.report().horizon > 0;
@@ -274,7 +274,7 @@ impl Files<'_> {
     pub(super) async fn query(
         &mut self,
         group: u64,
-        machine: &mut impl StateMachine,
+        machine: &mut dyn StateMachine,
         request: (u8, &[u8]),
     ) -> Result<Vec<u8>, ReplayError> {
         let (mut progress, mut reply) = (None, Vec::new());

@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use cold::offload::Policy;
-use ledger::inventory::{Link, Position, VolumeHead};
+use journal::inventory::{Link, Position, VolumeHead};
 use machine::old_history::PEER_READ_BYTES;
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::chapter_name;
 use wal::archive::Contents;
 
-use super::{Files, Machine, Replay, ReplayError, remove_all_but};
+use super::{Files, Replay, ReplayError, remove_all_but};
 use crate::catalog::group::{ChapterRoute, GroupObjects};
 use crate::error::ObjectError;
 use crate::name;
@@ -26,8 +26,8 @@ use crate::runner::Store;
 const CHAPTERS_KEPT: u64 = 256;
 
 /// The replay that makes the lost chapters of one group from one store.
-pub struct Rebuilder<M> {
-    replay: Replay<M>,
+pub struct Rebuilder {
+    replay: Replay,
     /// The cluster whose stored snapshots may be bases, or `None` if the caller verifies the chapters anyway.
     cluster: Option<u64>,
     /// The time after which the stored log diverges from the history to which the chapters belong.
@@ -41,7 +41,7 @@ pub struct Rebuilder<M> {
     failed: Option<(Range<u64>, ReplayError)>,
 }
 
-impl<M: Machine> Rebuilder<M> {
+impl Rebuilder {
     /// Prepares to replay the log that `cluster` has stored, up to the time `until`. The archive must
     /// be used for nothing else, because the rebuilder empties it.
     #[must_use]
@@ -58,7 +58,7 @@ impl<M: Machine> Rebuilder<M> {
     }
 
     /// Prepares to rebuild chapters that `replay` has already passed, in that replay's archive.
-    pub(super) const fn beside(replay: &Replay<M>) -> Self {
+    pub(super) const fn beside(replay: &Replay) -> Self {
         Self {
             replay: Replay::new(replay.group, replay.groups),
             cluster: None,
@@ -78,7 +78,6 @@ impl<M: Machine> Rebuilder<M> {
     pub async fn chapter(
         &mut self,
         files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
         number: u64,
     ) -> Result<Contents, ReplayError> {
         if let Some((_, error)) = self.failed.as_ref().filter(|it| it.0.contains(&number)) {
@@ -86,7 +85,7 @@ impl<M: Machine> Rebuilder<M> {
         }
         let mut first_loss = None;
         while self.replay.chapters.chapter(number).is_none() {
-            let Err(error) = self.approach(files, machine, number).await else {
+            let Err(error) = self.approach(files, number).await else {
                 continue;
             };
             match error {
@@ -110,12 +109,7 @@ impl<M: Machine> Rebuilder<M> {
     }
 
     /// Replays the log up to the chapter, or as far as the archive has room.
-    async fn approach(
-        &mut self,
-        files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
-        number: u64,
-    ) -> Result<(), ReplayError> {
+    async fn approach(&mut self, files: &mut Files<'_>, number: u64) -> Result<(), ReplayError> {
         let replay = &mut self.replay;
         let route = match self.route.take() {
             Some(route) if route.chapters.contains(&number) => route,
@@ -136,9 +130,9 @@ impl<M: Machine> Rebuilder<M> {
                 *replay = Replay::new(replay.group, replay.groups);
                 remove_all_but(files.archive, &[])?;
             }
-            replay.load_base(files, machine, route).await?;
+            replay.load_base(files, route).await?;
         }
-        replay.load_saved(files, machine)?;
+        replay.load_saved(files)?;
         let last = match self.has_own_archive {
             true => number.min(replay.chapters.end() + CHAPTERS_KEPT),
             false => number,
@@ -146,7 +140,7 @@ impl<M: Machine> Rebuilder<M> {
         replay.last_chapter = last;
         replay.write_chapters(files).await?;
         if replay.chapters.end() <= last {
-            replay.pass_splits(files, machine, route).await?;
+            replay.pass_splits(files, route).await?;
         }
         replay.time = self.until;
         if replay.chapters.end() <= last {
@@ -154,20 +148,16 @@ impl<M: Machine> Rebuilder<M> {
         }
         match replay.chapters.end() {
             end if end <= last => Err(replay.gap()),
-            end if end <= number => self.shed(files, machine).await,
+            end if end <= number => self.shed(files).await,
             _ => Ok(()),
         }
     }
 
     /// Deletes the chapters that have become old history. The state is loaded again, because a deleted
     /// file keeps its disk space while it is mapped.
-    async fn shed(
-        &mut self,
-        files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
-    ) -> Result<(), ReplayError> {
+    async fn shed(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         let first = self.replay.chapters.listed().0;
-        let saved = self.replay.reload(files, machine).await?;
+        let saved = self.replay.reload(files).await?;
         for number in first..saved.chapters.listed().0 {
             let name = chapter_name(saved.group, number);
             files.archive.evict(files.store.now(), name);

@@ -2,10 +2,9 @@
 //! the logs of its ancestors and repeating the splits.
 
 use machine::ids::Index;
-use machine::state_machine::StateMachine;
 use shard::group::chapter_list::ChapterList;
 
-use super::{FIRST_ENTRY, Files, Machine, Replay, ReplayError};
+use super::{FIRST_ENTRY, Files, Replay, ReplayError};
 use crate::catalog::GroupRoute;
 
 impl GroupRoute {
@@ -17,19 +16,18 @@ impl GroupRoute {
     }
 }
 
-impl<M: Machine> Replay<M> {
+impl Replay {
     /// Replays the ancestors on a route until the state is the group's own, or has the last chapter that is wanted.
     pub(super) async fn pass_splits(
         &mut self,
         files: &mut Files<'_>,
-        machine: &impl Fn(u64) -> M,
         route: &GroupRoute,
     ) -> Result<(), ReplayError> {
         let origins =
             || std::iter::successors(route.origin.as_deref(), |one| one.1.origin.as_deref());
         let last_chapter = self.last_chapter;
         while let Some((split, route)) = origins().find(|one| one.0.parent == self.ancestor) {
-            self.load_saved(files, machine)?;
+            self.load_saved(files)?;
             self.time = split.time;
             self.apply_log(files, route, false).await?;
             if self.heir(files).is_none() {
@@ -38,13 +36,13 @@ impl<M: Machine> Replay<M> {
                     .ok_or_else(|| self.gap());
             }
             (self.ancestor, self.applied, self.saved) = (split.child, FIRST_ENTRY.index.0, None);
-            if let Err(error) = self.reload(files, machine).await {
+            if let Err(error) = self.reload(files).await {
                 *self = Self::new(self.group, self.groups);
                 return Err(error);
             }
             self.last_chapter = last_chapter;
         }
-        self.load_saved(files, machine)
+        self.load_saved(files)
     }
 
     /// Returns the group that the last entry has split off, if it is the replayed group or one of its ancestors.
@@ -52,8 +50,8 @@ impl<M: Machine> Replay<M> {
         let child = self
             .machine
             .as_ref()?
-            .sessions()
-            .inner()
+            .hooks()
+            .placement
             .ownership()?
             .child_at(Index(self.applied))?;
         files

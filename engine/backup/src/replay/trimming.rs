@@ -9,14 +9,14 @@ use machine::old_history::INDEX_FILES;
 use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::chapter_name;
 
-use super::{Files, Machine, Replay, ReplayError};
+use super::{Files, Replay, ReplayError};
 use crate::old_history::PartReader;
 use crate::state::BLOCK_BYTES;
 
 /// The number of the file that records which volumes (indexes of old history) exist.
 const PROGRESS_FILE: u64 = INDEX_FILES;
 
-impl<M: Machine> Replay<M> {
+impl Replay {
     /// Removes the chapters that have become old history and that the store has.
     pub(super) async fn trim_stored(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
         let (group, end) = (self.group, self.chapters.listed().0);

@@ -1,7 +1,7 @@
-//! Computes the age of a ledger time for retention, so that a wrong clock cannot increase it.
+//! Computes the age of a group's time for retention, so that a wrong clock cannot increase it.
 //!
-//! If a node's clock jumps ahead, the ledger's time follows it, and so does the clock of a store that
-//! is a local folder. But the restore point maker also has a monotonic clock. If the ledger's time has
+//! If a node's clock jumps ahead, the group's time follows it, and so does the clock of a store that
+//! is a local folder. But the restore point maker also has a monotonic clock. If the group's time has
 //! advanced further than the monotonic clock, the maker stores the difference as a *leap*, before it
 //! stores the restore point. An age is measured from the newest restore point, and leaps do not count.
 //! A period in which no maker ran is a leap too, because it cannot be distinguished from a jump.
@@ -18,14 +18,14 @@ use crate::mutants::{Mutant, is_planted};
 use crate::name;
 use crate::runner::Store;
 
-/// The nanoseconds that the ledger's time may gain on the monotonic clock before that counts as a
+/// The nanoseconds that the group's time may gain on the monotonic clock before that counts as a
 /// leap. The current time is also taken to be at most this long after the newest restore point.
 const GAIN_MAX: u64 = MINUTE;
 
-/// Detects leaps (forward jumps) of the ledger's time against the maker's monotonic clock.
+/// Detects leaps (forward jumps) of the group's time against the maker's monotonic clock.
 #[derive(Default)]
 pub(crate) struct LeapWatch {
-    /// The smallest value of the ledger's time minus the monotonic time since the last leap.
+    /// The smallest value of the group's time minus the monotonic time since the last leap.
     lead: Option<i128>,
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn extend(
 ) -> Result<(), ObjectError> {
     let (now, margin) = (store.second(), period_seconds.min(DAY / SECOND));
     let (soon, until) = (now + margin, now + 2 * margin);
-    // The ledger's time may be ahead, so a snapshot's age is taken from the store's write time.
+    // The group's time may be ahead, so a snapshot's age is taken from the store's write time.
     let mut listed = match states.first() {
         Some(state) => store.list_all(&states_of(state.group)).await?,
         None => Vec::new(),

@@ -8,10 +8,7 @@
 use std::collections::BTreeMap;
 
 use cold::object::{HEAD_BYTES_MAX, read_head};
-use ledger::Ledger;
-use ledger::inventory::{ChapterOrder, Link, Position, VOLUME_CHILDREN, VolumeHead};
-use machine::state_machine::StateMachine;
-use shard::sessions::Sessions;
+use journal::inventory::{ChapterOrder, Link, Position, VOLUME_CHILDREN, VolumeHead};
 
 use super::{BLOCKS_AT_ONCE, Verification};
 use crate::catalog::old_history::{Gap, ListedFile, files, gaps};
@@ -182,13 +179,15 @@ impl Verification<'_> {
             Err(error) if error.is_permanent() => return Ok((0, None)),
             stored => stored?,
         };
-        let (state, ledger) = (stored.archive(), Ledger::new(self.limits));
+        let state = stored.archive();
         let first = state.first_chapter.to_native();
-        let mut machine =
-            Sessions::new(ledger.expect("the limits are valid"), &[], name.group == 0);
+        let Some(machines) = self.machines.filter(|_| first > 0) else {
+            return Ok((first, None));
+        };
+        let mut machine = machines.machine(name.group);
         machine.begin_restore();
         let mut order = None;
-        for block in state.snapshot.rows().filter(|_| first > 0) {
+        for block in state.snapshot.rows() {
             let bytes = match block
                 .get(self.store, name.group, Owner::Snapshot(name.index))
                 .await
@@ -199,7 +198,7 @@ impl Verification<'_> {
             if machine.restore_piece(&bytes).is_err() {
                 break;
             }
-            order = Some(machine.inner().chapter_order()).filter(ChapterOrder::is_final);
+            order = Some(machines.chapter_order(&*machine)).filter(ChapterOrder::is_final);
             if order.is_some() && extent == Extent::Start {
                 break;
             }

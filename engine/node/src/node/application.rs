@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use machine::barriers::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use machine::caller::NAMED;
 use machine::ids::NodeId;
 use net::tls::pass::Allows;
@@ -29,9 +30,9 @@ pub struct Application {
     pub operation_name: fn(u8) -> Option<String>,
     /// The numbers that the status, the metrics and the console show.
     pub counters: Option<Arc<dyn ApplicationCounters>>,
-    /// The operations that a stopping core still accepts, because the backup's final restore point needs
-    /// them. They must change no data of the application.
-    pub operations_of_backup: &'static [u8],
+    /// The version of the state machine's rules and formats. A backup records it, and is restored only by a
+    /// program with that version or a later one.
+    pub version: u32,
     /// The parts that only the built-in ledger has.
     pub ledger: Option<LedgerParts>,
 }
@@ -42,18 +43,24 @@ impl Default for Application {
             allows: access::allows,
             operation_name: |_| None,
             counters: None,
-            operations_of_backup: &[],
+            version: 0,
             ledger: None,
         }
     }
 }
 
 impl Application {
-    /// Returns the name of an operation of the application or of a core.
+    /// Returns the name of an operation of the application, of a core or of the backup.
     #[must_use]
     pub fn name_of(&self, operation: u8) -> Option<String> {
         let of_core = core_operation_name(operation).map(str::to_owned);
-        of_core.or_else(|| (self.operation_name)(operation))
+        let of_backup = || match operation {
+            CLOSE_TIME => Some("close_time".to_owned()),
+            MARK_MOMENT => Some("mark_moment".to_owned()),
+            GET_MARKS => Some("get_marks".to_owned()),
+            _ => None,
+        };
+        (of_core.or_else(|| (self.operation_name)(operation))).or_else(of_backup)
     }
 }
 

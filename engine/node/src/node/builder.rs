@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use backup::clocked::replicated;
+use backup::restorable::Restorable;
 use cold::key::FileKeeper;
 use machine::ids::GroupId;
-use machine::sessions::exactly_once;
 use machine::state_machine::StateMachine;
 use shard::founding::NodeFounding;
 use shard::shard::NodeSplits;
 use wal::archive::folder::ArchiveThread;
 
-use crate::config::archive::OldHistoryOptions;
+use crate::config::archive::{OldHistoryOptions, Periods};
 use crate::config::clock::NodeClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
@@ -51,11 +52,14 @@ pub struct NodeBuilder {
     pub(super) cores: Option<u16>,
     pub(super) monitor: Option<Monitor>,
     /// The keys of the object store, once they have been read.
-    pub cold_keys: Option<FileKeeper>,
+    pub(super) cold_keys: Option<FileKeeper>,
     /// The folder into which accounts are paged out, if it is not on an encrypted volume.
     pub clear_accounts: Option<PathBuf>,
     /// The age of the backup, which the node's status shows.
-    pub backup: Option<BackupAge>,
+    pub(super) backup: Option<BackupAge>,
+    /// The description of a state machine that has barriers of its own.
+    pub(super) restorable: Option<Arc<dyn Restorable>>,
+    pub(crate) cold_every: Periods,
     /// The options for old history.
     pub old_history: OldHistoryOptions,
     pub(super) location: String,
@@ -154,6 +158,9 @@ impl NodeBuilder {
     /// Opens the folder and starts its cores. `machine` creates a group's empty state machine, into
     /// which the snapshot and the log are then restored. Returns when all cores are running.
     ///
+    /// A node with an object store keeps a backup there, which [`Restorer::new`](crate::restore::Restorer::new)
+    /// restores with the same function.
+    ///
     /// # Errors
     /// Returns the errors of [`Node::start`], `Addresses`, `PortOpen`, `TlsForgotten` and
     /// `CertificateOfAnother`.
@@ -175,19 +182,30 @@ impl NodeBuilder {
         name: &'static str,
         machine: impl Fn(GroupId, Limits) -> Box<dyn StateMachine> + Clone + Send + 'static,
     ) -> Result<Node, EngineError> {
-        let machine = move |group: GroupId, limits: Limits| exactly_once(machine(group, limits));
-        self.start_cores(name, &|| Box::new(machine.clone()))
+        let machine = move |group: GroupId, limits: Limits| replicated(machine(group, limits));
+        self.start_erased(name, &|| Box::new(machine.clone()))
     }
 
     /// Does the work of `start`, and is compiled only once.
-    /// It starts the helper threads too, because a thread that a core spawns inherits its CPU affinity.
+    fn start_erased(
+        self,
+        name: &'static str,
+        machine: &dyn Fn() -> MakeMachine,
+    ) -> Result<Node, EngineError> {
+        let settings = self.with_cold_keys()?.with_backup_age();
+        let mut node = settings.clone().start_cores(name, machine)?;
+        node.backup = settings.start_backup(&node, name, machine())?;
+        Ok(node)
+    }
+
+    /// Starts the cores, and their helper threads too, because a thread that a core spawns inherits its CPU affinity.
     fn start_cores(
         self,
         name: &'static str,
         machine: &dyn Fn() -> MakeMachine,
     ) -> Result<Node, EngineError> {
         let node_founding = self.prepare(name)?;
-        let all = self.with_cold_keys()?.with_changed_cores()?;
+        let all = self.with_changed_cores()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;

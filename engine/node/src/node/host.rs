@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use machine::barriers::{CLOSE_TIME, MARK_MOMENT};
 use machine::ids::{GroupId, NodeId, Time};
 use machine::state_machine::StateMachine;
 use net::tls::pass::Allows;
@@ -113,7 +114,6 @@ struct Hosted {
     lookup: Lookup,
     gateway: Arc<Counters>,
     backup: Option<BackupAge>,
-    operations_of_backup: &'static [u8],
 }
 
 impl Turn for Hosted {
@@ -167,7 +167,8 @@ impl Turn for Hosted {
         let (now, backup) = (clock.now(), self.backup.as_ref());
         let is_awaited = backup.is_some_and(|it| it.awaited_until(now).is_some());
         if is_awaited {
-            return Some(self.shard.linger(now, self.operations_of_backup));
+            // The final restore point needs these operations, which change no data of the application.
+            return Some(self.shard.linger(now, &[CLOSE_TIME, MARK_MOMENT]));
         }
         self.shard.leave(now)
     }
@@ -293,7 +294,6 @@ impl Build for Host {
         let reporter = self.reporter.clone();
         let (node, gateway) = (self.node, Arc::clone(&self.gateway));
         let backup = self.backup.clone();
-        let operations_of_backup = self.application.operations_of_backup;
         let device = match self.options.io {
             Io::Glommio => patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
                 .map(|device| ErasedDevice(Box::new(device.with_keys(keys)))),
@@ -329,7 +329,6 @@ impl Build for Host {
             lookup,
             gateway,
             backup,
-            operations_of_backup,
         })
     }
 }

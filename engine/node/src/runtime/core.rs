@@ -5,6 +5,7 @@
 //! - Listening sockets are opened before any thread, so that an address in use is reported at once.
 
 use std::any::Any;
+use std::fmt::Debug;
 use std::io;
 use std::os::fd::AsFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -44,14 +45,33 @@ pub struct Cores {
 pub struct Stopper {
     flag: Arc<AtomicBool>,
     wakes: Vec<Wake>,
+    awaited: Option<Arc<dyn AwaitedAtStop>>,
+}
+
+/// Work for which stopping cores wait, such as the backup's final restore point.
+pub(crate) trait AwaitedAtStop: Debug + Send + Sync {
+    /// Makes the cores wait, signals them with `stop_cores`, and begins the work.
+    fn stop(&self, stop_cores: &dyn Fn());
 }
 
 impl Stopper {
     /// Signals every core to transfer its leaderships and then stop. The transfer takes at most two
-    /// election timeouts.
+    /// election timeouts. A node with an object store also waits up to five seconds until the backup has every
+    /// acknowledged change.
     pub fn stop(&self) {
-        self.flag.store(true, Ordering::Release);
-        self.wakes.iter().for_each(Wake::wake);
+        let stop_cores = || {
+            self.flag.store(true, Ordering::Release);
+            self.wakes.iter().for_each(Wake::wake);
+        };
+        match &self.awaited {
+            Some(awaited) => awaited.stop(&stop_cores),
+            None => stop_cores(),
+        }
+    }
+
+    pub(crate) fn awaiting(mut self, awaited: Arc<dyn AwaitedAtStop>) -> Self {
+        self.awaited = Some(awaited);
+        self
     }
 }
 
@@ -99,6 +119,7 @@ impl Cores {
         let stopper = Stopper {
             flag: Arc::default(),
             wakes: Vec::new(),
+            awaited: None,
         };
         let mut cores = Self {
             threads: Vec::new(),

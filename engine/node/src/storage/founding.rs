@@ -13,6 +13,24 @@ use crate::storage::known_store::KnownStore;
 
 pub(crate) const NAME: &str = "founding";
 
+/// The file that names the state machine of a restored folder, which has no record before its first start.
+const RESERVATION: &str = "machine";
+
+/// Keeps other state machines out of a folder that has no record yet.
+pub(crate) fn reserve(dir: &Path, machine: &str) -> Result<(), EngineError> {
+    replace_file(dir, RESERVATION, machine)
+}
+
+fn check_machine(dir: &Path, found: String, asked: &str) -> Result<(), EngineError> {
+    (found == asked)
+        .then_some(())
+        .ok_or_else(|| EngineError::WrongMachine {
+            dir: dir.to_owned(),
+            found,
+            asked: asked.to_owned(),
+        })
+}
+
 fn encode(machine: &str, record: FoundingRecord) -> String {
     let FoundingRecord {
         id,
@@ -48,16 +66,15 @@ pub(crate) fn read(dir: &Path, machine: &str) -> Result<Option<FoundingRecord>, 
         .try_exists()
         .map_err(EngineError::file("open", &path))?
     {
+        let reservation = dir.join(RESERVATION);
+        if reservation.exists() {
+            check_machine(dir, read_description(&reservation)?, machine)?;
+        }
         return Ok(None);
     }
     let text = read_description(&path)?;
     match decode(unguarded(&path, &text)?) {
-        Some((found, record)) if found == machine => Ok(Some(record)),
-        Some((found, _)) => Err(EngineError::WrongMachine {
-            dir: dir.to_owned(),
-            found,
-            asked: machine.to_owned(),
-        }),
+        Some((found, record)) => check_machine(dir, found, machine).map(|()| Some(record)),
         None => Err(EngineError::FolderMalformed { path }),
     }
 }

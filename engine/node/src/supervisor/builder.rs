@@ -7,7 +7,6 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use crate::config::archive::Periods;
-use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::size::ByteSize;
@@ -20,7 +19,6 @@ use crate::storage::folder::{Folder, FormatOptions};
 use crate::storage::keys::{KeysError, Provider};
 use crate::storage::single_start;
 use crate::supervisor::{FirstStart, Supervisor, SupervisorStopper, Workload};
-use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
 
 /// Creates the workload, given the formatted and locked folder.
@@ -34,7 +32,6 @@ pub struct SupervisorBuilder {
     /// The settings of each start of the node.
     pub node: NodeBuilder,
     format: Option<FormatOptions>,
-    cold_every: Periods,
     monitor: Box<dyn FnMut() -> Option<Monitor> + Send>,
     stopper: SupervisorStopper,
 }
@@ -52,7 +49,6 @@ impl SupervisorBuilder {
         Self {
             node: node.options(options),
             format: None,
-            cold_every: Periods::default(),
             monitor: Box::new(|| None),
             stopper: SupervisorStopper::default(),
         }
@@ -129,7 +125,7 @@ impl SupervisorBuilder {
     pub fn cold_every(mut self, every: Duration) -> Self {
         let every = every.clamp(*Self::COLD_EVERY.start(), *Self::COLD_EVERY.end());
         let (usual, light) = (every.as_nanos() as u64, 0);
-        self.cold_every = Periods { usual, light };
+        self.node.cold_every = Periods { usual, light };
         self
     }
 
@@ -218,10 +214,7 @@ impl SupervisorBuilder {
         self.node.losses = single_start::unused(&folder, is_new, self.node.losses.clone())?;
         let mut workload = prepare(&folder, &self.node.options);
         drop(folder);
-        let Periods { usual, light } = self.cold_every;
-        let has_store = (self.node.options.history.as_ref()).is_some_and(|it| it.cold.is_some());
         loop {
-            self.node.backup = has_store.then(|| BackupAge::new(usual, light, SystemClock.now()));
             let builder = self.node.clone().monitor((self.monitor)());
             self.node.losses = Losses::default();
             let node = workload.start_node(builder)?;
@@ -231,16 +224,9 @@ impl SupervisorBuilder {
                 node.id(),
                 self.node.dir.display()
             );
-            let mut services = workload.start_services(&node, &self.node)?;
-            let last =
-                workload.start_restore_points(&node, &self.node, self.cold_every, &mut services);
-            let last = last.map_err(failed)?;
-            self.stopper.awaits(last.clone());
+            let services = workload.start_services(&node, &self.node)?;
             started(&node);
             let result = node.wait();
-            if let Some(last) = last {
-                last.report();
-            }
             drop(services);
             let is_stopped = self.stopper.attach(None);
             match result {

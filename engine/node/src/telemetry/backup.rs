@@ -40,7 +40,7 @@ const GRANT_RIGHT: &str =
 
 /// A handle to a node's knowledge of the backup. Clones share it.
 #[derive(Clone, Debug)]
-pub struct BackupAge(Arc<Mutex<Known>>);
+pub(crate) struct BackupAge(Arc<Mutex<Known>>);
 
 #[derive(Debug)]
 struct Known {
@@ -73,6 +73,8 @@ struct Known {
     missing_locks: Option<Trouble>,
     /// The trouble to report while this node fails to redact the backup.
     unredacted: Option<Trouble>,
+    /// The trouble to report if the state machine can have no backup at all.
+    ruled_out: Option<Trouble>,
 }
 
 /// The progress of a node's wait for its final restore point.
@@ -105,6 +107,7 @@ impl BackupAge {
             clear_previous: None,
             missing_locks: None,
             unredacted: None,
+            ruled_out: None,
         })))
     }
 
@@ -113,7 +116,7 @@ impl BackupAge {
     }
 
     /// Records a report from the procedure that creates restore points on this node.
-    pub fn made(&self, report: &Report, now: Time) {
+    pub(crate) fn made(&self, report: &Report, now: Time) {
         let mut known = self.known();
         if let Some(age) = report.age(now.0) {
             let complete_at = i128::from(now.0) - i128::from(age);
@@ -134,13 +137,21 @@ impl BackupAge {
     }
 
     /// Records why this node cannot begin to create restore points.
-    pub fn hindered(&self, obstacle: &Obstacle) {
+    pub(crate) fn hindered(&self, obstacle: &Obstacle) {
         let mut known = self.known();
         (known.is_maker, known.cause) = (false, Some(cause_of(obstacle)));
     }
 
+    /// Records why this node will never create restore points, and the remedy.
+    pub(crate) fn rule_out(&self, cause: &str, what_to_do: &'static str) {
+        let mut known = self.known();
+        let text = format!("the object store has no backup: {cause}");
+        known.ruled_out = Some(Trouble::failure(kinds::BACKUP_OLD, text, what_to_do));
+        known.cause = Some(("machine".to_owned(), cause.to_owned()));
+    }
+
     /// Records the status of the other node that leads group 0, or `None` if it has not answered.
-    pub fn record_leader_status(&self, leader: NodeId, status: Option<&Value>, now: Time) {
+    pub(crate) fn record_leader_status(&self, leader: NodeId, status: Option<&Value>, now: Time) {
         let (mut known, reported) = (
             self.known(),
             status.map(|status| &status["beside"]["backup"]),
@@ -171,13 +182,13 @@ impl BackupAge {
     }
 
     /// Returns the time of the newest restore point that the node knows.
-    pub fn newest(&self) -> Option<u64> {
+    pub(crate) fn newest(&self) -> Option<u64> {
         self.known().newest
     }
 
     /// Returns the time of the newest restore point, but only if the backup is up to date, so that this
     /// restore point surely exists.
-    pub fn current(&self, now: Time) -> Option<u64> {
+    pub(crate) fn current(&self, now: Time) -> Option<u64> {
         let known = self.known();
         let age = i128::from(now.0) - known.complete_at;
         known
@@ -186,7 +197,7 @@ impl BackupAge {
     }
 
     /// Records whether this node's store lacks the leader's newest restore point.
-    pub fn set_lacks_restore_point(&self, lacks_restore_point: bool) {
+    pub(crate) fn set_lacks_restore_point(&self, lacks_restore_point: bool) {
         self.known().lacks_restore_point = lacks_restore_point;
     }
 
@@ -206,36 +217,36 @@ impl BackupAge {
     }
 
     /// Sets the trouble about objects in clear in the store.
-    pub fn set_clear_objects(&self, trouble: Option<Trouble>) {
+    pub(crate) fn set_clear_objects(&self, trouble: Option<Trouble>) {
         self.known().clear_objects = trouble;
     }
 
     /// Sets the trouble about objects in clear in the previous store.
-    pub fn set_clear_previous(&self, trouble: Option<Trouble>) {
+    pub(crate) fn set_clear_previous(&self, trouble: Option<Trouble>) {
         self.known().clear_previous = trouble;
     }
 
     /// Sets the trouble about objects that lack their lock.
-    pub fn set_missing_locks(&self, trouble: Option<Trouble>) {
+    pub(crate) fn set_missing_locks(&self, trouble: Option<Trouble>) {
         self.known().missing_locks = trouble;
     }
 
     /// Records why a chapter was not rebuilt. `has_looked` is false if the previous object store was
     /// empty, and so could not be searched.
-    pub fn not_rebuilt(&self, group: u64, chapter: u64, cause: &str, has_looked: bool) {
+    pub(crate) fn not_rebuilt(&self, group: u64, chapter: u64, cause: &str, has_looked: bool) {
         let failure =
             json!({ "group": group, "chapter": chapter, "cause": cause, "has_looked": has_looked });
         self.known().unrebuilt.insert(group, failure);
     }
 
     /// Records the newest restore point that a stopping node has found in the store.
-    pub fn found(&self, newest: Option<u64>) {
+    pub(crate) fn found(&self, newest: Option<u64>) {
         let mut known = self.known();
         known.newest = known.newest.max(newest);
     }
 
     /// Records that the node stops, and waits for its final restore point at most until this time.
-    pub fn begin_stop(&self, until: Time) {
+    pub(crate) fn begin_stop(&self, until: Time) {
         let mut known = self.known();
         if known.stop == Stop::NotRequested {
             known.stop = Stop::Until(until);
@@ -243,12 +254,12 @@ impl BackupAge {
     }
 
     /// Records that the store has the final restore point.
-    pub fn end_stop(&self) {
+    pub(crate) fn end_stop(&self) {
         self.known().stop = Stop::Met;
     }
 
     /// Returns the end of the wait for the final restore point, while that wait lasts.
-    pub fn awaited_until(&self, now: Time) -> Option<Time> {
+    pub(crate) fn awaited_until(&self, now: Time) -> Option<Time> {
         match self.known().stop {
             Stop::Until(until) if now < until => Some(until),
             _ => None,
@@ -257,7 +268,7 @@ impl BackupAge {
 
     /// Returns the reason why the final restore point is missing, if the node has waited for it in vain or it
     /// cannot be restored.
-    pub fn cause_of_lack(&self) -> Option<String> {
+    pub(crate) fn cause_of_lack(&self) -> Option<String> {
         let known = self.known();
         if known.is_broken && known.stop != Stop::NotRequested {
             return Some(known.breakage().to_owned());
@@ -288,7 +299,9 @@ impl BackupAge {
 
 impl Known {
     fn trouble(&self, age: u64, now: Time) -> Option<Trouble> {
-        if self.is_broken {
+        if self.ruled_out.is_some() {
+            return self.ruled_out.clone();
+        } else if self.is_broken {
             let damage = self.breakage();
             let text = format!(
                 "the last {} s of the backup cannot be restored: {damage}",
@@ -325,6 +338,7 @@ impl Known {
         let what_to_do = match waits_for.as_str() {
             "group" => "start the missing nodes, so that every group has a leader",
             "leader" => "start every node with the same --cold, and check the network between them",
+            "level" => "run the same version on all nodes, and then `quorate cluster upgrade`",
             "time" => "set the clocks of the nodes, for example with NTP",
             _ => {
                 "check the store, its credentials and the network; `quorate status` shows each node's last error"
@@ -364,6 +378,7 @@ fn cause_of(obstacle: &Obstacle) -> (String, String) {
         Obstacle::Silent(_) => "group",
         Obstacle::Log(_) | Obstacle::State(_) => "upload",
         Obstacle::Time(_) => "time",
+        Obstacle::Level(_) => "level",
         _ => "store",
     };
     (name.to_owned(), obstacle.to_string())

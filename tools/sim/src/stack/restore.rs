@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use backup::catalog::{self, Route};
 use backup::replay::{ReplayError, RestoredGroup, replay};
 use backup::runner::Store;
+use engine::restore::Ledgers;
 use ledger::ledger::Ledger;
 use machine::ids::NodeId;
 use machine::state_machine::StateMachine;
@@ -41,6 +42,18 @@ pub(super) fn empty_stores(cores: u16) -> Vec<MemoryStore> {
     (0..cores.into()).map(MemoryStore::new).collect()
 }
 
+/// Returns the state machines of a run as the backup's procedures take them.
+pub(super) fn ledgers_of(model: Model) -> Ledgers {
+    Ledgers::new(move |group| new_ledger(model, group))
+}
+
+fn new_ledger(model: Model, group: u64) -> Sessions<Ledger> {
+    match Machine::new(model, group) {
+        Machine::Ledger(sessions) => *sessions,
+        Machine::Objects(_) => unreachable!("the production stack has ledgers"),
+    }
+}
+
 impl Restorer {
     pub(super) fn new(world: &World, cluster: usize) -> Self {
         let founders = world.nodes_of(cluster)[0].founders as u32;
@@ -52,10 +65,7 @@ impl Restorer {
     }
 
     pub(super) fn machine(&self, group: u64) -> Sessions<Ledger> {
-        match Machine::new(self.model, group) {
-            Machine::Ledger(sessions) => *sessions,
-            Machine::Objects(_) => unreachable!("the production stack has ledgers"),
-        }
+        new_ledger(self.model, group)
     }
 
     /// Restores the cluster as of the time `at`, or of the newest restore point. Each core's files
@@ -95,8 +105,8 @@ impl Restorer {
         let mut groups = Vec::new();
         for (core, files) in (0..).zip(stores) {
             let is_own = |group| placement::core_of(group, stores.len() as u16) == core;
-            let (archive, machine) = (&mut files.archive(), |group| self.machine(group));
-            groups.extend(replay(store, route, archive, is_own, machine, &self.members).await?);
+            let (archive, ledgers) = (&mut files.archive(), ledgers_of(self.model));
+            groups.extend(replay(store, route, archive, is_own, &ledgers, &self.members).await?);
         }
         groups.sort_by_key(|group| group.manifest.group);
         Ok(groups)

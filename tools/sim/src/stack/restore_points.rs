@@ -14,6 +14,7 @@ use crate::chance::Chance;
 use crate::node::Node;
 use crate::object_store::Way;
 use crate::stack::caller::Caller;
+use crate::stack::restore::ledgers_of;
 use crate::stack::{MILLISECOND, SECOND};
 use crate::verdict::Scope;
 use crate::world::World;
@@ -79,9 +80,12 @@ impl Maker {
         let (port, report) = (groups.clone(), Rc::<RefCell<Report>>::default());
         let latest = Rc::clone(&report);
         let keep = move |report: &Report| latest.borrow_mut().clone_from(report);
+        let ledgers = ledgers_of(world.plan.model());
         Self {
             runner,
-            procedure: Box::pin(async move { make_moments(&store, port, settings, keep).await }),
+            procedure: Box::pin(async move {
+                make_moments(&store, port, &ledgers, settings, keep).await
+            }),
             groups,
             caller: Caller::new(world, node.number, node.cluster),
             due_at: 0,

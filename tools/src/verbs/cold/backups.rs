@@ -15,6 +15,7 @@ use cold::kinds::Kind;
 use cold::store::remote::Remote;
 use cold::store::{Busy, Ended, ObjectStore, Task};
 use engine::clock::SystemClock;
+use engine::restore::Ledgers;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -56,6 +57,9 @@ pub(super) struct Backup {
     /// The cluster that made the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<u64>,
+    /// The application that made the backup, unless it is the built-in ledger.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    application: Option<String>,
     periods: Vec<Period>,
     /// The reason why the restorable times end before the newest restore point that the cluster has
     /// stored.
@@ -229,6 +233,7 @@ impl Backup {
             }
         };
         backup.cluster = Some(route.moment.source().cluster);
+        backup.application = route.moment.label().map(|label| label.to_string());
         backup.shortfall = match route.check_newest(store).await {
             Err(error @ RouteError::Store(_)) => return Err(error),
             checked => checked.err().map(|error| error.to_string()),
@@ -252,8 +257,8 @@ impl Backup {
         let style = ProgressStyle::with_template("verifying the backup: {human_pos} objects");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
         let progress = |objects| bar.set_position(objects);
-        let mut done = Verification::new(store, depth == Depth::Hashes, &progress)
-            .with_chapter_rows(engine::restore::chapter_rows());
+        let ledgers = Ledgers::within(engine::Limits::default(), None);
+        let mut done = Verification::new(store, depth == Depth::Hashes, &progress).of(&ledgers);
         if has_restore_points && depth != Depth::Listed {
             done.check_moments().await?;
         }
@@ -346,6 +351,9 @@ impl Backup {
             format!("the backup of cluster {cluster} can be restored: {first} to {last}")
         };
         lines.extend(self.periods.iter().map(period));
+        lines.extend(self.application.iter().map(|application| {
+            format!("it was made by {application}, and only a program with that application can restore it")
+        }));
         lines.extend(self.estimate.iter().map(|estimate| {
             format!(
                 "estimate: restoring the newest time takes about {} on one core, assuming {}/s for {} of snapshots and {}/s for {} of log",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use admin::words::{count, display_nanos};
 use backup::catalog::{self, Route};
 use engine::clock::SystemClock;
-use engine::restore::GroupCopy;
+use engine::restore::restorer;
 use indicatif::{ProgressBar, ProgressStyle};
 use jiff::tz::TimeZone;
 use serde::Serialize;
@@ -85,7 +85,7 @@ impl Session {
             bar.set_message(format!("group {group}"));
             let proof = self.run(async |store| {
                 let progress = |bytes| bar.inc(bytes);
-                let mut copy = GroupCopy::open((route, group), dir.path(), has_keys)?;
+                let mut copy = restorer(None)?.copy(route, group, dir.path(), has_keys)?;
                 copy.advance(store, route, &progress).await
             });
             let locations = format!("{}, replayed in {location}", self.address);

@@ -13,7 +13,7 @@ use wal::archive::memory::MemoryStore;
 use super::{DAY, StoreRun};
 use crate::machine::SMALL_CHAPTER_ROWS;
 use crate::object_store::SimObjectStore;
-use crate::stack::restore::Restorer;
+use crate::stack::restore::ledgers_of;
 use crate::verdict::Scope;
 
 impl StoreRun<'_> {
@@ -77,14 +77,12 @@ impl StoreRun<'_> {
     }
 
     fn replay(&self, source: &SimObjectStore, group: u64, number: u64) -> Option<Vec<u8>> {
-        let (node, restorer) = (&self.world.nodes[0], Restorer::new(self.world, 0));
+        let (node, ledgers) = (&self.world.nodes[0], ledgers_of(self.world.plan.model()));
         let mut rebuilder = Rebuilder::new((group, node.groups), node.cluster_number, u64::MAX);
-        let (mut archive, machine) = (MemoryStore::new(0).archive(), |group| {
-            restorer.machine(group)
-        });
+        let mut archive = MemoryStore::new(0).archive();
         let chapter = source.inspect(async |store| {
-            let mut files = Files::new(store, &mut archive, &|_| {});
-            rebuilder.chapter(&mut files, &machine, number).await
+            let mut files = Files::new(store, &mut archive, &ledgers, &|_| {});
+            rebuilder.chapter(&mut files, number).await
         });
         chapter
             .ok()
