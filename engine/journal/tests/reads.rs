@@ -28,7 +28,7 @@ fn compare_at_random(replica: &mut Replica, random: &mut ChaCha8Rng) -> usize {
         2 => first..second,
         _ => first.min(second)..first.max(second),
     };
-    let key = Some(key(random)).filter(|_| !random.next_u32().is_multiple_of(3));
+    let key = (!random.next_u32().is_multiple_of(3)).then(|| key(random));
     let limit = [0, 1, 7, 300][random.next_u32() as usize % 4];
     let order = ORDERS[random.next_u32() as usize % 2];
     replica.compare(key.as_deref(), positions, order, limit)

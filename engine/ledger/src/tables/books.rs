@@ -107,11 +107,6 @@ impl Books {
         pieces::is_piece(event) && self.features.details
     }
 
-    /// Returns whether this cluster still has to be recorded as the origin of the group's history.
-    pub(crate) fn lacks_origin_in(&self, cluster: u64) -> bool {
-        self.features.origins && self.transfers.rows().old().lacks_origin_in(cluster)
-    }
-
     /// Asks the operating system to page in the accounts of all events at once, so that the reads
     /// from spill files overlap.
     #[cold]
