@@ -22,7 +22,8 @@ impl Client {
     /// Makes the next reads rely on this directory. A group that has a newer one refuses them with `UnknownGroup`.
     pub fn follow_directory(&mut self, directory: impl GroupDirectory) {
         self.known_groups = directory.group_count();
-        (self.directory, self.is_outdated) = (Some(Box::new(directory)), false);
+        self.directory = Some(Box::new(directory));
+        self.is_outdated = false;
     }
 
     /// Forgets the directory, so that groups answer this client's reads even if they have a newer one.
