@@ -4,6 +4,12 @@
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+/// The operation that accepts losses. Its payload is an array of [`LostRows`].
+pub const ACCEPT_LOSS: u8 = 235;
+
+/// The read whose reply begins with a [`LossReport`].
+pub const GET_LOST_ROWS: u8 = 236;
+
 /// The maximum number of records in one `accept_loss` (235) request, which is also the most that a
 /// group can accept in total.
 pub const LOSSES_MAX: usize = 4_096;
@@ -54,7 +60,7 @@ pub struct LostRows {
 #[repr(C)]
 #[non_exhaustive]
 pub struct LossReport {
-    /// The number of rows in a chapter.
+    /// The number of rows in a chapter. It is 0 for a journal, whose losses have [`LostRows::positions`].
     pub chapter_rows: U64,
     /// The number of accepted records.
     pub accepted: U64,

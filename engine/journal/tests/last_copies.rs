@@ -1,10 +1,10 @@
 //! Damaged and lost files of a journal's old history.
 
-use journal::lost_rows::{LossReport, LostRows};
+use journal::lost_rows::{ACCEPT_LOSS, GET_LOST_ROWS, LossReport, LostRows};
 use journal::{Order, ReadError};
 use machine::old_history::{INDEX_FILES, OldHistory};
-use machine::state_machine::Refusal;
-use zerocopy::FromBytes;
+use machine::state_machine::{Admission, Refusal};
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::replica::{Refused, Replica};
 
@@ -15,7 +15,8 @@ fn read_all(replica: &mut Replica) {
 }
 
 fn found_losses(replica: &Replica) -> Vec<LostRows> {
-    let reply = replica.journal.lost_rows();
+    let mut reply = Vec::new();
+    assert!(replica.journal.query_own(GET_LOST_ROWS, &mut reply));
     let (report, losses) = LossReport::read_from_prefix(&reply).unwrap();
     <[LostRows]>::ref_from_bytes(losses).unwrap()[report.accepted.get() as usize..].to_vec()
 }
@@ -86,11 +87,14 @@ fn a_lost_record_is_an_error_before_and_after_its_loss_is_accepted() {
         let mut invented = losses[0];
         invented.end += 1;
         assert_eq!(
-            replica.journal.admit_loss(&[invented]),
+            replica.journal.admit_own(ACCEPT_LOSS, invented.as_bytes()),
             Err(Refusal::MalformedBody)
         );
-        assert_eq!(replica.journal.admit_loss(&losses), Ok(()));
-        replica.journal.accept_loss(&losses);
+        assert_eq!(
+            replica.journal.admit_own(ACCEPT_LOSS, losses.as_bytes()),
+            Ok(Admission::Write)
+        );
+        replica.apply(ACCEPT_LOSS, losses.as_bytes());
         replica.restart();
         replica.settle();
         check(&mut replica, Refused::Final(ReadError::Lost));

@@ -106,13 +106,17 @@ impl Replica {
         }
         self.journal.advance(&self.conditions, &mut self.commands);
         if let Some((operation, payload)) = self.journal.due_horizon() {
-            assert!(self.journal.apply_own(Command {
-                index: Index(1),
-                time: self.conditions.now,
-                operation,
-                payload: &payload,
-            }));
+            self.apply(operation, &payload);
         }
+    }
+
+    pub(crate) fn apply(&mut self, operation: u8, payload: &[u8]) {
+        assert!(self.journal.apply_own(Command {
+            index: Index(1),
+            time: self.conditions.now,
+            operation,
+            payload,
+        }));
     }
 
     fn carry_out(&mut self, file: u64, command: FileOrder) -> FileAnswer {

@@ -3,22 +3,48 @@
 use core::any::Any;
 
 use machine::old_history::{Conditions, FileAnswer, FileOrder, OldHistory, Report, Wait};
-use machine::state_machine::{Command, QueryProgress, Refusal};
+use machine::state_machine::{Admission, Command, QueryProgress, Refusal};
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
 use crate::chapter::Attached;
 use crate::journal::Journal;
 use crate::journal::reading::Paused;
-use crate::lost_rows::LostRows;
+use crate::lost_rows::{ACCEPT_LOSS, GET_LOST_ROWS, LostRows};
 use crate::records::chapter_format::positions_in;
 use crate::tiering::{MOVE_HORIZON, SET_ORIGIN};
 use crate::volumes::inventory::ChapterOrder;
 
 impl Journal {
-    /// Applies an entry that `OldHistory::due_horizon` has proposed, and returns false for any other
-    /// operation. A malformed entry changes nothing. The state machine must not admit such operations
-    /// from clients.
+    /// Acts as `StateMachine::admit` for an operation that the state machine does not know itself. It admits
+    /// [`GET_LOST_ROWS`] and [`ACCEPT_LOSS`], which only operators should be allowed to send.
+    ///
+    /// # Errors
+    /// Refuses every other operation, and a loss unless this replica has searched all peers and the store for
+    /// its records in vain.
+    pub fn admit_own(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        match operation {
+            GET_LOST_ROWS => Ok(Admission::Read),
+            ACCEPT_LOSS => {
+                let losses = <[LostRows]>::ref_from_bytes(payload);
+                self.tiering
+                    .admit_loss(losses.map_err(|_| Refusal::MalformedBody)?)?;
+                Ok(Admission::Write)
+            }
+            _ => Err(Refusal::UnknownOperation),
+        }
+    }
+
+    /// Appends the reply to [`GET_LOST_ROWS`], and returns false for any other operation.
+    pub fn query_own(&self, operation: u8, reply: &mut Vec<u8>) -> bool {
+        if operation == GET_LOST_ROWS {
+            reply.extend(self.tiering.lost_rows(0));
+        }
+        operation == GET_LOST_ROWS
+    }
+
+    /// Applies [`ACCEPT_LOSS`] or an entry that `OldHistory::due_horizon` has proposed, and returns false for any
+    /// other operation. A malformed entry changes nothing.
     pub fn apply_own(&mut self, command: Command<'_>) -> bool {
         match command.operation {
             MOVE_HORIZON => {
@@ -31,6 +57,10 @@ impl Journal {
                     self.tiering.set_origin(cluster, command.time);
                 }
             }
+            ACCEPT_LOSS => {
+                let losses = <[LostRows]>::ref_from_bytes(command.payload);
+                self.tiering.accept_loss(losses.unwrap_or_default());
+            }
             _ => return false,
         }
         true
@@ -40,27 +70,6 @@ impl Journal {
     #[must_use]
     pub fn chapter_order(&self) -> ChapterOrder {
         self.tiering.chapter_order(&self.mapped)
-    }
-
-    /// Returns a [`crate::lost_rows::LossReport`], followed by the accepted losses and those that this
-    /// replica has found. [`LostRows::positions`] says which records a loss concerns.
-    #[must_use]
-    pub fn lost_rows(&self) -> Vec<u8> {
-        self.tiering.lost_rows(1 << self.size.row_bits)
-    }
-
-    /// Admits a request to accept these losses.
-    ///
-    /// # Errors
-    /// Fails unless this replica has searched all peers and the store for the records in vain.
-    pub fn admit_loss(&self, losses: &[LostRows]) -> Result<(), Refusal> {
-        self.tiering.admit_loss(losses)
-    }
-
-    /// Applies an admitted request to accept losses. The upkeep then stops looking for those records, and a
-    /// query that needs one fails with [`crate::ReadError::Lost`].
-    pub fn accept_loss(&mut self, losses: &[LostRows]) {
-        self.tiering.accept_loss(losses);
     }
 
     /// Returns the number of records in the chapters before this row. It is an estimate if those chapters end

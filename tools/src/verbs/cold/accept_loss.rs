@@ -13,6 +13,7 @@ use ledger::lost_rows::{LossReport, LostRows};
 use machine::old_history::INDEX_FILES;
 use net::request::Status;
 use serde::Serialize;
+use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
@@ -41,6 +42,12 @@ Balances stay as they are. Without these rows:
   - The names, descriptions and metadata in them are gone, also those of accounts.
 - Statements, past balances, queries and changes that could need a lost row get no answer.
     Limit them to the times before or after.
+";
+
+/// The consequences for an application's journal.
+const JOURNAL_RISKS: &str = "\
+The application's state stays as it is. Every query that could need one of these records fails.
+Limit such queries to the positions before or after them.
 ";
 
 /// The time between two queries to a group that is still searching.
@@ -85,12 +92,20 @@ struct Loss {
     rows: u64,
     first_row: u64,
     last_row: u64,
+    /// `None` for the records of an application's journal, whose rows are their positions.
+    #[serde(flatten)]
+    transfers: Option<Transfers>,
+    #[serde(skip)]
+    record: LostRows,
+}
+
+/// The bounds of the times and the ids of lost transfers.
+#[derive(Serialize)]
+struct Transfers {
     from: String,
     until: String,
     id_min: String,
     id_max: String,
-    #[serde(skip)]
-    record: LostRows,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -199,7 +214,8 @@ impl Arguments {
             let parsed = LossReport::read_from_prefix(&reply).ok();
             let parsed = parsed
                 .and_then(|(head, rest)| Some((head, <[LostRows]>::ref_from_bytes(rest).ok()?)));
-            let (head, records) = parsed.ok_or_else(|| uncertain("the group keeps no ledger"))?;
+            let (head, records) =
+                parsed.ok_or_else(|| uncertain("the group keeps no old history"))?;
             let has_found = records.len() as u64 > head.accepted.get();
             if has_found && head.absent_peers > 0 {
                 return Err(uncertain(
@@ -237,18 +253,24 @@ impl Arguments {
 
 impl Loss {
     fn new(group: u64, head: &LossReport, record: &LostRows, accepted: bool) -> Self {
-        let [first_row, end] =
-            [record.first, record.end].map(|chapter| (chapter * head.chapter_rows).get());
+        let is_journal = head.chapter_rows == 0;
+        let row_of = |chapter: U64| (chapter * head.chapter_rows).get();
+        let rows = match is_journal {
+            true => record.positions(),
+            false => row_of(record.first)..row_of(record.end),
+        };
         Self {
             group,
             accepted,
-            rows: end - first_row,
-            first_row,
-            last_row: end - 1,
-            from: display_instant(record.timestamp_first.get()),
-            until: display_instant(record.timestamp_last.get()),
-            id_min: record.id_min.to_string(),
-            id_max: record.id_max.to_string(),
+            rows: rows.end - rows.start,
+            first_row: rows.start,
+            last_row: rows.end - 1,
+            transfers: (!is_journal).then(|| Transfers {
+                from: display_instant(record.timestamp_first.get()),
+                until: display_instant(record.timestamp_last.get()),
+                id_min: record.id_min.to_string(),
+                id_max: record.id_max.to_string(),
+            }),
             record: *record,
         }
     }
@@ -266,23 +288,31 @@ fn render(report: &AcceptLossReport) -> String {
             rows,
             first_row,
             last_row,
-            from,
-            until,
-            id_min,
-            id_max,
             ..
         } = one;
         _ = writeln!(
             text,
             "group {group}: {rows} rows are {state}, from row {first_row} to row {last_row}"
         );
+        let Some(Transfers {
+            from,
+            until,
+            id_min,
+            id_max,
+        }) = &one.transfers
+        else {
+            continue;
+        };
         _ = match first_row {
             0 => writeln!(text, "  booked until {until}"),
             _ => writeln!(text, "  booked between {from} and {until}"),
         };
         _ = writeln!(text, "  with ids between {id_min} and {id_max}");
     }
-    text += RISKS;
+    text += match report.losses[0].transfers {
+        Some(_) => RISKS,
+        None => JOURNAL_RISKS,
+    };
     if let rows @ 1.. = report.rows_lost {
         _ = writeln!(
             text,
@@ -290,4 +320,18 @@ fn render(report: &AcceptLossReport) -> String {
         );
     }
     text
+}
+
+#[test]
+fn a_journals_loss_is_shown_by_positions_and_without_the_risks_of_transfers() {
+    let mut record = LostRows::default();
+    (record.timestamp_first, record.timestamp_last) = (49.into(), 64.into());
+    let report = AcceptLossReport {
+        schema_version: SCHEMA_VERSION,
+        rows_lost: 16,
+        losses: vec![Loss::new(2, &LossReport::default(), &record, false)],
+    };
+    let start = format!("group 2: 16 rows are lost, from row 48 to row 63\n{JOURNAL_RISKS}");
+    assert!(render(&report).starts_with(&start));
+    assert!(!to_json(&report).contains("id_min"));
 }
