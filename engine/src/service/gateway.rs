@@ -26,7 +26,7 @@ pub(crate) mod delegates;
 pub mod limits;
 pub mod once;
 pub mod origins;
-mod registrations;
+pub(crate) mod registrations;
 pub mod route;
 mod serve;
 pub(crate) mod shapes;

@@ -33,7 +33,7 @@ impl Registrations {
     }
 
     /// Returns whether the client identity may register one more session, and charges it if so.
-    pub(super) fn allow(&self, origin: Origin, now: Time) -> bool {
+    pub(crate) fn allow(&self, origin: Origin, now: Time) -> bool {
         let mut allowances = self
             .allowances
             .lock()
@@ -42,7 +42,7 @@ impl Registrations {
     }
 
     /// Counts a registration that is about to be sent.
-    pub(super) fn count(&self) {
+    pub(crate) fn count(&self) {
         if self
             .total
             .fetch_add(1, Ordering::Release)
@@ -53,7 +53,7 @@ impl Registrations {
         }
     }
 
-    pub(super) fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.total.load(Ordering::Acquire)
     }
 }
