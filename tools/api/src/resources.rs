@@ -228,7 +228,7 @@ impl Exchange {
 
     async fn ledger(&self, ledger: u32) -> Result<Value, Problem> {
         match self.reader.ledger_definitions(&[ledger]).await?.remove(0) {
-            Some(found) => Ok(ledger_value(&found)),
+            Some(found) => Ok(ledger_value(&found, &self.handler.scales)),
             None => Err(NOT_FOUND.because(format!("ledger {ledger} is not defined"))),
         }
     }
