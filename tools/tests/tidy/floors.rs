@@ -1,5 +1,5 @@
 //! Checks the layering of crates: a crate may import only lower crates, and only those that `PLAN`
-//! allows.
+//! allows. The engine up to the typed interface for applications does not reach the built-in ledger.
 //!
 //! The `members` of the root `Cargo.toml` define the order, starting with the lowest crate.
 
@@ -12,161 +12,86 @@ use super::tree::{Finding, Tree};
 /// The crate that every other crate may import.
 const FOUNDATION: &str = "wal/foundation";
 
-/// The crates that the `engine` crate may import.
-const BELOW_THE_ENGINE: [&str; 11] = [
-    "wal",
-    "wal/sealed",
-    "wal/cold",
-    "net",
-    "engine/machine",
-    "engine/raft",
-    "engine/rows",
-    "engine/ledger",
-    "engine/transaction",
-    "engine/shard",
-    "engine/backup",
-];
+/// The crates of the built-in ledger, and the last crate that must be built and tested without them.
+const LEDGER: [&str; 3] = ["engine/rules", "engine/ledger", "engine/transaction"];
+const LAST_WITHOUT_LEDGER: &str = "engine/app";
 
-/// Each member of the workspace, with the crates that it may import (docs/internals/architecture.md,
-/// "Crates").
-const PLAN: [(&str, &[&str]); 25] = [
-    (FOUNDATION, &[]),
-    ("wal", &[]),
-    ("wal/sealed", &[]),
-    ("wal/cold", &["wal"]),
-    ("net", &[]),
-    ("engine/machine", &[]),
-    ("engine/raft", &["engine/machine"]),
-    ("engine/rows", &[]),
-    ("engine/journal", &["engine/machine", "engine/rows"]),
-    ("engine/rules", &["engine/machine"]),
-    (
-        "engine/ledger",
-        &[
-            "engine/machine",
-            "engine/rows",
-            "engine/journal",
-            "engine/rules",
-        ],
-    ),
-    ("engine/transaction", &["engine/rules", "engine/ledger"]),
-    (
-        "engine/shard",
-        &[
-            "wal",
-            "wal/sealed",
-            "net",
-            "engine/machine",
-            "engine/raft",
-            "engine/rows",
-        ],
-    ),
-    (
-        "engine/backup",
-        &[
-            "wal",
-            "wal/sealed",
-            "wal/cold",
-            "engine/machine",
-            "engine/raft",
-            "engine/journal",
-            "engine/shard",
-        ],
-    ),
-    ("engine", &BELOW_THE_ENGINE),
-    ("engine/c", &["engine/ledger", "engine"]),
-    ("engine/admin", &["net", "engine"]),
-    ("tools/tables", &["engine/ledger"]),
-    (
-        "tools/rulebook",
-        &[
-            "wal/cold",
-            "engine/rules",
-            "engine/ledger",
-            "engine/transaction",
-            "engine",
-        ],
-    ),
-    (
-        "tools/api",
-        &[
-            "net",
-            "engine/ledger",
-            "engine/transaction",
-            "engine",
-            "tools/tables",
-            "tools/rulebook",
-        ],
-    ),
-    ("tools/export", &["engine/ledger", "engine", "tools/tables"]),
-    ("tools/plan", &["net"]),
-    (
-        "tools/sim",
-        &[
-            "engine/journal",
-            "wal",
-            "wal/sealed",
-            "wal/cold",
-            "net",
-            "engine/machine",
-            "engine/raft",
-            "engine/ledger",
-            "engine/transaction",
-            "engine/shard",
-            "engine/backup",
-            "engine",
-            "engine/admin",
-            "tools/api",
-            "engine/rules",
-            "tools/rulebook",
-        ],
-    ),
-    (
-        "bench",
-        &[
-            "wal",
-            "wal/cold",
-            "net",
-            "engine/ledger",
-            "engine/transaction",
-            "engine/backup",
-            "engine",
-            "engine/rules",
-            "tools/rulebook",
-            "engine/admin",
-            "tools/plan",
-        ],
-    ),
-    (
-        "tools",
-        &[
-            "engine/machine",
-            "engine/raft",
-            "wal",
-            "wal/sealed",
-            "wal/cold",
-            "net",
-            "engine/ledger",
-            "engine/transaction",
-            "engine/backup",
-            "engine",
-            "engine/admin",
-            "tools/tables",
-            "tools/api",
-            "tools/export",
-            "tools/plan",
-            "bench",
-            "engine/rules",
-            "tools/rulebook",
-        ],
-    ),
+/// Each member of the workspace, with the crates that it may import and spaces between them
+/// (docs/internals/architecture.md, "Crates").
+#[rustfmt::skip]
+const PLAN: &[(&str, &str)] = &[
+    (FOUNDATION, ""),
+    ("wal", ""),
+    ("wal/sealed", ""),
+    ("wal/cold", "wal"),
+    ("net", ""),
+    ("engine/machine", ""),
+    ("engine/raft", "engine/machine"),
+    ("engine/rows", ""),
+    ("engine/journal", "engine/machine engine/rows"),
+    ("engine/shard", "wal wal/sealed net engine/machine engine/raft engine/rows"),
+    ("engine/backup", "wal wal/sealed wal/cold engine/machine engine/raft engine/journal engine/shard"),
+    ("engine/node", "wal wal/sealed wal/cold net engine/machine engine/raft engine/journal engine/shard engine/backup"),
+    ("engine/admin", "net engine/node"),
+    ("engine/app", "wal engine/machine engine/journal engine/backup engine/node engine/admin"),
+    ("engine/rules", "engine/machine"),
+    ("engine/ledger", "engine/machine engine/rows engine/journal engine/rules"),
+    ("engine/transaction", "engine/machine engine/rules engine/ledger"),
+    ("engine", "wal wal/sealed wal/cold net engine/machine engine/raft engine/journal engine/shard engine/backup \
+                engine/node engine/ledger engine/transaction"),
+    ("engine/c", "engine/ledger engine"),
+    ("tools/tables", "engine/ledger"),
+    ("tools/rulebook", "wal/cold engine/rules engine/ledger engine/transaction engine"),
+    ("tools/api", "net engine/ledger engine/transaction engine tools/tables tools/rulebook"),
+    ("tools/export", "engine/ledger engine tools/tables"),
+    ("tools/plan", "net"),
+    ("tools/sim", "wal wal/sealed wal/cold net engine/machine engine/raft engine/journal engine/shard engine/backup \
+                   engine/admin engine/rules engine/ledger engine/transaction engine tools/rulebook tools/api"),
+    ("bench", "wal wal/cold net engine/backup engine/admin engine/rules engine/ledger engine/transaction engine \
+               tools/rulebook tools/plan"),
+    ("tools", "wal wal/sealed wal/cold net engine/machine engine/raft engine/backup engine/admin engine/rules \
+               engine/ledger engine/transaction engine tools/tables tools/rulebook tools/api tools/export tools/plan bench"),
 ];
 
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
-    check_against(tree, &PLAN)
+    let mut findings = check_against(tree, PLAN);
+    if let Ok(workspace) = Workspace::read(tree) {
+        findings.extend(check_border(&workspace, LAST_WITHOUT_LEDGER, &LEDGER));
+    }
+    findings
 }
 
-fn check_against(tree: &Tree, plan: &[(&str, &[&str])]) -> Vec<Finding> {
+/// Checks that the members up to `last` are none of the crates `apart`, and that their tests import no later member.
+/// Other imports only go downward, so none of those members can reach the crates `apart`.
+fn check_border(workspace: &Workspace, last: &str, apart: &[&str]) -> Vec<Finding> {
+    let Some(border) = workspace.members.iter().position(|one| one.path == last) else {
+        return vec![Finding::new(
+            "Cargo.toml",
+            0,
+            format!("{last} is not among the members"),
+        )];
+    };
+    let (below, mut findings) = (&workspace.members[..=border], Vec::new());
+    for member in below {
+        if apart.contains(&member.path.as_str()) {
+            let what = format!("{} must come after {last}", member.path);
+            findings.push(Finding::new("Cargo.toml", 0, what));
+        }
+        for import in &member.imports_of_tests {
+            if below.iter().all(|lower| lower.path != *import) {
+                let what = format!("its tests import {import}, which comes after {last}");
+                findings.push(Finding::new(
+                    &format!("{}/Cargo.toml", member.path),
+                    0,
+                    what,
+                ));
+            }
+        }
+    }
+    findings
+}
+
+fn check_against(tree: &Tree, plan: &[(&str, &str)]) -> Vec<Finding> {
     let workspace = match Workspace::read(tree) {
         Ok(workspace) => workspace,
         Err(finding) => return vec![finding],
@@ -177,7 +102,7 @@ fn check_against(tree: &Tree, plan: &[(&str, &[&str])]) -> Vec<Finding> {
         let allowed = plan
             .iter()
             .find(|(path, _)| *path == member.path)
-            .map_or(&[][..], |(_, allowed)| allowed);
+            .map_or("", |(_, allowed)| allowed);
         for import in &member.imports {
             let below = workspace.members[..floor]
                 .iter()
@@ -188,7 +113,7 @@ fn check_against(tree: &Tree, plan: &[(&str, &[&str])]) -> Vec<Finding> {
                     0,
                     format!("imports upward: {import}"),
                 ));
-            } else if import != FOUNDATION && !allowed.contains(&import.as_str()) {
+            } else if import != FOUNDATION && allowed.split(' ').all(|one| one != import) {
                 findings.push(Finding::new(
                     &manifest,
                     0,
@@ -210,7 +135,7 @@ fn check_against(tree: &Tree, plan: &[(&str, &[&str])]) -> Vec<Finding> {
     findings
 }
 
-fn check_plan_is_complete(workspace: &Workspace, plan: &[(&str, &[&str])]) -> Vec<Finding> {
+fn check_plan_is_complete(workspace: &Workspace, plan: &[(&str, &str)]) -> Vec<Finding> {
     let planned = |path: &str| plan.iter().any(|(member, _)| *member == path);
     let built = |path: &str| workspace.members.iter().any(|member| member.path == path);
     let unplanned = workspace
@@ -354,20 +279,23 @@ fn walk<'a>(
 mod tests {
     use super::*;
 
-    const TEST_PLAN: [(&str, &[&str]); 3] = [("a", &[]), ("b", &["a"]), ("c", &["b"])];
+    const TEST_PLAN: [(&str, &str); 3] = [("a", ""), ("b", "a"), ("c", "b")];
 
-    /// Checks a workspace of three crates, of which `a` is the lowest, and returns the findings.
-    /// Each argument is the manifest of the crate with that name.
-    fn findings(a: &str, b: &str, c: &str) -> Vec<String> {
+    /// Returns a workspace of three crates, of which `a` is the lowest. Each argument is the manifest
+    /// of the crate with that name.
+    fn tree(a: &str, b: &str, c: &str) -> Tree {
         let root = "[workspace]\nmembers = ['a', 'b', 'c']\n[workspace.dependencies]\n\
                     a = { path = 'a' }\nb = { path = 'b' }\nc = { path = 'c' }\nlibc = '0.2'\n";
-        let tree = Tree::of(&[
+        Tree::of(&[
             ("Cargo.toml", root),
             ("a/Cargo.toml", a),
             ("b/Cargo.toml", b),
             ("c/Cargo.toml", c),
-        ]);
-        check_against(&tree, &TEST_PLAN)
+        ])
+    }
+
+    fn findings(a: &str, b: &str, c: &str) -> Vec<String> {
+        check_against(&tree(a, b, c), &TEST_PLAN)
             .into_iter()
             .map(|finding| finding.to_string())
             .collect()
@@ -415,6 +343,23 @@ mod tests {
             found,
             ["Cargo.toml: imports, with those of tests, run in a circle: a -> b -> a"]
         );
+    }
+
+    #[test]
+    fn a_crate_that_is_kept_apart_is_reached_neither_by_its_place_nor_by_tests() {
+        let found = |a, apart| {
+            let Ok(workspace) = Workspace::read(&tree(a, "", "")) else {
+                panic!("the manifests are valid");
+            };
+            let findings = check_border(&workspace, "b", &[apart]);
+            Vec::from_iter(findings.iter().map(ToString::to_string))
+        };
+        assert!(found("[dev-dependencies]\nb.workspace = true\n", "c").is_empty());
+        assert_eq!(
+            found("[dev-dependencies]\nc.workspace = true\n", "c"),
+            ["a/Cargo.toml: its tests import c, which comes after b"]
+        );
+        assert_eq!(found("", "a"), ["Cargo.toml: a must come after b"]);
     }
 
     #[test]
