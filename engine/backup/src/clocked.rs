@@ -6,6 +6,7 @@
 //! - After the first such command, a snapshot begins with [`MAGIC`] and the last of these times as a `u64`.
 //! - Below that level, entries and snapshots pass through unchanged.
 
+use journal::lost_rows::ACCEPT_LOSS;
 use machine::barriers::{CLOSE_TIME, GET_MARKS, MARK_MOMENT, Marks, SUFFIX};
 use machine::hooks::{Hooks, Schedule, Upkeep};
 use machine::ids::Index;
@@ -148,6 +149,10 @@ impl StateMachine for Clocked {
         match Request::parse(command.operation, command.payload) {
             None => {
                 self.barriers.note_change(index, time);
+                if command.operation == ACCEPT_LOSS && self.inner.old_history().is_some() {
+                    // The backup needs a snapshot that no longer asks for the lost files.
+                    self.barriers.snapshot_at.set(index.0);
+                }
                 (self.inner).apply_for(requester, Command { time, ..command }, reply);
             }
             Some(Request::Mark { wants_snapshot }) => {

@@ -18,6 +18,8 @@
 
 mod ledgers;
 
+#![expect(clippy::result_large_err, reason = "a restore returns once")]
+
 use std::path::Path;
 use std::sync::Arc;
 

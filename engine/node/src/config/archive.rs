@@ -109,6 +109,18 @@ impl ColdOptions {
     }
 }
 
+impl From<String> for ColdOptions {
+    fn from(address: String) -> Self {
+        Self::at(address)
+    }
+}
+
+impl From<&str> for ColdOptions {
+    fn from(address: &str) -> Self {
+        Self::at(address.to_owned())
+    }
+}
+
 /// The options for a node's old history (past transfers that are not in memory): the disk space that it
 /// may use, and a previous object store from which it can be read.
 #[derive(Clone, Debug, Default)]

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 use std::{fmt, thread};
 
-use crate::config::archive::Periods;
+use crate::config::archive::{ColdOptions, Periods};
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::size::ByteSize;
@@ -16,7 +16,7 @@ use crate::node::monitor::Monitor;
 use crate::node::security::Security;
 use crate::node::{Node, NodeBuilder};
 use crate::storage::folder::{Folder, FormatOptions};
-use crate::storage::keys::{KeysError, Provider};
+use crate::storage::keys::{FolderKeys, KeysError, Provider};
 use crate::storage::single_start;
 use crate::supervisor::{FirstStart, Supervisor, SupervisorStopper, Workload};
 use crate::telemetry::notices::TARGET;
@@ -32,6 +32,7 @@ pub struct SupervisorBuilder {
     /// The settings of each start of the node.
     pub node: NodeBuilder,
     format: Option<FormatOptions>,
+    keys: Option<Provider>,
     monitor: Box<dyn FnMut() -> Option<Monitor> + Send>,
     stopper: SupervisorStopper,
 }
@@ -49,6 +50,7 @@ impl SupervisorBuilder {
         Self {
             node: node.options(options),
             format: None,
+            keys: None,
             monitor: Box::new(|| None),
             stopper: SupervisorStopper::default(),
         }
@@ -104,6 +106,18 @@ impl SupervisorBuilder {
         self
     }
 
+    /// Encrypts the folder and the stored objects with the keys of this provider, which cannot be undone. The start
+    /// [opens](FolderKeys::open) the folder's keys, after it has formatted the folder.
+    pub fn keys(mut self, provider: Provider) -> Self {
+        self.keys = Some(provider);
+        self
+    }
+
+    /// Keeps the backup and the old history in this object store, which is given by its address or by all its options.
+    pub fn cold(self, store: impl Into<ColdOptions>) -> Self {
+        self.configure(|options| options.history.get_or_insert_default().cold = Some(store.into()))
+    }
+
     /// Limits the old history that stays on the disk once the object store has it. By default all
     /// of it stays.
     pub fn cold_disk(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
@@ -155,7 +169,8 @@ impl SupervisorBuilder {
         keys: Option<Provider>,
         more_ports: &[SocketAddr],
     ) -> Result<Layout, KeysError> {
-        self.node.check(keys, more_ports)
+        self.node
+            .check(keys.or_else(|| self.keys.clone()), more_ports)
     }
 
     /// Starts the node, and returns when it has recovered its state and accepts connections. `prepare` is called
@@ -209,6 +224,10 @@ impl SupervisorBuilder {
     /// Runs the node and its services until they are stopped or fail permanently.
     fn run(mut self, prepare: Prepare, started: impl Fn(&Node)) -> Result<(), EngineError> {
         let is_new = single_start::is_new(&self.open_folder()?);
+        if let Some(provider) = self.keys.take() {
+            let keys = self.open_keys(provider)?;
+            self.node.security = self.node.security.with_keys(keys);
+        }
         self.node = self.node.with_cold_keys()?.with_changed_cores()?;
         let folder = self.open_folder()?;
         self.node.losses = single_start::unused(&folder, is_new, self.node.losses.clone())?;
@@ -238,6 +257,14 @@ impl SupervisorBuilder {
                 result => return result,
             }
         }
+    }
+
+    fn open_keys(&self, provider: Provider) -> Result<FolderKeys, EngineError> {
+        let dir = &self.node.dir;
+        FolderKeys::open(dir, self.node.options.cluster, provider).map_err(|error| match error {
+            KeysError::Engine(error) => error,
+            other => EngineError::file("decrypt", dir)(std::io::Error::other(other)),
+        })
     }
 
     fn open_folder(&self) -> Result<Folder, EngineError> {
