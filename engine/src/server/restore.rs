@@ -16,9 +16,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod ledgers;
-
 #![expect(clippy::result_large_err, reason = "a restore returns once")]
+
+mod ledgers;
 
 use std::path::Path;
 use std::sync::Arc;
