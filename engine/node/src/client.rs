@@ -1,22 +1,27 @@
 //! A blocking client for any state machine, which sends one request at a time to the group's
 //! leader.
 //!
-//! - A request is retried with the same number until it is answered or times out. After a timeout,
-//!   it is unknown whether the request was executed.
+//! - A request is retried until it is answered or times out, and its session keeps a write from being
+//!   executed twice. After a timeout, it is unknown whether the request was executed.
 //! - A write is durable on a quorum before it is answered.
 //! - The client remembers each group's leader. An unresponsive node uses up only a part of the
 //!   timeout before another is tried, and later requests try it last.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
+pub mod batching;
 pub mod directory;
 pub mod discovery;
 mod leaders;
 pub mod log_reader;
 pub mod members;
 mod pipeline;
+pub mod queue;
 pub(crate) mod revocation_exchange;
 pub mod search;
+mod session;
+pub mod slot;
 mod slow_reads;
+pub mod upstreams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -40,6 +45,7 @@ use crate::client::directory::GroupDirectory;
 use crate::client::discovery::Discovery;
 use crate::client::leaders::{Attempts, Leaders, Outcome};
 use crate::client::search::{OVERDUE_NS, Search};
+use crate::client::session::{Heard, Session};
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::network::known_cores::KnownCores;
@@ -50,8 +56,6 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// the total timeout if that is longer.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 4;
-/// How often a client in use asks for new nodes, which it needs once the known ones have gone.
-const REFRESH_NS: u64 = 3_000_000_000;
 /// How often a client that waits for a reply checks whether the node has moved.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -65,7 +69,8 @@ pub enum ClientError {
     /// cause.
     #[error("no answer in time{}", .0.as_ref().map_or_else(String::new, |cause| format!(": {cause}")))]
     TimedOut(#[source] Option<ConnectionError>),
-    /// Nodes answered, but none could serve the request in time. Contains the last status received.
+    /// Nodes answered, but none could serve the request in time. Contains the last status received. If that is
+    /// `Status::Unavailable`, a write may have been executed.
     #[error("no result in time: {0:?}")]
     Unavailable(Status),
 }
@@ -99,8 +104,7 @@ pub struct Client {
     search: Search,
     /// The time from which the current request is overdue.
     overdue_at: Time,
-    /// The time from which the next node that answers is asked for new nodes.
-    refresh_at: Time,
+    sessions: BTreeMap<GroupId, Session>,
     caller: Option<Caller>,
     /// The directory of the groups, if the state machine has one and the client follows it.
     directory: Option<Box<dyn GroupDirectory>>,
@@ -125,7 +129,7 @@ impl Client {
         Self {
             search: discovery.search(),
             overdue_at: Time(0),
-            refresh_at: SystemClock.now().plus(REFRESH_NS),
+            sessions: BTreeMap::new(),
             known_groups: 0,
             caller: discovery.caller(),
             directory: None,
@@ -190,8 +194,9 @@ impl Client {
     /// Executes an operation on the group's leader and returns the state machine's reply. Reads are
     /// linearizable.
     ///
-    /// A request is repeated with the same number until it is answered. A state machine whose writes are not idempotent
-    /// must recognise the repetitions in [`StateMachine::apply_for`](crate::StateMachine::apply_for).
+    /// A request is repeated until it is answered, and a write is executed at most once however often it is
+    /// repeated. That needs level 7. If the group has forgotten the client meanwhile, the outcome is unknown, and the
+    /// error is `Unavailable(Status::Unavailable)`.
     ///
     /// # Errors
     /// Returns a `ClientError` if the request is refused or gets no result in time.
@@ -242,6 +247,7 @@ impl Client {
             return Err(ClientError::Refused(Status::TooLarge));
         }
         let head = self.begin_request(group, operation, consistency);
+        self.session(&head).begin();
         let timeout = nanos(self.timeout);
         let deadline = SystemClock.now().plus(timeout);
         self.overdue_at = SystemClock.now().plus(OVERDUE_NS.min(timeout / 2));
@@ -253,11 +259,18 @@ impl Client {
             let is_alone = only.is_some() || nodes == 1;
             let node =
                 only.unwrap_or_else(|| self.leaders.next_node(group, &self.layout, &mut attempts));
-            let until = match is_alone {
-                true => deadline,
-                false => deadline.min(SystemClock.now().plus(self.attempt_nanos())),
+            let patience = if is_alone {
+                u64::MAX
+            } else {
+                self.attempt_nanos()
             };
-            let mut reply = self.attempt(node, &head, &body, until, deadline);
+            let until = deadline.min(SystemClock.now().plus(patience));
+            let mut reply = self.attempt(node, head, &body, until, deadline);
+            if let Ok((reply, _)) = &reply
+                && self.is_sent_anew(node, &head, reply)?
+            {
+                continue;
+            }
             if let Ok((head, _)) = &mut reply
                 && (head.status, head.leader) == (Status::UnknownGroup, 0)
                 && only.is_none()
@@ -267,19 +280,11 @@ impl Client {
             }
             let outcome = self.outcome_of(node, reply.as_ref().ok());
             let pause = self.leaders.record(group, node, outcome, &mut attempts);
-            match reply {
-                Ok((reply, result)) => match reply.status {
-                    Status::Ok => {
-                        self.refresh_nodes(node);
-                        return Ok(result);
-                    }
-                    status if is_passing(status) => last = ClientError::Unavailable(status),
-                    status => {
-                        self.is_outdated |=
-                            status == Status::UnknownGroup && self.directory.is_some();
-                        return Err(ClientError::Refused(status));
-                    }
-                },
+            last = match reply {
+                Ok((reply, result)) if !is_passing(reply.status) => {
+                    return self.end(node, reply.status, result);
+                }
+                Ok((reply, _)) => ClientError::Unavailable(reply.status),
                 Err(error) => {
                     if matches!(&error, ConnectionError::Session(cause) if cause.is_for_good()) {
                         refusals.insert(node);
@@ -287,14 +292,47 @@ impl Client {
                             return Err(ClientError::TimedOut(Some(error)));
                         }
                     }
-                    last = ClientError::TimedOut(Some(error));
+                    ClientError::TimedOut(Some(error))
                 }
-            }
+            };
             thread::park_timeout(pause);
         }
         // A restore may have undone the split that made the group.
         self.is_outdated |= self.is_later_group(group.0);
         Err(last)
+    }
+
+    /// Returns the result of a request that a node has answered or finally refused.
+    fn end(&mut self, node: NodeId, status: Status, result: Bytes) -> Result<Bytes, ClientError> {
+        if status != Status::Ok {
+            self.is_outdated |= status == Status::UnknownGroup && self.directory.is_some();
+            return Err(ClientError::Refused(status));
+        }
+        self.search.refresh(&self.layout, node, SystemClock.now());
+        Ok(result)
+    }
+
+    /// Shows a reply to the session. Returns true if the request goes to the same node again, under another number.
+    fn is_sent_anew(
+        &mut self,
+        node: NodeId,
+        head: &RequestHead,
+        reply: &ReplyHead,
+    ) -> Result<bool, ClientError> {
+        match self.session(head).hear(reply) {
+            Heard::Status => Ok(false),
+            Heard::Again => {
+                self.leaders.set_leader(GroupId(head.group), node);
+                Ok(true)
+            }
+            Heard::RefusedInDoubt | Heard::Unknown => {
+                Err(ClientError::Unavailable(Status::Unavailable))
+            }
+        }
+    }
+
+    fn session(&mut self, head: &RequestHead) -> &mut Session {
+        self.sessions.entry(GroupId(head.group)).or_default()
     }
 
     fn begin_request(
@@ -318,49 +356,12 @@ impl Client {
 
     /// Returns what a node's reply, or the lack of one, says about the leader.
     fn outcome_of(&mut self, node: NodeId, reply: Option<&(ReplyHead, Bytes)>) -> Outcome {
-        match reply.map(|(head, _)| (head.status, NodeId(head.leader))) {
-            // The client has meanwhile learned the node's number of cores from the handshake, so it
-            // tries the same node again.
-            Some((Status::WrongCore, _)) => Outcome::Elsewhere(Some(node)),
-            None => Outcome::Failed(SystemClock.now()),
-            Some((Status::Ok, _)) => Outcome::Served,
-            Some((status, leader)) if is_passing(status) => {
-                let is_redirect = leader.0 != 0 && leader != node && self.knows(leader);
-                Outcome::Elsewhere(is_redirect.then_some(leader))
-            }
-            Some(_) => Outcome::Refused,
-        }
+        let knows = |leader| self.search.knows(&self.layout, leader);
+        Outcome::of(node, reply.map(|(head, _)| head), knows)
     }
 
     fn attempt_nanos(&self) -> u64 {
         nanos((self.timeout / ATTEMPTS).max(ATTEMPT_MIN))
-    }
-
-    /// Returns whether the client has an address for a node, and searches for the node if not.
-    fn knows(&mut self, node: NodeId) -> bool {
-        let is_known = self.layout.address_of(node, 0).is_some();
-        if !is_known {
-            self.search.begin(SystemClock.now());
-        }
-        is_known
-    }
-
-    fn refresh_nodes(&mut self, node: NodeId) {
-        let now = SystemClock.now();
-        if let Some(address) = self
-            .layout
-            .address_of(node, 0)
-            .filter(|_| now >= self.refresh_at)
-        {
-            self.refresh_at = now.plus(REFRESH_NS);
-            let others = self
-                .layout
-                .nodes
-                .iter()
-                .map(|other| other.id)
-                .filter(|id| *id != node.0);
-            self.search.look_for_new_nodes(address, others.collect());
-        }
     }
 
     /// Searches for the nodes if the current request is overdue, and adopts what has been found.
@@ -369,27 +370,16 @@ impl Client {
         if now >= self.overdue_at {
             self.search.begin(now);
         }
-        while let Some(found) = self.search.found() {
-            match self
-                .layout
-                .nodes
-                .iter_mut()
-                .find(|known| known.id == found.id)
-            {
-                None => self.layout.nodes.push(found),
-                Some(known) if known.address != found.address => {
-                    known.address = found.address;
-                    self.connections.retain(|(node, _), _| node.0 != found.id);
-                }
-                Some(_) => {}
-            }
+        while let Some(index) = self.search.adopt(&mut self.layout) {
+            let moved = self.layout.nodes[index].id;
+            self.connections.retain(|(node, _), _| node.0 != moved);
         }
     }
 
     fn attempt(
         &mut self,
         node: NodeId,
-        head: &RequestHead,
+        head: RequestHead,
         body: &Bytes,
         deadline: Time,
         latest: Time,
@@ -399,6 +389,10 @@ impl Client {
         let timeout = left(deadline)?.min(Duration::from_nanos(self.attempt_nanos()));
         let mut connection = self.take_connection(node, core, timeout.min(search::TIMEOUT))?;
         connection.set_timeout(left(deadline)?);
+        let session = self.session(&head);
+        let head = &session.label(head);
+        // Only a node that supports level 7 tells its founding.
+        session.sending(connection.welcome().founding.is_some());
         connection.queue_for(
             self.caller_name(),
             head,

@@ -33,6 +33,9 @@ pub use net::client::ClientError as ConnectionError;
 pub use net::request::Status;
 pub use net::tls::name::Holder;
 
+pub use crate::client::batching::{
+    BatchClient, CallError, Commands, PendingReplies, PendingReply, Replies,
+};
 pub use crate::client::discovery::Discovery;
 pub use crate::client::{Client, ClientError};
 pub use crate::config::error::EngineError;

@@ -30,7 +30,7 @@ pub(crate) mod registrations;
 pub mod route;
 mod serve;
 pub(crate) mod shapes;
-pub(crate) mod upstreams;
+pub(crate) mod waits;
 
 use std::io;
 use std::net::SocketAddr;

@@ -63,15 +63,13 @@ pub use crate::service::ledger_client::polled::PolledWorker;
 pub use crate::service::ledger_client::slot::Pending;
 use crate::service::ledger_client::worker::{Route, Worker};
 use node::client::discovery::Discovery;
+pub use node::client::queue::QUEUE_BYTES_MAX;
 use node::client::search::TIMEOUT;
 use node::config::Layout;
 use node::config::clock::{SystemClock, Time};
 use node::network::addresses::place::Place;
 use node::network::tls::Tls;
 pub use node::runtime::local_cores::CORES_PER_CLIENT;
-
-/// The maximum bytes of calls that may wait to be sent. Further calls return `Busy`.
-pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The reason why a call has no result.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,7 @@ use net::tigerbeetle::batches::trailer_bytes;
 use shard::metrics::busiest::Events;
 use zerocopy::IntoBytes;
 
-use crate::service::gateway::upstreams::waits::unwrap_once;
+use crate::service::gateway::waits::unwrap_once;
 
 /// Returns the name of the ledger's operation with this number, such as `create_transfers`. A write has the same
 /// name with and without a session.

@@ -8,8 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use machine::ids::{GroupId, NodeId, Time};
+use net::request::{ReplyHead, Status};
 
+use crate::client::is_passing;
 use crate::config::Layout;
+use crate::config::clock::SystemClock;
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -46,6 +49,29 @@ pub(super) enum Outcome {
     Failed(Time),
 }
 
+impl Outcome {
+    /// Returns what a node's reply, or the lack of one, says about the leader. `knows` returns whether the client
+    /// has a node's address.
+    pub(super) fn of(
+        node: NodeId,
+        reply: Option<&ReplyHead>,
+        knows: impl FnOnce(NodeId) -> bool,
+    ) -> Self {
+        match reply.map(|head| (head.status, NodeId(head.leader))) {
+            // The client has meanwhile learned the node's number of cores from the handshake, so it
+            // tries the same node again.
+            Some((Status::WrongCore, _)) => Self::Elsewhere(Some(node)),
+            None => Self::Failed(SystemClock.now()),
+            Some((Status::Ok, _)) => Self::Served,
+            Some((status, leader)) if is_passing(status) => {
+                let is_redirect = leader.0 != 0 && leader != node && knows(leader);
+                Self::Elsewhere(is_redirect.then_some(leader))
+            }
+            Some(_) => Self::Refused,
+        }
+    }
+}
+
 impl Leaders {
     /// Returns the node for a request's next attempt.
     pub(super) fn next_node(
@@ -61,6 +87,12 @@ impl Leaders {
             nodes.sort_by_key(|node| self.failures.get(node));
             nodes[attempts.candidate % nodes.len()]
         })
+    }
+
+    /// Records that a node has answered as the group's leader.
+    pub(super) fn set_leader(&mut self, group: GroupId, node: NodeId) {
+        self.failures.remove(&node);
+        self.known.insert(group, node);
     }
 
     /// Records the outcome of an attempt, and returns the pause before the next one.

@@ -59,7 +59,7 @@ impl Client {
                 // leader.
                 if let Some((head, _)) = reply.as_ref().filter(|it| it.0.status == Status::Ok)
                     && ![0, node.0].contains(&head.leader)
-                    && self.knows(NodeId(head.leader))
+                    && self.search.knows(&self.layout, NodeId(head.leader))
                 {
                     let leader = Outcome::Elsewhere(Some(NodeId(head.leader)));
                     self.leaders.record(group, node, leader, attempts);
@@ -85,7 +85,7 @@ impl Client {
         let (mut head, mut body) = self.read_at(node, request)?;
         if head.status == Status::UnknownGroup
             && head.leader != 0
-            && self.knows(NodeId(head.leader))
+            && self.search.knows(&self.layout, NodeId(head.leader))
         {
             (head, body) = self.read_at(NodeId(head.leader), request)?;
         }

@@ -15,13 +15,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use machine::ids::Time;
+use machine::ids::{NodeId, Time};
 use net::client::ClientError;
 use net::founding::ExpectedFounding;
 
 use crate::client::connect;
 use crate::client::discovery::ClusterAnswer;
-use crate::config::NodeAddress;
+use crate::config::clock::SystemClock;
+use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::name_resolver::{self, LookupResult};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
@@ -34,6 +35,8 @@ pub const OVERDUE_NS: u64 = 1_000_000_000;
 /// load to a slow cluster.
 const PAUSE_MIN_NS: u64 = 500_000_000;
 const PAUSE_MAX_NS: u64 = 4_000_000_000;
+/// How often a client in use asks for new nodes, which it needs once the known ones have gone.
+const REFRESH_NS: u64 = 3_000_000_000;
 /// The maximum number of nodes that a search remembers, including removed ones.
 const NODES_MAX: usize = 256;
 
@@ -98,6 +101,8 @@ pub struct Search {
     /// The mutex is never contended. It only keeps the clients that hold a search `Sync`.
     outcomes: Mutex<Receiver<Outcome>>,
     next_round: Time,
+    /// The time from which the next node that answers is asked for new nodes.
+    refresh_at: Time,
     pause_ns: u64,
 }
 
@@ -124,6 +129,7 @@ impl Search {
             sender,
             outcomes: Mutex::new(outcomes),
             next_round: Time(0),
+            refresh_at: SystemClock.now().plus(REFRESH_NS),
             pause_ns: PAUSE_MIN_NS,
         }
     }
@@ -159,12 +165,48 @@ impl Search {
         }
     }
 
-    /// Queries only the node at this address, and then the nodes that it names. The `others` keep their addresses.
-    pub(super) fn look_for_new_nodes(&mut self, address: SocketAddr, others: BTreeSet<u32>) {
-        if self.waiting.is_empty() {
-            (self.queried, self.found_as_given) = (self.reported.endpoints(), others);
+    /// Returns whether the layout has an address for a node, and searches for the node if not.
+    pub(super) fn knows(&mut self, layout: &Layout, node: NodeId) -> bool {
+        let is_known = layout.address_of(node, 0).is_some();
+        if !is_known {
+            self.begin(SystemClock.now());
+        }
+        is_known
+    }
+
+    /// From time to time, queries a node that has just answered, and then the new nodes that it names. The other
+    /// nodes keep their addresses.
+    pub(super) fn refresh(&mut self, layout: &Layout, node: NodeId, now: Time) {
+        if now < self.refresh_at {
+            return;
+        }
+        self.refresh_at = now.plus(REFRESH_NS);
+        if let Some(address) = layout.address_of(node, 0)
+            && self.waiting.is_empty()
+        {
+            let ids = layout.nodes.iter().map(|other| other.id);
+            self.found_as_given = ids.filter(|id| *id != node.0).collect();
+            self.queried = self.reported.endpoints();
             self.queried.retain(|known| *known != address.into());
             self.query(address.into());
+        }
+    }
+
+    /// Enters the next node that has joined or moved into the layout, and returns its index there.
+    pub(super) fn adopt(&mut self, layout: &mut Layout) -> Option<usize> {
+        loop {
+            let found = self.found()?;
+            match layout.nodes.iter().position(|known| known.id == found.id) {
+                Some(index) if layout.nodes[index].address == found.address => {}
+                Some(index) => {
+                    layout.nodes[index] = found;
+                    return Some(index);
+                }
+                None => {
+                    layout.nodes.push(found);
+                    return Some(layout.nodes.len() - 1);
+                }
+            }
         }
     }
 

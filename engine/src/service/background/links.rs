@@ -11,10 +11,10 @@ use net::founding::ExpectedFounding;
 use super::Runner;
 use crate::service::coordinator::Effect;
 use crate::service::gateway::limits::SWEEP_NS;
-use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::region::remote::RemoteRegions;
 use node::client::discovery::Discovery;
 use node::client::search::{OVERDUE_NS, Search};
+use node::client::upstreams::{Question, Upstreams};
 use node::config::Layout;
 use node::config::clock::SystemClock;
 use node::network::tls::Tls;
@@ -70,7 +70,7 @@ impl Links {
                 && remote.refresh() | std::mem::take(&mut is_first)
             {
                 runner.change_map(remote.map());
-                for upstream in self.upstreams.reach(remote) {
+                for upstream in self.upstreams.reach(remote.reception(), remote.ways()) {
                     self.lose(&mut runner, upstream, now);
                 }
             }

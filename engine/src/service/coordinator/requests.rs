@@ -14,7 +14,7 @@ use crate::service::coordinator::client_request::ClientRequest;
 use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits;
 use crate::service::gateway::shapes::shape_of;
-use crate::service::gateway::upstreams::waits;
+use crate::service::gateway::waits;
 use node::telemetry::gateway::Counters;
 
 /// The client requests that one coordinator has accepted and not yet answered.

@@ -18,6 +18,7 @@ use shard::shard::orders::{Listing, NODES};
 use crate::service::coordinator::Effect;
 use crate::service::gateway::limits;
 use node::client::members;
+use node::client::upstreams::{Found, REDIAL_NS};
 use node::config::{Layout, NodeAddress};
 
 /// The first node index for nodes that are not in the layout. It lies beyond the indexes of other
@@ -35,9 +36,6 @@ const LOST_NS: u64 = 10_000_000_000;
 /// The number of Raft terms in an era. When an operator accepts a loss of data, the term jumps to a
 /// later era. Each era counts as only one term when a TigerBeetle view number is computed.
 const TERMS_FOLDED: u64 = 1_000_000;
-
-/// A node that has joined or moved: its index, its id, and the address of its core 0.
-pub(crate) type Found = (usize, NodeId, SocketAddr);
 
 #[derive(Debug)]
 struct Known {
@@ -147,7 +145,7 @@ impl Roster {
     /// Returns the request for the list of nodes, if one is due.
     pub(super) fn next_query(&mut self, now: Time) -> Option<Effect> {
         let pause = if self.is_outdated {
-            limits::REDIAL_NS
+            REDIAL_NS
         } else {
             limits::NODES_NS
         };

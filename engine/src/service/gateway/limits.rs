@@ -6,7 +6,7 @@
 
 use machine::sessions::SESSIONS_MAX;
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
-use shard::limits::WAITING_BYTES_MAX;
+use node::client::upstreams::{CHANNEL_BYTES_MAX, IN_FLIGHT_PER_UPSTREAM};
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1000 * MILLISECOND;
@@ -51,12 +51,6 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
 /// The maximum number of sub-requests into which one request may be split. A request that needs
 /// more is invalid.
 pub(crate) const PARTS_MAX: usize = 65_536;
-/// The maximum number of unanswered sub-requests per core. Further ones wait in the gateway.
-pub(crate) const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
-/// The maximum bytes of unanswered requests that all threads together may have at one core of this
-/// node. Each thread may always have one request, whatever its size. Further requests wait in the
-/// gateway, so that the core does not refuse them as busy.
-pub(crate) const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
 /// The bytes of one write's checks of ids from which further groups are asked only as others answer. Each group
 /// gets all ids, and a core refuses the reads that overflow its queue.
 pub(crate) const CHECK_WINDOW_BYTES: usize = 2 * MESSAGE_BYTES_MAX;
@@ -82,9 +76,6 @@ pub(crate) const PROBE_NS: u64 = PATIENCE_NS / 4;
 /// that a core still holds as log entries. When the pool is exhausted, a request allocates its own
 /// buffer.
 pub(crate) const CLIENT_POOL_BYTES: usize = REQUEST_BYTES_MAX;
-/// The size of the buffer pool for answers from cores. A buffer is held until the client has read
-/// its content.
-pub(crate) const UPSTREAM_POOL_BYTES: usize = 256 * MESSAGE_BYTES_MAX;
 /// The maximum number of sessions that the gateway caches, to avoid checking each request with
 /// group 0.
 pub(crate) const KNOWN_MAX: usize = 4096;
@@ -95,9 +86,6 @@ pub(crate) const PATIENCE_NS: u64 = 2 * SECOND;
 /// The time after which a sub-request is also sent to another peering port of its region, until it has
 /// tried them all. An answer from the first still counts.
 pub(crate) const NEXT_PORT_NS: u64 = 500 * MILLISECOND;
-/// The time that a sub-request waits for its connection's handshake before it is sent to another
-/// node.
-pub(crate) const WELCOME_NS: u64 = 200 * MILLISECOND;
 /// The initial pause before a refused sub-request is retried. The pause doubles with each retry.
 pub(crate) const PAUSE_NS_MIN: u64 = 2 * MILLISECOND;
 /// The longest pause before a sub-request is retried.
@@ -111,10 +99,6 @@ pub(crate) const SECOND_TIME_NS: u64 = 50 * MILLISECOND;
 pub(crate) const NODES_NS: u64 = SECOND;
 /// The maximum number of nodes that a coordinator remembers, including removed ones.
 pub(crate) const NODES_KNOWN_MAX: usize = 1024;
-/// Pause before a broken connection to a core is made again.
-pub(crate) const REDIAL_NS: u64 = 20 * MILLISECOND;
-/// The time without an answer after which the connection to a remote region is opened again.
-pub(crate) const SILENT_NS: u64 = 3 * SECOND;
 /// How long a closing gateway waits for answers of other nodes to its clients' requests.
 pub(crate) const DRAIN_NS: u64 = 250 * MILLISECOND;
 /// The interval at which connections and sub-requests are checked for timeouts.

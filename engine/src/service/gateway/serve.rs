@@ -17,9 +17,9 @@ use crate::service::coordinator::{Coordinator, Effect};
 use crate::service::gateway::acceptor::{Acceptor, Inlet, LISTENER};
 use crate::service::gateway::client_connections::ClientConnections;
 use crate::service::gateway::registrations::Registrations;
-use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::gateway::{GatewaySetup, delegates, limits};
 use crate::service::region::remote::RemoteRegions;
+use node::client::upstreams::{Question, Upstreams};
 use node::config::Layout;
 use node::config::clock::SystemClock;
 use node::network::addresses::lookup::Lookup;
@@ -83,7 +83,7 @@ impl EventLoop {
         let mut upstreams =
             Upstreams::with_channels(layout, counters.founding.clone(), 0, node_index, channels);
         if let Some(remote) = &setup.remote {
-            upstreams.reach(remote);
+            upstreams.reach(remote.reception(), remote.ways());
         }
         let mut connections = ClientConnections::new(CLIENTS, Arc::clone(counters));
         if let Some((cores, clients)) = security.cores.clone().zip(security.clients.clone()) {
@@ -130,7 +130,7 @@ impl EventLoop {
             // The check may replace the map, so its end must be seen before the map is read.
             self.withheld.take_if(|remote| !remote.is_withheld());
             if let Some(remote) = self.coordinator.take_new_map() {
-                for upstream in self.upstreams.reach(remote) {
+                for upstream in self.upstreams.reach(remote.reception(), remote.ways()) {
                     self.lose(upstream, now);
                 }
             }

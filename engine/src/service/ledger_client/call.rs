@@ -1,7 +1,6 @@
 //! One call of the ledger client, from its events to its results.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ledger::instruction::operation::CREATE_ACCOUNTS;
 use ledger::operations::Operation;
@@ -9,6 +8,7 @@ use ledger::pieces;
 use ledger::status::CreateResult;
 use machine::caller::Caller;
 use machine::ids::Time;
+use node::client::queue::Charge;
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -24,23 +24,6 @@ const LONG_PAUSE_NS_MAX: u64 = 2_000_000_000;
 /// A call's operation and the id of its first event. This key finds the call that a new one may repeat,
 /// without hashing all events.
 pub(super) type Key = (u8, u128);
-
-/// A call's bytes in its client's queue, which are free again when this value is dropped.
-#[derive(Debug)]
-pub(super) struct Charge(Arc<AtomicUsize>, usize);
-
-impl Charge {
-    pub(super) fn new(queued: &Arc<AtomicUsize>, bytes: usize) -> Self {
-        queued.fetch_add(bytes, Ordering::Relaxed);
-        Self(Arc::clone(queued), bytes)
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Ordering::Relaxed);
-    }
-}
 
 /// A call, with the slot that receives its result.
 #[derive(Debug)]
@@ -141,6 +124,10 @@ impl QueuedCall {
         Arc::strong_count(&self.slot) == 1
     }
 
+    pub(super) fn set_repetition(&self, is_repetition: bool) {
+        self.slot.with(|state| state.is_repetition = is_repetition);
+    }
+
     pub(super) fn fingerprint(&mut self) -> u128 {
         *self
             .fingerprint
@@ -192,12 +179,13 @@ impl QueuedCall {
             }
             _ => bytes,
         });
-        self.slot.put(result.map_err(|error| match error {
+        let result = result.map_err(|error| match error {
             LedgerClientError::Refused(_) if !self.results.iter().all(is_open) => {
                 LedgerClientError::Forgotten
             }
             error => error,
-        }))
+        });
+        self.slot.fill(|state| state.result = Some(result))
     }
 
     /// Plans this call's next attempt, after `withdrawn` calls of its request came back unexecuted.

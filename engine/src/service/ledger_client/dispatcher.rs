@@ -38,12 +38,13 @@ use net::waits::Waits;
 use crate::service::coordinator::rerouting::{naming, take_version};
 use crate::service::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
-use crate::service::gateway::upstreams::waits;
-use crate::service::ledger_client::call::{Charge, Key, Progress, QueuedCall};
+use crate::service::gateway::waits;
+use crate::service::ledger_client::call::{Key, Progress, QueuedCall};
 use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::silent_groups::SilentGroups;
 use crate::service::ledger_client::slot::Filled;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
+use node::client::queue::Charge;
 use node::client::search::OVERDUE_NS;
 
 /// The number of sessions.
@@ -178,7 +179,7 @@ impl Dispatcher {
             && !call.is_original
             && (*fingerprint, *caller) == (call.fingerprint(), call.caller)
         {
-            call.slot.set_repetition(true);
+            call.set_repetition(true);
             repetitions.push(call);
             return None;
         }
@@ -200,9 +201,7 @@ impl Dispatcher {
         if call.is_original
             && let Some((.., repetitions)) = self.originals.remove(&call.key)
         {
-            repetitions
-                .iter()
-                .for_each(|one| one.slot.set_repetition(false));
+            repetitions.iter().for_each(|one| one.set_repetition(false));
             self.queue.extend(repetitions);
         }
         call.end(result)

@@ -25,7 +25,7 @@ use crate::service::coordinator::rerouting::take_version;
 use crate::service::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::coordinator::{IS_READING, READING};
 use crate::service::gateway::delegates::Delegation;
-use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
+use node::client::upstreams::{REDIAL_NS, SILENT_NS};
 use node::network::addresses::host_name::HostName;
 use node::network::addresses::place::Place;
 use node::network::tls::Tls;

@@ -15,23 +15,12 @@ use transaction::routes::Routes;
 use transaction::sequence::Across;
 
 use crate::service::region::{Region, host_and_port, name_of};
+use node::client::upstreams::RemotePort;
 use node::config::Layout;
 use node::config::error::EngineError;
-use node::network::addresses::place::Place;
 
 /// The interval at which an unresponsive decision cluster is probed.
 const PROBE_EVERY_NS: u64 = 5_000_000_000;
-
-/// A peering port of another region.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct RemotePort {
-    /// The region's cluster.
-    pub(crate) cluster: u64,
-    /// The region's name, which its certificate must carry.
-    pub(crate) region: Label,
-    /// The host and port.
-    pub(crate) endpoint: Place,
-}
 
 /// The routing state for remote regions. Each gateway has its own.
 #[derive(Clone, Debug)]

@@ -1,13 +1,11 @@
-//! The gateway's outgoing links, called upstreams.
+//! The outgoing links of a client or a gateway, called upstreams.
 //!
-//! There is an in-process channel to each core of the gateway's own node, a connection to each core
+//! There may be an in-process channel to each core of the own node. There is a connection to each core
 //! of the other nodes, and a connection to each peering port of the remote regions.
 //!
 //! - Upstreams speak the client side of Quorate's protocol.
 //! - Connections are opened on demand, and again after they break. Requests are queued in order.
-//!   When a connection breaks, its queue is dropped and the coordinator retries.
-
-pub(crate) mod waits;
+//!   When a connection breaks, its queue is dropped and the caller retries.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
@@ -27,29 +25,59 @@ use net::request::{ReplyHead, RequestHead};
 use net::session::{Session, SessionError};
 use net::tls::credentials::Protocol;
 use net::tls::fault::Fault;
-use net::tls::name::Holder;
+use net::tls::name::{Holder, Label};
 use net::tls::stream::{Reception, Wire};
 use net::transport::Frame;
 use net::waits::Waits;
 use net::write_queue::write_some;
 use rustc_hash::FxHashMap;
+use shard::limits::WAITING_BYTES_MAX;
 
-use crate::service::coordinator::roster::Found;
-use crate::service::gateway::limits;
-use crate::service::region::remote::RemoteRegions;
-use node::config::Layout;
-use node::network::addresses::host_name::HostName;
-use node::network::known_cores::KnownCores;
-use node::runtime::driver::gateway_channel::GatewayChannel;
-use node::runtime::local_cores::NodeChannels;
+use crate::config::Layout;
+use crate::network::addresses::host_name::HostName;
+use crate::network::addresses::place::Place;
+use crate::network::known_cores::KnownCores;
+use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::runtime::local_cores::NodeChannels;
+
+/// The maximum number of unanswered requests per core. Further ones wait here.
+pub const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
+/// The maximum bytes of unanswered requests that all threads together may have at one core of this
+/// node. Each thread may always have one request, whatever its size. Further requests wait in the
+/// gateway, so that the core does not refuse them as busy.
+pub const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
+/// The size of the buffer pool for answers from cores. A buffer is held until the client has read
+/// its content.
+const UPSTREAM_POOL_BYTES: usize = 256 << 20;
+/// The time that a request waits for its connection's handshake before it is sent to another
+/// node.
+const WELCOME_NS: u64 = 200_000_000;
+/// Pause before a broken connection to a core is made again.
+pub const REDIAL_NS: u64 = 20_000_000;
+/// The time without an answer after which the connection to a remote region is opened again.
+pub const SILENT_NS: u64 = 3_000_000_000;
 
 /// The refusal to record when either side has rejected a certificate. It is permanent, because the
 /// next connection would fail as well.
 const NOT_SECURED: SessionError = SessionError::ToldOff(Refusal::NotAllowed(0));
 
+/// A node that has joined or moved: its index, its id, and the address of its core 0.
+pub type Found = (usize, NodeId, SocketAddr);
+
+/// A peering port of another region.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RemotePort {
+    /// The region's cluster.
+    pub cluster: u64,
+    /// The region's name, which its certificate must carry.
+    pub region: Label,
+    /// The host and port.
+    pub endpoint: Place,
+}
+
 /// An encoded request to a core.
 #[derive(Debug)]
-pub(crate) struct Question {
+pub struct Question {
     /// The request's header.
     pub head: RequestHead,
     /// The request's body.
@@ -95,11 +123,11 @@ struct Connection {
 
 /// The link to one core of one node, or to one peering port.
 #[derive(Debug)]
-pub(crate) struct Upstream {
+struct Upstream {
     /// The node's index in the layout.
-    pub place: usize,
+    place: usize,
     /// The core's number.
-    pub core: u16,
+    core: u16,
     node: NodeId,
     address: SocketAddr,
     connection: Option<Connection>,
@@ -114,7 +142,7 @@ pub(crate) struct Upstream {
     behind: FxHashMap<u64, usize>,
     /// True if reading stopped because no receive buffer was free. The caller must retry, since the
     /// kernel sends no further event.
-    pub starved: bool,
+    starved: bool,
     /// The reason for the other end's last permanent refusal of a connection.
     refused: Option<SessionError>,
     /// True if the other end does not support TLS and plain TCP is allowed, so the next connection
@@ -129,9 +157,9 @@ pub(crate) struct Upstream {
     silent_since: Option<Time>,
 }
 
-/// All upstreams of a gateway or a ledger client.
+/// All upstreams of a gateway or a client.
 #[derive(Debug)]
-pub(crate) struct Upstreams {
+pub struct Upstreams {
     upstreams: Vec<Upstream>,
     cluster: u64,
     founding: ExpectedFounding,
@@ -154,14 +182,14 @@ impl Upstreams {
     /// Creates an unconnected upstream for each core of each node. Their poll tokens begin at
     /// `base`.
     #[must_use]
-    pub(crate) fn new(layout: &Layout, founding: ExpectedFounding, base: usize) -> Self {
+    pub fn new(layout: &Layout, founding: ExpectedFounding, base: usize) -> Self {
         Self::with_channels(layout, founding, base, 0, &[])
     }
 
     /// Creates the upstreams of a gateway in the node at index `here`. `channels` has one channel
     /// per core of that node, in order.
     #[must_use]
-    pub(crate) fn with_channels(
+    pub fn with_channels(
         layout: &Layout,
         founding: ExpectedFounding,
         base: usize,
@@ -181,7 +209,7 @@ impl Upstreams {
                 .filter(|_| node_index == here);
             Upstream {
                 channel: channel.cloned(),
-                channel_bytes_max: limits::CHANNEL_BYTES_MAX / usize::from(layout.cores),
+                channel_bytes_max: CHANNEL_BYTES_MAX / usize::from(layout.cores),
                 ..Upstream::new(node_index, core, node, address)
             }
         };
@@ -193,7 +221,7 @@ impl Upstreams {
             cores: FxHashMap::default(),
             new_cores: Vec::new(),
             base,
-            pool: Pool::new(limits::UPSTREAM_POOL_BYTES),
+            pool: Pool::new(UPSTREAM_POOL_BYTES),
             reception: None,
             peering_tls: None,
             hosts: FxHashMap::default(),
@@ -201,11 +229,16 @@ impl Upstreams {
     }
 
     /// Adds an upstream for each new peering port. Returns the open upstreams to ports that are no
-    /// longer in the map of regions, which the caller must [close](Self::lose).
-    pub(crate) fn reach(&mut self, remote_regions: &RemoteRegions) -> Vec<usize> {
-        self.peering_tls = remote_regions.reception();
+    /// longer in the map of regions, which the caller must [close](Self::lose). Each port comes with its
+    /// node index, and with whether the present map has it.
+    pub fn reach<'a>(
+        &mut self,
+        tls: Option<Reception>,
+        ports: impl Iterator<Item = (usize, &'a RemotePort, bool)>,
+    ) -> Vec<usize> {
+        self.peering_tls = tls;
         let mut left = Vec::new();
-        for (node_index, way, is_in_map) in remote_regions.ways() {
+        for (node_index, way, is_in_map) in ports {
             match self
                 .upstreams
                 .iter()
@@ -230,7 +263,7 @@ impl Upstreams {
 
     /// Returns the remote region and the TLS fault if this upstream's last connection failed
     /// because of a certificate. The fault is returned only once.
-    pub(crate) fn take_fault(&mut self, at: usize) -> Option<(Holder, Fault)> {
+    pub fn take_fault(&mut self, at: usize) -> Option<(Holder, Fault)> {
         let upstream = &mut self.upstreams[at];
         let fault = upstream.fault.take()?;
         upstream.region.map(|(_, region)| (region, fault))
@@ -239,10 +272,10 @@ impl Upstreams {
     /// Returns the upstreams that have not answered for too long, and that lead to a remote region or
     /// to a node's former address. The kernel may take minutes to detect such a dead connection. A
     /// connection is also useless if another node has taken over the address.
-    pub(crate) fn dead(&self, now: Time) -> Vec<usize> {
+    pub fn dead(&self, now: Time) -> Vec<usize> {
         let is_dead = |upstream: &Upstream| {
             let silent = upstream.silent_since;
-            let is_silent = silent.is_some_and(|at| now.since(at) > limits::SILENT_NS);
+            let is_silent = silent.is_some_and(|at| now.since(at) > SILENT_NS);
             let left =
                 (upstream.connection.as_ref()).filter(|open| open.address != upstream.address);
             let welcome = left.and_then(|open| open.session.welcome());
@@ -257,12 +290,12 @@ impl Upstreams {
 
     /// Removes the requests that are queued for nodes whose handshake is overdue, and returns their
     /// ids. Such a node is starting, or its machine is down. The connection stays open.
-    pub(crate) fn take_unsent(&mut self, now: Time) -> Vec<u64> {
+    pub fn take_unsent(&mut self, now: Time) -> Vec<u64> {
         let is_mute = |upstream: &Upstream| {
             let is_opening = |connection: &Connection| connection.session.welcome().is_none();
             upstream.region.is_none()
                 && upstream.connection.as_ref().is_some_and(is_opening)
-                && now >= upstream.redial_at.plus(limits::WELCOME_NS)
+                && now >= upstream.redial_at.plus(WELCOME_NS)
         };
         let mut unsent = Vec::new();
         for at in 0..self.upstreams.len() {
@@ -276,12 +309,12 @@ impl Upstreams {
     }
 
     /// Sets the TLS configuration for connections that are opened later.
-    pub(crate) fn secure(&mut self, reception: Reception) {
+    pub fn secure(&mut self, reception: Reception) {
         self.reception = Some(reception);
     }
 
     /// Sets the address of a node's core 0 for future connections.
-    pub(crate) fn moved(&mut self, node: NodeId, address: SocketAddr) {
+    pub fn moved(&mut self, node: NodeId, address: SocketAddr) {
         for upstream in self
             .upstreams
             .iter_mut()
@@ -294,7 +327,7 @@ impl Upstreams {
 
     /// Adds upstreams for nodes that have joined, and updates those of nodes that have moved.
     /// Returns false if `found` is empty.
-    pub(crate) fn learn(&mut self, found: Vec<Found>) -> bool {
+    pub fn learn(&mut self, found: Vec<Found>) -> bool {
         for &(node_index, node, address) in &found {
             if self
                 .upstreams
@@ -311,7 +344,7 @@ impl Upstreams {
 
     /// Returns the nodes whose number of cores has changed, each by its index and with the new number.
     /// The caller must pass them to its coordinator.
-    pub(crate) fn take_cores(&mut self) -> Vec<(usize, u16)> {
+    pub fn take_cores(&mut self) -> Vec<(usize, u16)> {
         std::mem::take(&mut self.new_cores)
     }
 
@@ -348,14 +381,14 @@ impl Upstreams {
 
     /// Returns the index of the upstream with this poll token.
     #[must_use]
-    pub(crate) fn by_token(&self, token: Token) -> Option<usize> {
+    pub fn by_token(&self, token: Token) -> Option<usize> {
         let at = token.0.checked_sub(self.base)?;
         (at < self.upstreams.len()).then_some(at)
     }
 
     /// Returns the index of the upstream to a core of the node at index `node_index`.
     #[must_use]
-    pub(crate) fn of(&self, node_index: usize, core: u16) -> usize {
+    pub fn of(&self, node_index: usize, core: u16) -> usize {
         let found = self
             .upstreams
             .iter()
@@ -364,7 +397,7 @@ impl Upstreams {
     }
 
     /// Returns `core` if there is an upstream to that core of the node, and 0 otherwise.
-    pub(crate) fn core_or_first(&self, node_index: usize, core: u16) -> u16 {
+    pub fn core_or_first(&self, node_index: usize, core: u16) -> u16 {
         let mut ends = self
             .upstreams
             .iter()
@@ -378,25 +411,25 @@ impl Upstreams {
 
     /// Returns the node index and the core to which an upstream leads.
     #[must_use]
-    pub(crate) fn end_of(&self, at: usize) -> (usize, u16) {
+    pub fn end_of(&self, at: usize) -> (usize, u16) {
         (self.upstreams[at].place, self.upstreams[at].core)
     }
 
     /// Returns the lower 32 bits of the cluster number if the upstream leads to a remote region,
     /// and 0 otherwise.
-    pub(crate) fn region_of(&self, at: usize) -> u32 {
+    pub fn region_of(&self, at: usize) -> u32 {
         let region = self.upstreams[at].region;
         region.map_or(0, |(cluster, _)| cluster as u32)
     }
 
     /// Upstreams that must be read again without an event from the kernel.
-    pub(crate) fn starved(&self) -> impl Iterator<Item = usize> + '_ {
+    pub fn starved(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.upstreams.len()).filter(|&at| self.upstreams[at].starved)
     }
 
     /// Queues a request on an upstream, connecting first if necessary. Returns false if there is no
     /// connection and none can be opened yet. The name of the caller is never sent to another region.
-    pub(crate) fn queue_for(
+    pub fn queue_for(
         &mut self,
         caller: Option<Caller>,
         at: usize,
@@ -439,12 +472,12 @@ impl Upstreams {
     }
 
     /// Sends as many queued requests as the limits allow. Returns false if the connection is lost.
-    pub(crate) fn write(&mut self, at: usize, now: Time) -> bool {
+    pub fn write(&mut self, at: usize, now: Time) -> bool {
         self.upstreams[at].write(now)
     }
 
     /// Appends the answers from this node's cores to `answers`.
-    pub(crate) fn hear(&mut self, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) {
+    pub fn hear(&mut self, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) {
         for upstream in &mut self.upstreams {
             upstream.hear(answers);
             upstream.hand_over(now);
@@ -454,7 +487,7 @@ impl Upstreams {
     /// Makes a ledger client reach a node through channels, which like connections leave it to the
     /// cores to limit the bytes of requests. Returns the node index and core of each connection that
     /// was dropped for them, with its unanswered requests.
-    pub(crate) fn open_channels(&mut self, local: &NodeChannels, now: Time) -> Vec<(usize, u16)> {
+    pub fn open_channels(&mut self, local: &NodeChannels, now: Time) -> Vec<(usize, u16)> {
         let is_local = |upstream: &Upstream| upstream.node == local.node;
         if let Some(at) = self.upstreams.iter().position(is_local) {
             // A channel has no handshake that would end a doubt about the number of cores.
@@ -473,13 +506,13 @@ impl Upstreams {
     }
 
     /// Returns the channels to this node's cores.
-    pub(crate) fn channels(&self) -> impl Iterator<Item = &GatewayChannel> {
+    pub fn channels(&self) -> impl Iterator<Item = &GatewayChannel> {
         (self.upstreams.iter()).filter_map(|upstream| upstream.channel.as_ref())
     }
 
     /// Closes the channels after this node's cores have ended, dropping their unanswered requests.
     /// Returns the node index and core of each.
-    pub(crate) fn close_channels(&mut self) -> Vec<(usize, u16)> {
+    pub fn close_channels(&mut self) -> Vec<(usize, u16)> {
         let mut closed = Vec::new();
         for upstream in &mut self.upstreams {
             if upstream.channel.take().is_some() {
@@ -493,18 +526,13 @@ impl Upstreams {
 
     /// Returns true if no channel has an answer queued. The next answer then wakes the gateway.
     #[must_use]
-    pub(crate) fn may_sleep(&self) -> bool {
+    pub fn may_sleep(&self) -> bool {
         self.channels().all(GatewayChannel::gateway_may_sleep)
     }
 
     /// Reads from an upstream's connection and appends the answers to `answers`. Returns false if
     /// the connection is lost.
-    pub(crate) fn read(
-        &mut self,
-        at: usize,
-        now: Time,
-        answers: &mut Vec<(ReplyHead, Bytes)>,
-    ) -> bool {
+    pub fn read(&mut self, at: usize, now: Time, answers: &mut Vec<(ReplyHead, Bytes)>) -> bool {
         let upstream = &mut self.upstreams[at];
         let before = answers.len();
         let takes_plain = (self.reception.as_ref()).is_some_and(|reception| reception.takes_plain);
@@ -535,7 +563,7 @@ impl Upstreams {
 
     /// Returns a refusal that makes retrying pointless: either the certificate does not allow the
     /// operation, or every node has refused permanently. Each refusal is returned only once.
-    pub(crate) fn take_refusal(&mut self) -> Option<SessionError> {
+    pub fn take_refusal(&mut self) -> Option<SessionError> {
         // If one node finds that the certificate does not allow an operation, all nodes will.
         let is_final = |refused: &SessionError| {
             matches!(refused, SessionError::ToldOff(Refusal::NotAllowed(1..)))
@@ -567,7 +595,7 @@ impl Upstreams {
     }
 
     /// Drops a lost connection and its queued requests.
-    pub(crate) fn lose(&mut self, at: usize, now: Time) {
+    pub fn lose(&mut self, at: usize, now: Time) {
         self.doubt_cores(at, now);
         let upstream = &mut self.upstreams[at];
         upstream.connection = None;
@@ -575,7 +603,7 @@ impl Upstreams {
         upstream.in_flight = 0;
         upstream.silent_since = None;
         upstream.starved = false;
-        upstream.redial_at = now.plus(limits::REDIAL_NS);
+        upstream.redial_at = now.plus(REDIAL_NS);
     }
 }
 
@@ -617,7 +645,7 @@ impl Upstream {
         if now < self.redial_at {
             return false;
         }
-        self.redial_at = now.plus(limits::REDIAL_NS);
+        self.redial_at = now.plus(REDIAL_NS);
         let Ok(mut stream) = TcpStream::connect(self.address) else {
             return false;
         };
@@ -656,7 +684,7 @@ impl Upstream {
         let (mut count, most) = (0, self.channel_bytes_max);
         for (Question { head, body, .. }, _) in &self.waiting {
             let is_full = bytes > 0 && bytes + body.len() > most;
-            if is_full || self.behind.len() >= limits::IN_FLIGHT_PER_UPSTREAM {
+            if is_full || self.behind.len() >= IN_FLIGHT_PER_UPSTREAM {
                 break;
             }
             // A retried request has the same id, so its bytes are counted only once.
@@ -701,7 +729,7 @@ impl Upstream {
                 return false;
             }
             self.refused = None;
-            while self.in_flight < limits::IN_FLIGHT_PER_UPSTREAM
+            while self.in_flight < IN_FLIGHT_PER_UPSTREAM
                 && let Some((request, caller)) = self.waiting.front()
             {
                 let (head, body, caller) = (&request.head, &request.body, name_of(caller));
@@ -810,7 +838,7 @@ impl Connection {
 fn questions_do_not_wait_for_a_node_that_only_listens() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it listens");
-    let layout = Layout::new(1, vec![node::config::NodeAddress { id: 1, address }], 1, 1);
+    let layout = Layout::new(1, vec![crate::config::NodeAddress { id: 1, address }], 1, 1);
     let (mut upstreams, poll) = (
         Upstreams::new(&layout, ExpectedFounding::default(), 0),
         mio::Poll::new().expect("a file"),
@@ -828,9 +856,9 @@ fn questions_do_not_wait_for_a_node_that_only_listens() {
         poll.registry(),
         Time(0)
     ));
-    let taken = [1, 2, 3].map(|times| upstreams.take_unsent(Time(times * limits::WELCOME_NS)));
+    let taken = [1, 2, 3].map(|times| upstreams.take_unsent(Time(times * WELCOME_NS)));
     assert_eq!(taken, [vec![], vec![head.id], vec![]]);
-    let late = Time(2 * limits::SILENT_NS);
+    let late = Time(2 * SILENT_NS);
     assert!(upstreams.dead(late).is_empty(), "the node may be starting");
     upstreams.moved(NodeId(1), ([127, 0, 0, 2], address.port()).into());
     assert_eq!(upstreams.dead(late), [0]);

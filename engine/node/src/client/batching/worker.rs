@@ -1,0 +1,312 @@
+//! The thread of a batching client, which sends each run to its group's leader until it is answered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use machine::caller::Caller;
+use machine::ids::{NodeId, Time};
+use machine::sessions::WANTS_SESSION;
+use mio::{Events, Poll};
+use net::request::{ReplyHead, Status};
+
+use crate::client::batching::CallError;
+use crate::client::batching::calls::{Calls, Lane};
+use crate::client::batching::flight::{Flight, Next, Sender};
+use crate::client::discovery::Discovery;
+use crate::client::leaders::{Attempts, Leaders, Outcome};
+use crate::client::nanos;
+use crate::client::queue::{Queue, random_identity};
+use crate::client::search::{OVERDUE_NS, Search};
+use crate::client::session::Session;
+use crate::client::upstreams::Upstreams;
+use crate::config::Layout;
+use crate::config::clock::SystemClock;
+
+/// The most requests that are in flight to one group. Each write among them has its own session.
+const WRITES_MAX: usize = 4;
+const READS_MAX: usize = 256;
+/// The time after which a request is sent again, elsewhere if possible. It doubles up to the maximum, so that a
+/// slow group answers in the end.
+const PATIENCE_NS_MIN: u64 = 2_000_000_000;
+const PATIENCE_NS_MAX: u64 = 32_000_000_000;
+/// How often the worker looks for overdue requests and dead connections.
+const LOOK_NS: u64 = 50_000_000;
+
+/// A flight, with its search for the leader.
+struct Trip {
+    flight: Flight,
+    attempts: Attempts,
+    /// The time at which its request was first sent.
+    began: Time,
+    patience_ns: u64,
+}
+
+/// A trip whose attempt waits for a reply.
+struct Sent {
+    trip: Trip,
+    node: NodeId,
+    upstream: usize,
+    at: Time,
+}
+
+/// The number of a lane's runs in flight, and the senders of its earlier ones.
+#[derive(Default)]
+struct Usage {
+    flights: usize,
+    idle: Vec<Sender>,
+}
+
+/// The state that the thread owns.
+pub(super) struct Worker {
+    pub(super) poll: Poll,
+    queue: Arc<Queue<Calls>>,
+    layout: Layout,
+    /// The number of cores of each node that differs from the layout, by the node's index.
+    cores: BTreeMap<usize, u16>,
+    caller: Option<Caller>,
+    upstreams: Upstreams,
+    leaders: Leaders,
+    search: Search,
+    lanes: BTreeMap<Lane, Usage>,
+    /// The attempts in flight by their ids, and the trips that wait for the time of their next attempt.
+    sent: BTreeMap<u64, Sent>,
+    due: Vec<(Time, Trip)>,
+    last_id: u64,
+    last_identity: u128,
+    /// True if a run has ended since the queue was last looked at.
+    has_ended: bool,
+    swept_at: Time,
+}
+
+impl Worker {
+    pub(super) fn new(discovery: Discovery, queue: Arc<Queue<Calls>>) -> io::Result<Self> {
+        let mut upstreams = Upstreams::new(&discovery.layout, discovery.founding.clone(), 0);
+        if let Some(tls) = &discovery.tls {
+            upstreams.secure(tls.reception());
+        }
+        Ok(Self {
+            poll: Poll::new()?,
+            queue,
+            cores: BTreeMap::new(),
+            caller: discovery.caller(),
+            upstreams,
+            leaders: Leaders::default(),
+            search: discovery.search(),
+            layout: discovery.layout,
+            lanes: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            due: Vec::new(),
+            last_id: 0,
+            last_identity: random_identity()?,
+            has_ended: false,
+            swept_at: Time(0),
+        })
+    }
+
+    pub(super) fn run(mut self) {
+        let mut events = Events::with_capacity(256);
+        while !self.queue.is_stopped() {
+            let now = SystemClock.now();
+            self.queue.lock().awaits_call = false;
+            let ready = (events.iter()).filter_map(|event| self.upstreams.by_token(event.token()));
+            for upstream in Vec::from_iter(ready.chain(self.upstreams.starved())) {
+                self.read(upstream, now);
+            }
+            if now.since(self.swept_at) >= LOOK_NS {
+                self.sweep(now);
+            }
+            self.take_runs(now);
+            self.send(now);
+            let timeout = self.timeout();
+            let polled = self.poll.poll(&mut events, timeout);
+            if polled.is_err_and(|error| error.kind() != io::ErrorKind::Interrupted) {
+                break;
+            }
+        }
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        let look = (!self.sent.is_empty()).then_some(self.swept_at.plus(LOOK_NS));
+        let at_once = self.has_ended.then_some(Time(0));
+        let due = self.due.iter().map(|(at, _)| *at);
+        let next = due.chain(look).chain(at_once).min()?;
+        Some(Duration::from_nanos(next.since(SystemClock.now())))
+    }
+
+    fn take_runs(&mut self, now: Time) {
+        let free = |lane: Lane| {
+            let most = if lane.is_read { READS_MAX } else { WRITES_MAX };
+            most - self.lanes.get(&lane).map_or(0, |usage| usage.flights)
+        };
+        let mut waiting = self.queue.lock();
+        let (runs, room) = waiting.calls.take(free);
+        waiting.awaits_call = true;
+        drop(waiting);
+        drop(room);
+        self.has_ended = false;
+        for (lane, run) in runs {
+            let usage = self.lanes.entry(lane).or_default();
+            usage.flights += 1;
+            let sender = usage.idle.pop().unwrap_or_else(|| {
+                self.last_identity = self.last_identity.wrapping_add(1).max(1);
+                Sender {
+                    identity: self.last_identity,
+                    session: Session::default(),
+                }
+            });
+            self.go_on(Flight::new(lane, run, sender), now);
+        }
+    }
+
+    /// Plans the next request of a run, or delivers its replies.
+    fn go_on(&mut self, flight: Flight, now: Time) {
+        if flight.run.left() == 0 {
+            let usage = self.lanes.entry(flight.lane).or_default();
+            usage.flights -= 1;
+            usage.idle.push(flight.sender);
+            self.has_ended = true;
+            return;
+        }
+        let trip = Trip {
+            flight,
+            attempts: Attempts::default(),
+            began: now,
+            patience_ns: PATIENCE_NS_MIN,
+        };
+        self.due.push((now, trip));
+    }
+
+    /// Sends the attempts that are due.
+    fn send(&mut self, now: Time) {
+        self.cores.extend(self.upstreams.take_cores());
+        let mut touched = BTreeSet::new();
+        for (_, mut trip) in Vec::from_iter(self.due.extract_if(.., |(at, _)| *at <= now)) {
+            let lane = trip.flight.lane;
+            if lane.is_read && trip.flight.run.is_abandoned() {
+                trip.flight.give_up(CallError::Closed);
+                self.go_on(trip.flight, now);
+                continue;
+            }
+            let node = (self.leaders).next_node(lane.group, &self.layout, &mut trip.attempts);
+            let index = self.layout.nodes.iter().position(|one| one.id == node.0);
+            let index = index.expect("a leader is one of the layout's nodes");
+            let cores = self.cores.get(&index).copied().unwrap_or(self.layout.cores);
+            let upstream = (self.upstreams).of(index, net::placement::core_of(lane.group.0, cores));
+            self.last_id += 1;
+            let question = trip.flight.attempt(self.last_id, now.0);
+            let sent = Sent {
+                trip,
+                node,
+                upstream,
+                at: now,
+            };
+            let registry = self.poll.registry();
+            if (self.upstreams).queue_for(self.caller, upstream, question, registry, now) {
+                self.sent.insert(self.last_id, sent);
+                touched.insert(upstream);
+            } else {
+                self.unsent(sent, now);
+            }
+        }
+        for upstream in touched {
+            if !self.upstreams.write(upstream, now) {
+                self.lose(upstream, now);
+            }
+        }
+    }
+
+    fn read(&mut self, upstream: usize, now: Time) {
+        let mut answers = Vec::new();
+        let lives = self.upstreams.read(upstream, now, &mut answers);
+        for (head, body) in answers {
+            if let Some(sent) = self.sent.remove(&(head.id & !WANTS_SESSION)) {
+                self.answer(sent, &head, body, now);
+            }
+        }
+        if !lives {
+            self.lose(upstream, now);
+        }
+    }
+
+    fn answer(&mut self, mut sent: Sent, head: &ReplyHead, body: Bytes, now: Time) {
+        let (group, node) = (sent.trip.flight.lane.group, sent.node);
+        let leads = head.leader == node.0 && matches!(head.status, Status::Ok | Status::Busy);
+        match sent.trip.flight.hear(head, body) {
+            Next::GoOn => self.go_on(sent.trip.flight, now),
+            Next::Repeat => {
+                let knows = |leader| self.search.knows(&self.layout, leader);
+                let outcome = Outcome::of(node, Some(head), knows);
+                self.repeat(sent, outcome, now);
+            }
+        }
+        if leads {
+            self.leaders.set_leader(group, node);
+            self.search.refresh(&self.layout, node, now);
+        }
+    }
+
+    fn repeat(&mut self, sent: Sent, outcome: Outcome, now: Time) {
+        let Sent { mut trip, node, .. } = sent;
+        let group = trip.flight.lane.group;
+        let pause = (self.leaders).record(group, node, outcome, &mut trip.attempts);
+        self.due.push((now.plus(nanos(pause)), trip));
+    }
+
+    fn unsent(&mut self, mut sent: Sent, now: Time) {
+        sent.trip.flight.sender.session.unsent();
+        self.repeat(sent, Outcome::Failed(now), now);
+    }
+
+    /// Gives up a connection. If the nodes refuse the client for good, all runs in flight fail.
+    fn lose(&mut self, upstream: usize, now: Time) {
+        self.upstreams.lose(upstream, now);
+        let refusal = self.upstreams.take_refusal();
+        let is_lost = |_: &u64, sent: &mut Sent| sent.upstream == upstream || refusal.is_some();
+        for (_, sent) in Vec::from_iter(self.sent.extract_if(.., is_lost)) {
+            self.repeat(sent, Outcome::Failed(now), now);
+        }
+        if let Some(refusal) = refusal {
+            for (_, mut trip) in std::mem::take(&mut self.due) {
+                trip.flight.give_up(CallError::NotAdmitted(refusal));
+                self.go_on(trip.flight, now);
+            }
+        }
+    }
+
+    /// Repeats overdue requests, and follows nodes that have joined or moved.
+    fn sweep(&mut self, now: Time) {
+        self.swept_at = now;
+        for id in self.upstreams.take_unsent(now) {
+            if let Some(sent) = self.sent.remove(&(id & !WANTS_SESSION)) {
+                self.unsent(sent, now);
+            }
+        }
+        for upstream in self.upstreams.dead(now) {
+            self.lose(upstream, now);
+        }
+        let is_overdue = |_: &u64, sent: &mut Sent| now.since(sent.at) >= sent.trip.patience_ns;
+        for (_, mut sent) in Vec::from_iter(self.sent.extract_if(.., is_overdue)) {
+            sent.trip.patience_ns = PATIENCE_NS_MAX.min(2 * sent.trip.patience_ns);
+            self.repeat(sent, Outcome::Failed(now), now);
+        }
+        let due = self.due.iter().map(|(_, trip)| trip);
+        let mut trips = self.sent.values().map(|sent| &sent.trip).chain(due);
+        if trips.any(|trip| now.since(trip.began) >= OVERDUE_NS) {
+            self.search.begin(now);
+        }
+        while let Some(index) = self.search.adopt(&mut self.layout) {
+            let found = &self.layout.nodes[index];
+            (self.upstreams).learn(vec![(index, NodeId(found.id), found.address)]);
+        }
+    }
+}
+
+/// The runs that the worker has taken are dropped with it, even after a panic, so no caller waits for ever.
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.queue.close();
+    }
+}

@@ -1,0 +1,163 @@
+//! A client's end of its [session](machine::sessions) with one group, which numbers its requests and knows
+//! when one may be sent again under another number.
+
+use machine::sessions::{FORGOTTEN, WANTS_SESSION, session_and_request};
+use net::request::{ReplyHead, RequestHead, Status};
+
+use super::is_passing;
+
+/// The session of one client identity with one group, and the state of its one request in flight.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    /// The number of the request, once the group has offered a session.
+    number: Option<u64>,
+    /// True if the latest attempt may be executed.
+    is_out: bool,
+    /// True if an earlier attempt may be executed.
+    is_in_doubt: bool,
+}
+
+/// What a reply means for a request, beyond its status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Heard {
+    /// The status applies.
+    Status,
+    /// The request was not executed, and is sent again at once under another number.
+    Again,
+    /// The group refuses this attempt, but may execute an earlier one, or has done so.
+    RefusedInDoubt,
+    /// The request may have been executed, and must not be sent again.
+    Unknown,
+}
+
+impl Session {
+    /// Begins the next request.
+    pub(super) fn begin(&mut self) {
+        let next = self.number.and_then(|number| number.checked_add(1));
+        *self = Self {
+            number: next.filter(|next| *next as u32 != 0),
+            ..Self::default()
+        };
+    }
+
+    /// Returns whether the group has offered a session.
+    pub(super) const fn is_open(&self) -> bool {
+        self.number.is_some()
+    }
+
+    /// Returns whether some attempt of the request may be executed.
+    pub(super) const fn may_be_executed(&self) -> bool {
+        self.is_out || self.is_in_doubt
+    }
+
+    /// Returns the head with the session's number, or with the wish for a session.
+    pub(super) const fn label(&self, mut head: RequestHead) -> RequestHead {
+        match self.number {
+            Some(number) => head.number = number,
+            None => head.id |= WANTS_SESSION,
+        }
+        head
+    }
+
+    /// Records an attempt. A node that offers sessions executes no write that asks for one.
+    pub(super) const fn sending(&mut self, offers_sessions: bool) {
+        self.is_in_doubt |= self.is_out;
+        self.is_out = self.is_open() || !offers_sessions;
+    }
+
+    /// Records that the latest attempt has not left this process.
+    pub(super) const fn unsent(&mut self) {
+        self.is_out = false;
+    }
+
+    /// Takes the reply to the latest attempt.
+    pub(super) fn hear(&mut self, reply: &ReplyHead) -> Heard {
+        let is_offer = !self.is_open() && session_and_request(reply.index).is_some();
+        match reply.status {
+            Status::Unavailable if reply.index == FORGOTTEN => self.number = None,
+            Status::Busy if is_offer => self.number = reply.index.checked_add(1),
+            Status::Ok | Status::Unavailable => return Heard::Status,
+            status => {
+                self.is_out = false;
+                return match self.is_in_doubt && self.is_open() && !is_passing(status) {
+                    true => Heard::RefusedInDoubt,
+                    false => Heard::Status,
+                };
+            }
+        }
+        self.is_out = false;
+        match self.is_in_doubt {
+            true => Heard::Unknown,
+            false => Heard::Again,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use machine::sessions::session_number;
+
+    use super::*;
+
+    fn hear(session: &mut Session, status: Status, index: u64) -> Heard {
+        session.sending(true);
+        let reply = RequestHead::default().reply(status);
+        session.hear(&ReplyHead { index, ..reply })
+    }
+
+    fn opened() -> Session {
+        let mut session = Session::default();
+        assert_eq!(session.label(RequestHead::default()).id, WANTS_SESSION);
+        // An attempt without a session is harmless, even if it gets no reply.
+        session.sending(true);
+        let offer = session_number(7, 0);
+        assert_eq!(hear(&mut session, Status::Busy, offer), Heard::Again);
+        let head = session.label(RequestHead::default());
+        assert_eq!((head.id, head.number), (0, offer + 1));
+        session
+    }
+
+    #[test]
+    fn a_forgotten_request_is_sent_again_only_if_no_attempt_can_have_been_executed() {
+        for (first, heard) in [
+            (Status::NotLeader, Heard::Again),
+            (Status::Busy, Heard::Again),
+            (Status::Unavailable, Heard::Unknown),
+        ] {
+            let mut session = opened();
+            assert_eq!(hear(&mut session, first, 0), Heard::Status);
+            assert_eq!(hear(&mut session, Status::Unavailable, FORGOTTEN), heard);
+            assert!(!session.is_open());
+        }
+    }
+
+    #[test]
+    fn a_refusal_is_not_final_after_an_attempt_without_a_reply() {
+        let mut session = opened();
+        session.sending(true);
+        assert_eq!(
+            hear(&mut session, Status::StateFull, 0),
+            Heard::RefusedInDoubt
+        );
+        session.begin();
+        assert_eq!(hear(&mut session, Status::StateFull, 0), Heard::Status);
+    }
+
+    #[test]
+    fn a_write_that_an_older_node_may_have_executed_is_not_repeated_in_a_session() {
+        let mut session = Session::default();
+        session.sending(false);
+        let offer = session_number(1, 0);
+        assert_eq!(hear(&mut session, Status::Busy, offer), Heard::Unknown);
+    }
+
+    #[test]
+    fn a_session_ends_when_its_numbers_are_used_up() {
+        let mut session = Session {
+            number: Some(session_number(1, u32::MAX)),
+            ..Session::default()
+        };
+        session.begin();
+        assert!(!session.is_open());
+    }
+}
