@@ -4,7 +4,6 @@
 use ledger::instruction::operation;
 use ledger::limits::SPARSE_LEVEL;
 use ledger::transfer::Transfer;
-use machine::state_machine::StateMachine;
 use zerocopy::IntoBytes;
 
 use crate::history::{Pair, Past, scattered};

@@ -384,7 +384,7 @@ mod tests {
 
     /// Returns a replica that has just received entry 1 from a leader that reports it as committed.
     /// The entry is not in its log yet.
-    fn with_one_committed_entry() -> Replica<()> {
+    fn with_one_committed_entry() -> Replica {
         let membership =
             Membership::of_voters(&[NodeId(1), NodeId(2), NodeId(3)]).expect("three voters");
         let raft = Raft::new(

@@ -33,7 +33,10 @@ fn writes_since(bank: &Cluster, first: usize) -> Vec<(usize, u8)> {
 }
 
 fn is_settled(bank: &Cluster) -> bool {
-    !bank.groups.iter().any(StateMachine::is_unfinished)
+    !bank
+        .groups
+        .iter()
+        .any(|group| group.hooks().waiting.is_unfinished())
 }
 
 #[test]
