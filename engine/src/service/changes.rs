@@ -4,6 +4,7 @@
 
 mod cursor;
 mod now;
+mod parts;
 mod position;
 mod stream;
 

@@ -19,7 +19,7 @@ use crate::clients::{Class, blocking, caller_of, unavailable};
 use crate::decode::Parameters;
 use crate::encode::Writer;
 use crate::handler::{Handler, header};
-use crate::limits::REQUEST_BYTES;
+use crate::limits::{REPLY_BYTES_MAX, REQUEST_BYTES};
 use crate::presentation::{Scales, UNSCALED};
 use crate::problem::{Problem, UNKNOWN_CURSOR, quoted};
 use crate::records::{Options, TIMEOUT_MS_DEFAULT};
@@ -37,6 +37,8 @@ const AHEAD_BYTES: usize = 3 << 20;
 const CHANGE_BYTES: [usize; 2] = [4 << 10, 16 << 10];
 /// Buffered events are handed to the connection once they reach this size.
 const CHUNK_BYTES: usize = 64 << 10;
+/// The size at which a page ends even within a chain. That takes chains over several groups which overlap without a gap.
+const PAGE_BYTES_MAX: usize = REPLY_BYTES_MAX / 3 * 2;
 /// The longest time that one page, or one chunk of a stream, spends skipping events that the filter does not select.
 const SEARCH_NS: u64 = 2_000_000_000;
 const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS_DEFAULT as u64);
@@ -133,6 +135,8 @@ fn stream_for(
     let mut stream = Stream::new(groups, after, ahead).map_err(problem)?;
     if options.id != 0 {
         stream = stream.of_account(options.id.get());
+    } else if options.ledger != 0 {
+        stream = stream.of_separate_groups();
     }
     Ok(if options.details == 0 {
         stream
@@ -226,7 +230,8 @@ impl Feed {
 
 /// Returns the response with the next changes. If there is none, it waits while `may_wait` allows that.
 ///
-/// A page that ends before the stream does leaves out its last chain if that is incomplete, unless the page has no other.
+/// A page that ends before the stream does leaves out its last chain if that is incomplete. If the page has no other,
+/// it exceeds its limit.
 fn page(
     client: &mut Client,
     mut feed: Feed,
@@ -238,7 +243,7 @@ fn page(
     let mut until = SystemClock.now().plus(SEARCH_NS);
     // The length of the reply when the stream was last between chains.
     let (mut whole_bytes, mut is_at_end) = (None, false);
-    while count < limit {
+    while count < limit || whole_bytes.is_none() && reply.bytes() < PAGE_BYTES_MAX {
         let next = feed.next(client, until.0)?;
         if feed.has_skipped_chain_end {
             whole_bytes = Some(reply.bytes());
@@ -272,7 +277,7 @@ fn page(
         }
         None => feed.stream.position().clone(),
     };
-    let more = if feed.is_behind || cut.is_some() {
+    let more = if feed.is_behind || cut.is_some() || count > limit {
         ",\"more\":true"
     } else {
         ""

@@ -211,7 +211,7 @@ impl<'a> Writer<'a> {
                 self.nested("transfer", &TRANSFER, transfer.as_bytes(), describe);
                 self.nested("debit_account", &ACCOUNT, debit.as_bytes(), |_| {});
                 self.nested("credit_account", &ACCOUNT, credit.as_bytes(), |_| {});
-                self.json("ends_transaction", &!event.is_linked());
+                self.json("ends_transaction", &event.ends_chains());
             }
             (_, Some(change)) if name == changes::CREDIT_LIMIT => {
                 let limit = CreditLimit {

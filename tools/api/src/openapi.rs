@@ -350,7 +350,7 @@ impl Schemas {
             "type": self.named("ChangeType", json!({ "type": "string", "enum": types })),
             "group": { "type": "integer", "description": "The group in which it happened." },
             "timestamp": quantity("timestamp", "The time of the change. The type `id_failed` has none."),
-            "ends_transaction": { "type": "boolean", "description": "True for the last transfer of a chain, for a single one and for an expiry. With several groups, the chain's transfers in other groups may still follow." },
+            "ends_transaction": { "type": "boolean", "description": "True if the changes up to this one have every chain whole or not at all. Chains over several groups can overlap, and then end together." },
             "account": account,
             "transfer": self.record(&TRANSFER, ValueSite::Reply),
             "debit_account": account,

@@ -179,7 +179,7 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
 }
 
 #[test]
-fn a_page_of_changes_ends_between_chains_unless_one_exceeds_the_limit() {
+fn a_page_of_changes_ends_between_chains_even_if_one_exceeds_the_limit() {
     let (_cluster, mut http) = alone("");
     open_accounts(&mut http);
     let start = http.get("/v1/changes")["cursor"].take();
@@ -188,7 +188,7 @@ fn a_page_of_changes_ends_between_chains_unless_one_exceeds_the_limit() {
         _ => flagged(transfer(id, 1, 2, 1, 1), "linked"),
     };
     http.pay(&Vec::from_iter((10..=18).map(leg)));
-    for (limit, expected) in [(5, &[3, 3, 3][..]), (8, &[6, 3]), (2, &[2, 1, 2, 1, 2, 1])] {
+    for (limit, expected) in [(5, &[3, 3, 3][..]), (8, &[6, 3]), (2, &[3, 3, 3])] {
         let (mut cursor, mut sizes) = (start.clone(), Vec::new());
         while sizes.iter().sum::<usize>() < 9 && sizes.len() < 9 {
             let after = cursor.as_str().expect("a cursor");

@@ -4,12 +4,12 @@
 //!   every change that names it.
 //! - Among the groups, the oldest event that has been read comes first. An idle group is not waited
 //!   for, so the timestamps of different groups can go back.
-//! - The stream remembers its last position between chains, at which a reader can end a page.
+//! - The stream remembers its last position between chains, at which a reader can end a page. To get there soon, the
+//!   groups that have the rest of a begun chain go first.
 //! - An event stays in the stream of the group that has made it, even if its ledger is split off.
 //! - Every read of a group starts at the last event that was returned, and fails if that is gone.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ledger::account::{Account, AccountFlags};
 use ledger::change::{AttachmentChange, Change, ChangeEvent, ChangeKind};
@@ -26,16 +26,19 @@ use net::request::Status;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::service::changes::cursor::Cursor;
+use crate::service::changes::parts::Parts;
 use crate::service::changes::position::{AccountCursor, InGroup, Position};
 use crate::service::changes::{ChangesError, Source, read_changes};
 use node::client::ClientError;
 
 /// The fewest changes that a read of one group requests.
 const PAGE_MIN: usize = 16;
+/// The nanoseconds by which the rest of a chain may overtake other groups' events, which must not starve.
+const OVERTAKING_NS_MAX: u64 = 1_000_000_000;
 
 /// The creation of an account, or a change.
 #[derive(Clone, Copy, Debug)]
-pub struct Event(Happened);
+pub struct Event(Happened, bool);
 
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all events are changes")]
@@ -86,6 +89,12 @@ impl Event {
         }
     }
 
+    /// Returns whether the stream was [between chains](Stream::is_between_chains) after this event.
+    #[must_use]
+    pub const fn ends_chains(&self) -> bool {
+        self.1
+    }
+
     /// Returns the event's timestamp, or 0 for the spent id of a failed transfer.
     #[must_use]
     pub const fn timestamp(&self) -> u64 {
@@ -100,7 +109,7 @@ impl Event {
         created.flags = account.flags().without(AccountFlags::CLOSED).0.into();
         (created.debits_pending, created.debits_posted) = Default::default();
         (created.credits_pending, created.credits_posted) = Default::default();
-        Self(Happened::Account(created))
+        Self(Happened::Account(created), false)
     }
 }
 
@@ -118,6 +127,12 @@ struct Page {
 }
 
 impl Page {
+    /// Returns the timestamp of the group's next event, 0 if that is unknown, or `None` if it had no further one.
+    fn next_timestamp(&self) -> Option<u64> {
+        let next = self.events.front().map(Event::timestamp);
+        next.or(self.is_full.then_some(0))
+    }
+
     /// Returns whether the group's next change may belong to the same chain as `event`, which was just taken from the page. The
     /// rows of a chain follow each other, apart from their details, and a hidden row ends a group's part of a longer chain.
     fn may_continue(&self, event: &Event) -> bool {
@@ -198,7 +213,7 @@ pub struct Stream {
     /// read.
     directory: Directory,
     /// The groups that have events in their page, by the timestamp of the first.
-    ready: BinaryHeap<Reverse<(u64, usize)>>,
+    ready: BTreeSet<(u64, usize)>,
     /// The groups that are read before the next event is chosen.
     due: Vec<usize>,
     /// The groups that had no more events when they were last read.
@@ -210,6 +225,9 @@ pub struct Stream {
     is_of_first_family: bool,
     account: Option<u128>,
     open_chains: OpenChains,
+    /// True if the stream finds the other groups' parts of its chains.
+    joins_parts: bool,
+    parts: Parts,
 }
 
 impl Stream {
@@ -232,7 +250,7 @@ impl Stream {
             pages: Vec::from_iter((0..groups).map(|_| Page::default())),
             ahead,
             directory,
-            ready: BinaryHeap::new(),
+            ready: BTreeSet::new(),
             due: (0..groups).collect(),
             idle: Vec::new(),
             full_pages: 0,
@@ -240,6 +258,8 @@ impl Stream {
             is_of_first_family: false,
             account: None,
             open_chains: OpenChains::default(),
+            joins_parts: true,
+            parts: Parts::default(),
         }
     }
 
@@ -255,7 +275,7 @@ impl Stream {
     #[must_use]
     pub const fn of_first_family(mut self) -> Self {
         self.is_of_first_family = true;
-        self
+        self.of_separate_groups()
     }
 
     /// Lets the stream skip the events that do not name this account. It still returns a few of them, so the caller
@@ -263,6 +283,14 @@ impl Stream {
     #[must_use]
     pub const fn of_account(mut self, id: u128) -> Self {
         self.account = Some(id);
+        self.of_separate_groups()
+    }
+
+    /// Lets each group's part of a chain count as a chain of its own. That saves reads if the caller keeps the events of
+    /// only one ledger.
+    #[must_use]
+    pub const fn of_separate_groups(mut self) -> Self {
+        self.joins_parts = false;
         self
     }
 
@@ -283,8 +311,8 @@ impl Stream {
         &self.position
     }
 
-    /// Returns whether the last event has ended its chain, and no group is in the middle of one. With several groups,
-    /// other groups' parts of a chain may still follow, because two groups can post two chains in opposite orders.
+    /// Returns whether the events so far have each chain whole or not at all, in all groups. Two groups can post two
+    /// chains in opposite orders, so several chains may lie between two such positions.
     #[must_use]
     pub fn is_between_chains(&self) -> bool {
         self.open_chains.before.is_empty()
@@ -305,13 +333,16 @@ impl Stream {
 
     /// Notes an event that was taken from its page, before the position moves past it.
     fn follow_chains(&mut self, group: u64, event: &Event) {
-        let OpenChains { groups, before } = &mut self.open_chains;
-        if self.pages[group as usize].may_continue(event) {
+        let (OpenChains { groups, before }, pages) = (&mut self.open_chains, &self.pages);
+        let is_in_part =
+            event.change().is_some() && self.parts.pass(group as usize, event.timestamp());
+        if !is_in_part && pages[group as usize].may_continue(event) {
             groups.insert(group);
         } else if event.change().is_some() {
             groups.remove(&group);
         }
-        if groups.is_empty() && !event.is_linked() {
+        let next = |other: usize| pages.get(other).and_then(Page::next_timestamp);
+        if self.parts.settle(next) && groups.is_empty() && (is_in_part || !event.is_linked()) {
             before.clear();
         } else {
             let seen = self.position.0.get(&group).copied();
@@ -329,21 +360,20 @@ impl Stream {
         &mut self,
         source: &mut impl Source,
     ) -> Result<Option<(GroupId, Event)>, ChangesError> {
-        if !self.due.is_empty() {
-            self.follow_directory(source)?;
-            while let Err(error) = self.read_due(source) {
-                let is_outdated = matches!(
-                    error,
-                    ChangesError::Client(ClientError::Refused(Status::UnknownGroup))
-                );
-                if !is_outdated || !self.follow_directory(source)? {
-                    return Err(error);
-                }
+        let group = loop {
+            self.fill_pages(source)?;
+            let Some(key @ (_, group)) = self.next_group() else {
+                self.due.append(&mut self.idle);
+                return Ok(None);
+            };
+            let time = self.pages[group].events[0].timestamp();
+            let unread = self.parts.unread_with(group, time);
+            let outdated = self.idle.extract_if(.., |other| unread.contains(other));
+            self.due.extend(outdated);
+            if self.due.is_empty() {
+                self.ready.remove(&key);
+                break group;
             }
-        }
-        let Some(Reverse((_, group))) = self.ready.pop() else {
-            self.due.append(&mut self.idle);
-            return Ok(None);
         };
         let event = self.pages[group].events.pop_front();
         let event = event.expect("a group is ready while its page has events");
@@ -355,7 +385,41 @@ impl Stream {
             Happened::Change(_, cursor) => seen.change = Some(*cursor),
         }
         self.schedule(group);
+        let event = Event(event.0, self.is_between_chains());
         Ok(Some((GroupId(group as u64), event)))
+    }
+
+    fn fill_pages(&mut self, source: &mut impl Source) -> Result<(), ChangesError> {
+        if self.due.is_empty() && !self.parts.has_listed() {
+            return Ok(());
+        }
+        self.follow_directory(source)?;
+        while let Err(error) = self.read_due(source) {
+            let is_outdated = matches!(
+                error,
+                ChangesError::Client(ClientError::Refused(Status::UnknownGroup))
+            );
+            if !is_outdated || !self.follow_directory(source)? {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the entry of `ready` whose event comes next.
+    fn next_group(&self) -> Option<(u64, usize)> {
+        let oldest = *self.ready.first()?;
+        if self.is_between_chains() {
+            return Some(oldest);
+        }
+        let is_near = |(time, _): &(u64, usize)| time - oldest.0 <= OVERTAKING_NS_MAX;
+        // A group that was split off must not overtake the earlier events of its parent.
+        let goes_first = |&(_, group): &(u64, usize)| {
+            (self.parts.owes(group) || self.open_chains.groups.contains(&(group as u64)))
+                && self.directory.born_at(group as u64) <= oldest.0
+        };
+        let mut near = self.ready.iter().copied().take_while(is_near);
+        near.find(goes_first).or(Some(oldest))
     }
 
     /// Returns whether the directory has changed. All pages are then dropped, so that no event of a new group
@@ -372,6 +436,8 @@ impl Stream {
             is_of_first_family: self.is_of_first_family,
             account: self.account,
             open_chains: std::mem::take(&mut self.open_chains),
+            joins_parts: self.joins_parts,
+            parts: std::mem::take(&mut self.parts),
             ..Self::under(directory, std::mem::take(&mut self.position), self.ahead)
         };
         Ok(true)
@@ -394,6 +460,7 @@ impl Stream {
                 id: account,
                 groups: self.directory.descendants(id.0),
             });
+            self.parts.begin_page(group);
             self.pages[group] = read_page(
                 source,
                 id,
@@ -406,9 +473,14 @@ impl Stream {
             if self.reads_details {
                 self.pages[group].read_attachments(source, &self.directory)?;
             }
+            if self.joins_parts && self.pages.len() > 1 {
+                let events = self.pages[group].events.iter();
+                (self.parts).list(source, id, events.filter_map(Event::numbered_change))?;
+            }
             self.due.pop();
             self.schedule(group);
         }
+        self.parts.locate(source, &self.directory)?;
         let unknown = self.position.0.range(self.directory.groups()..).next();
         unknown.map_or(Ok(()), |(group, _)| {
             Err(ChangesError::UnknownPosition(GroupId(*group)))
@@ -426,10 +498,11 @@ impl Stream {
         match page.events.front() {
             // The spent id of a failed transfer has no timestamp. Sort it at the time when its group
             // was split off, so that it follows the events from before the split.
-            Some(first) if first.timestamp() == 0 => self
-                .ready
-                .push(Reverse((self.directory.born_at(group as u64), group))),
-            Some(first) => self.ready.push(Reverse((first.timestamp(), group))),
+            Some(first) if first.timestamp() == 0 => {
+                (self.ready).insert((self.directory.born_at(group as u64), group));
+            }
+            Some(first) => _ = self.ready.insert((first.timestamp(), group)),
+            None if self.parts.owes_unread(group) => self.due.push(group),
             None if page.is_full => {
                 self.due.push(group);
                 self.full_pages += 1;
@@ -511,7 +584,7 @@ fn read_page(
         .map_or(u64::MAX, |last| last.timestamp.get());
     let mut accounts = accounts.iter().map(Event::of_account).peekable();
     for (change, cursor) in changes {
-        let event = Event(Happened::Change(change, cursor));
+        let event = Event(Happened::Change(change, cursor), false);
         if event.timestamp() > known_until {
             page.bookmark = None;
             break;

@@ -9,7 +9,10 @@ use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::Transfer;
 use machine::ids::Index;
+use machine::levels::LEVEL_MAX;
 use machine::state_machine::{Command, StateMachine};
+
+use transaction::sequence::{Chain, IntentCoordinator};
 
 use super::*;
 use node::client::ClientError;
@@ -209,7 +212,7 @@ fn the_position_between_chains_is_in_no_chain_of_any_group() {
     let mut bank = Bank::new();
     for group in 0..2 {
         (0..2).for_each(|_| bank.add(group, true));
-        // Both groups book 10 chains of three at the same time, so the stream alternates between them.
+        // Both groups book 10 chains of three at the same time.
         let transfer = |at: u128| {
             let (ids, id) = (&bank.accounts[group], 100 * (1 + group as u128) + at);
             let flags = TransferFlags(TransferFlags::LINKED.0 * u16::from(at % 3 < 2));
@@ -240,7 +243,7 @@ fn the_position_between_chains_is_in_no_chain_of_any_group() {
         assert_eq!(stream.is_between_chains(), position == *stream.position());
         ends += usize::from(stream.is_between_chains());
     }
-    assert!(ends >= 4 + 10, "{ends}");
+    assert_eq!(ends, 4 + 20);
 }
 
 #[test]
@@ -266,4 +269,75 @@ fn a_stream_of_one_account_has_all_its_events_and_skips_most_others() {
     assert_eq!(own, [3, 4, 5]);
     assert!(others < 10, "{others}");
     bank.read_all(&position).expect("the position is valid");
+}
+
+/// Books exchanges between all groups, of which four are under way at a time. Returns their number.
+fn exchange_concurrently(bank: &mut Bank, random: &mut SplitMix64) -> u128 {
+    let (mut running, mut count) = (Vec::new(), 0);
+    while count < 60 || !running.is_empty() {
+        if count < 60 && running.len() < 4 {
+            count += 1;
+            let first = random.below(GROUPS);
+            let groups = [first, (first + 1 + random.below(GROUPS - 1)) % GROUPS];
+            let leg = |(at, group): (u128, u64)| {
+                let ids = &bank.accounts[group as usize];
+                let leg = Transfer::new(1_000 + 2 * count + at, 1, 1).between(ids[0], ids[1]);
+                let flags = TransferFlags(TransferFlags::LINKED.0 * u16::from(at == 0));
+                (group, leg.with_flags(flags))
+            };
+            let chain = Chain {
+                number: count << 64,
+                events: (0..).zip(groups).map(leg).collect(),
+                across: None,
+            };
+            running.push(IntentCoordinator::new(vec![chain.into()], 0, &[]));
+        }
+        let at = random.below(running.len() as u64) as usize;
+        let mut answers = Vec::new();
+        for ask in running[at].asks() {
+            bank.last_id += 1;
+            let command = Command {
+                index: Index(bank.last_id as u64),
+                time: 1_000 * bank.last_id as u64,
+                operation: ask.operation,
+                payload: &ask.body,
+            };
+            let mut answer = Vec::new();
+            bank.ledgers[ask.group as usize].apply(command, &mut answer);
+            answers.push(answer);
+        }
+        match answers.is_empty() {
+            true => drop(running.swap_remove(at)),
+            false => running[at].answered(&answers).expect("answers"),
+        }
+    }
+    count
+}
+
+#[test]
+fn a_stream_is_between_chains_exactly_when_it_has_both_legs_of_every_begun_exchange() {
+    for seed in 0..20 {
+        let (mut random, mut bank) = (SplitMix64::new(seed), Bank::new());
+        for group in 0..GROUPS as usize {
+            bank.ledgers[group].raise(LEVEL_MAX);
+            (0..2).for_each(|_| bank.add(group, true));
+        }
+        let exchanges = exchange_concurrently(&mut bank, &mut random);
+        let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("the start");
+        let (mut halves, mut legs, mut ends) = (BTreeSet::new(), 0, 0);
+        while let Some((_, event)) = stream.read(&mut bank).expect("it can be read") {
+            if event.change().is_some() {
+                let exchange = id_of(&event) / 2;
+                if !halves.remove(&exchange) {
+                    halves.insert(exchange);
+                }
+                (legs, ends) = (legs + 1, ends + u128::from(event.ends_chains()));
+            }
+            assert_eq!(event.ends_chains(), halves.is_empty(), "seed {seed}");
+            if event.ends_chains() && random.below(5) == 0 {
+                stream = Stream::new(GROUPS, stream.position, 1).expect("it has these groups");
+            }
+        }
+        assert!(legs == 2 * exchanges && ends > exchanges / 3, "seed {seed}");
+    }
 }

@@ -1,0 +1,187 @@
+//! Follows the parts of cross-group transactions through the stream of changes, so that a reader can stop where it has
+//! each transaction whole or not at all.
+//!
+//! A page of changes does not say which of them belong to a transaction. Its group is therefore asked for the
+//! transactions on the page, and all groups for the timestamps of their parts. Once the stream has returned a change
+//! of one part, each group *owes* its changes up to the end of its own part.
+//!
+//! - Nothing is kept in a reader's position. A reader that begins within a transaction finds its earlier parts passed.
+//! - A reader may lack the right to see a part, so a group also stops owing when its page shows no such change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ledger::change::Change;
+use ledger::cut::{self, Span};
+use ledger::directory::Directory;
+use ledger::instruction::operation::GET_CUT;
+use ledger::limits::EVENTS_MAX;
+use machine::ids::GroupId;
+use node::client::ClientError;
+use zerocopy::little_endian::U128;
+
+use crate::service::changes::Source;
+
+/// The groups of a transaction, each with the timestamp of its last row.
+type Ends = Arc<[(usize, u64)]>;
+
+/// The stream's progress in one group, in timestamps.
+#[derive(Debug, Default)]
+struct Progress {
+    /// The parts that the stream has not passed, by their last timestamps, each with its first one.
+    ahead: BTreeMap<u64, (u64, Ends)>,
+    /// No change up to this time is still to come.
+    passed: u64,
+    /// The end of the latest part that is known to be posted, and its value when the group's page was read.
+    posted: u64,
+    posted_at_read: u64,
+}
+
+impl Progress {
+    fn pass(&mut self, time: u64) {
+        self.passed = self.passed.max(time);
+        while let Some(part) = self.ahead.first_entry().filter(|it| *it.key() <= time) {
+            part.remove();
+        }
+    }
+}
+
+/// What a stream knows about the transactions on its pages.
+#[derive(Debug, Default)]
+pub(super) struct Parts {
+    /// The numbers of the transactions whose parts have yet to be located.
+    listed: BTreeSet<u128>,
+    groups: BTreeMap<usize, Progress>,
+    /// The time up to which each group owes changes.
+    owed: BTreeMap<usize, u64>,
+}
+
+impl Parts {
+    /// Notes that a group's page is about to be read, and so will have the parts that are known by now.
+    pub(super) fn begin_page(&mut self, group: usize) {
+        if let Some(own) = self.groups.get_mut(&group) {
+            own.posted_at_read = own.posted;
+        }
+    }
+
+    /// Asks a group for the transactions to which these changes of its page belong.
+    pub(super) fn list<'a>(
+        &mut self,
+        source: &mut impl Source,
+        group: GroupId,
+        changes: impl Iterator<Item = &'a Change>,
+    ) -> Result<(), ClientError> {
+        let rows = changes.map(|change| (change.number.get(), change.event.timestamp.get()));
+        let rows = Vec::from_iter(rows.filter(|(_, time)| *time > 0));
+        // The group scans all rows of a span, so a long run that the reader is not shown ends the span.
+        for run in rows.chunk_by(|one, next| next.0.saturating_sub(one.0) <= EVENTS_MAX as u64) {
+            let span = Span::new(run[0].1, run[run.len() - 1].1);
+            match source.records::<U128>(group, GET_CUT, &cut::posted(span)) {
+                Err(error) if error.is_unknown_operation() => break,
+                numbers => self.listed.extend(numbers?.iter().map(|one| one.get())),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_listed(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    /// Asks all groups for their parts of the listed transactions. A group answers when it has posted them.
+    pub(super) fn locate(
+        &mut self,
+        source: &mut impl Source,
+        directory: &Directory,
+    ) -> Result<(), ClientError> {
+        for numbers in Vec::from_iter(self.listed.iter().copied()).chunks(EVENTS_MAX) {
+            let (body, mut parts) = (cut::ended_parts(numbers), vec![Vec::new(); numbers.len()]);
+            for group in 0..directory.groups() {
+                let spans = match source.records::<Span>(GroupId(group), GET_CUT, &body) {
+                    Err(error) if error.is_unknown_operation() => continue,
+                    spans => spans?,
+                };
+                // The rows that a group has inherited are in its parent's stream.
+                let own_times = directory.born_at(group) + 1..Span::OPEN.first.get();
+                for (parts, span) in parts.iter_mut().zip(spans) {
+                    let is_own = own_times.contains(&span.first.get());
+                    parts.extend(is_own.then_some((group as usize, span)));
+                }
+            }
+            parts.iter().for_each(|parts| self.add(parts));
+        }
+        self.listed.clear();
+        Ok(())
+    }
+
+    fn add(&mut self, parts: &[(usize, Span)]) {
+        let ends = Ends::from_iter(parts.iter().map(|(group, span)| (*group, span.last.get())));
+        for (group, span) in parts {
+            let (own, last) = (self.groups.entry(*group).or_default(), span.last.get());
+            own.posted = own.posted.max(last);
+            if last > own.passed {
+                own.ahead
+                    .insert(last, (span.first.get(), Arc::clone(&ends)));
+            }
+        }
+    }
+
+    /// Returns the ends of the transaction to which a group's change with this timestamp belongs.
+    fn transaction_at(&self, group: usize, time: u64) -> Option<&Ends> {
+        let (_, (first, ends)) = self.groups.get(&group)?.ahead.range(time..).next()?;
+        (*first <= time).then_some(ends)
+    }
+
+    fn is_unread(&self, group: usize, last: u64) -> bool {
+        let own = self.groups.get(&group);
+        own.is_some_and(|own| last > own.passed.max(own.posted_at_read))
+    }
+
+    /// Returns the groups that may have posted their part of a change's transaction after their page was read.
+    pub(super) fn unread_with(&self, group: usize, time: u64) -> Vec<usize> {
+        let ends = self.transaction_at(group, time);
+        let unread = (ends.into_iter().flat_map(|ends| ends.iter()))
+            .filter(|(other, last)| self.is_unread(*other, *last));
+        unread.map(|(other, _)| *other).collect()
+    }
+
+    /// Returns whether a group owes changes that it may have posted after its page was read.
+    pub(super) fn owes_unread(&self, group: usize) -> bool {
+        (self.owed.get(&group)).is_some_and(|last| self.is_unread(group, *last))
+    }
+
+    pub(super) fn owes(&self, group: usize) -> bool {
+        self.owed.contains_key(&group)
+    }
+
+    /// Notes that the stream returns a group's change with this timestamp. Returns whether it belongs to a transaction.
+    pub(super) fn pass(&mut self, group: usize, time: u64) -> bool {
+        let ends = self.transaction_at(group, time).cloned();
+        for (other, last) in ends.iter().flat_map(|ends| ends.iter()) {
+            let owed = self.owed.entry(*other).or_default();
+            *owed = (*owed).max(*last);
+        }
+        if let Some(own) = self.groups.get_mut(&group) {
+            own.pass(time);
+        }
+        ends.is_some()
+    }
+
+    /// Ends the debts of the groups that have no further change up to the owed time, and returns whether none is left.
+    /// `next` gives the timestamp of a group's next event, 0 if that is unknown, or `None` if its page has all its events.
+    pub(super) fn settle(&mut self, next: impl Fn(usize) -> Option<u64>) -> bool {
+        self.owed.retain(|group, last| {
+            let own = self.groups.entry(*group).or_default();
+            let is_over = match next(*group) {
+                _ if own.passed >= *last => true,
+                Some(time) => time > *last,
+                None => own.posted_at_read >= *last,
+            };
+            if is_over {
+                own.pass(*last);
+            }
+            !is_over
+        });
+        self.owed.is_empty()
+    }
+}
