@@ -1,5 +1,7 @@
 //! Tests that the reads of a cluster with several groups show each chain whole or not at all, while chains are posted.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use engine::{Io, LedgerClient, LedgerClientError, Pending};
@@ -106,5 +108,23 @@ fn lookups_and_the_newest_transfers_have_both_legs_of_an_exchange_or_neither() {
             let half = numbers.chunk_by(u128::eq).find(|legs| legs.len() != 2);
             assert_eq!(half, None);
         }
+    });
+}
+
+#[test]
+fn a_reader_of_the_oldest_transfers_gets_each_one_once_and_every_short_page_ends_between_exchanges()
+{
+    let (after, halves) = (Cell::new(0), RefCell::new(BTreeSet::new()));
+    while_exchanging(|client, _| {
+        let mut filter = of_all_ledgers(0, 8_000);
+        filter.timestamp_min.set(after.get() + 1);
+        let (page, mut halves) = (rows(client.query_transfers(&filter)), halves.borrow_mut());
+        for leg in &page {
+            if !halves.remove(&(leg.id.get() / 2)) {
+                halves.insert(leg.id.get() / 2);
+            }
+            after.set(leg.timestamp.get());
+        }
+        assert!(halves.is_empty() || page.len() == 8_000, "{halves:?}");
     });
 }

@@ -1,37 +1,57 @@
-//! Finds a consistent cut through all groups of a cluster, without a write and without stopping one.
+//! Finds a consistent cut through all groups of a cluster, without stopping a write.
 //!
 //! The cut is that of a restore: every row up to one time, and the rest of each chain that some group has posted by
 //! then. A post is later than all intents of its chain, so the cut has no effect without its cause.
 //!
-//! 1. The time is the latest of the groups' last timestamps, so the cut has all that was acknowledged before.
-//! 2. Each group lists its *candidates*, the transactions that are open or were posted after that time. A group whose
-//!    clock is behind could still add earlier rows, so this step repeats until no group has.
-//! 3. Each group says when it has posted the candidates. This step repeats for a chain of the cut until every group
+//! 1. The time is that of the latest row in any group, so the cut has all that was acknowledged before.
+//! 2. Each group lists its *candidates*, the transactions that are open or were posted after that time.
+//! 3. A group whose time is behind could still add earlier rows. It is asked to close its time, and step 2 repeats.
+//!    Each time then has only one cut, so of any two cuts one contains the other.
+//! 4. Each group says when it has posted the candidates. This step repeats for a chain of the cut until every group
 //!    has posted it.
+//!
+//! A search that cannot write skips step 3, and repeats step 2 until no group has added a row.
 
 use ledger::cut::{self, CANDIDATES_MAX, GroupCut, Span};
+use ledger::instruction::operation::{CLOSE_TIME, GET_CUT};
 use ledger::limits::EVENTS_MAX;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 
-use crate::Garbled;
+use crate::mutants::{Mutant, is_planted};
+use crate::{Ask, Garbled};
 
 /// The pause before the second repetition of a step. It doubles with each further one.
 const PAUSE_NS: u64 = 100_000;
 const PAUSE_NS_MAX: u64 = 100_000_000;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Step {
     #[default]
     Time,
     Candidates,
+    /// These groups close their time.
+    Close(Vec<u64>),
     Parts,
 }
 
-/// The search for one cut. Its caller sends each round's request to all groups as `get_cut`.
+/// What a search does if its groups have not reached the cut.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Method {
+    /// It only waits for them.
+    #[default]
+    Reading,
+    /// It closes their time. The reader needs the rows of these groups.
+    Closing(Vec<u64>),
+    /// The groups are copies that never change, so it goes back to before the chains that they have not ended.
+    Retreating,
+}
+
+/// The search for one cut. The default one finds the present cut by reads alone.
 #[derive(Debug, Default)]
 pub struct CutSearch {
     step: Step,
+    method: Method,
     time: u64,
     groups: Vec<GroupCut>,
     /// The candidates that are not known to be outside the cut or posted everywhere.
@@ -40,13 +60,62 @@ pub struct CutSearch {
 }
 
 impl CutSearch {
-    /// Returns the body of this round's request.
+    /// Begins the search for the present cut, of which the reader needs the rows of these groups. No later write
+    /// changes those rows.
     #[must_use]
-    pub fn request(&self) -> Vec<u8> {
-        match self.step {
-            Step::Time => cut::candidates(0),
-            Step::Candidates => cut::candidates(self.time),
-            Step::Parts => cut::parts(&self.candidates[..self.asked()]),
+    pub fn closing(needed: Vec<u64>) -> Self {
+        match is_planted(Mutant::CutNotClosed) {
+            true => Self::default(),
+            false => Self {
+                method: Method::Closing(needed),
+                ..Self::default()
+            },
+        }
+    }
+
+    /// Begins the search for the cut at a time that all groups have closed.
+    #[must_use]
+    pub fn at(time: u64) -> Self {
+        Self {
+            step: Step::Candidates,
+            time: time.max(1),
+            ..Self::default()
+        }
+    }
+
+    /// Begins the search for the latest cut that copies of the groups have whole. Each has all its rows up to `time`.
+    #[must_use]
+    pub fn in_copies(time: u64) -> Self {
+        Self {
+            method: Method::Retreating,
+            ..Self::at(time)
+        }
+    }
+
+    /// Makes the search go on by reads alone.
+    pub fn stop_closing(&mut self) {
+        if matches!(self.method, Method::Closing(_)) {
+            self.method = Method::Reading;
+        }
+    }
+
+    /// Returns this round's requests in a cluster with this many groups.
+    #[must_use]
+    pub fn asks(&self, groups: u64) -> Vec<Ask> {
+        let (operation, body) = match &self.step {
+            Step::Time => (GET_CUT, cut::candidates(0)),
+            Step::Candidates => (GET_CUT, cut::candidates(self.time)),
+            Step::Close(_) => (CLOSE_TIME, self.time.to_le_bytes().to_vec()),
+            Step::Parts => (GET_CUT, cut::parts(&self.candidates[..self.asked()])),
+        };
+        let ask = |group| Ask {
+            group,
+            operation,
+            body: body.clone(),
+        };
+        match &self.step {
+            Step::Close(behind) => behind.iter().copied().map(ask).collect(),
+            _ => (0..groups).map(ask).collect(),
         }
     }
 
@@ -54,7 +123,7 @@ impl CutSearch {
         self.candidates.len().min(EVENTS_MAX)
     }
 
-    /// Returns the nanoseconds for which this round's request should wait.
+    /// Returns the nanoseconds for which this round's requests should wait.
     #[must_use]
     pub fn pause_ns(&self) -> u64 {
         match self.repetitions {
@@ -63,19 +132,26 @@ impl CutSearch {
         }
     }
 
-    /// Takes the answers of all groups, in the order of their numbers. Returns the cut once it is known.
+    /// Takes the answers to [`Self::asks`], in the same order. Returns the cut once it is known. Pass an empty answer
+    /// for a group that cannot close its time, as with a full disk. The search then goes on by reads alone.
     ///
     /// # Errors
-    /// Fails if an answer does not match the request.
+    /// Fails if an answer does not match its request, or if copies have too many transactions after the cut.
     pub fn answered<B: AsRef<[u8]>>(
         &mut self,
         answers: &[B],
     ) -> Result<Option<Vec<GroupCut>>, Garbled> {
-        let answers = answers.iter().map(AsRef::as_ref);
+        let mut answers = answers.iter().map(AsRef::as_ref);
         match self.step {
             Step::Time | Step::Candidates => {
                 let lists = answers.map(|one| <[U128]>::ref_from_bytes(one).ok()?.split_first());
-                self.listed(&lists.collect::<Option<Vec<_>>>().ok_or(Garbled)?);
+                self.listed(&lists.collect::<Option<Vec<_>>>().ok_or(Garbled)?)?;
+            }
+            Step::Close(_) => {
+                if answers.any(<[u8]>::is_empty) {
+                    self.stop_closing();
+                }
+                self.step = Step::Candidates;
             }
             Step::Parts => {
                 let spans = |one| <[Span]>::ref_from_bytes_with_elems(one, self.asked()).ok();
@@ -92,19 +168,31 @@ impl CutSearch {
         Ok(Some(std::mem::take(&mut self.groups)))
     }
 
-    /// Takes each group's time and candidates.
-    fn listed(&mut self, lists: &[(&U128, &[U128])]) {
+    /// Takes each group's time and candidates. In the first step, the time of its last row stands for the candidates.
+    fn listed(&mut self, lists: &[(&U128, &[U128])]) -> Result<(), Garbled> {
         let ends = lists.iter().map(|(time, _)| GroupCut {
             time: time.get() as u64,
             late: Vec::new(),
         });
         let before = std::mem::replace(&mut self.groups, ends.collect());
+        let is_closing = matches!(self.method, Method::Closing(_));
         if self.step == Step::Time {
-            let latest = self.groups.iter().map(|group| group.time).max();
-            (self.step, self.time) = (Step::Candidates, latest.unwrap_or(0).max(1));
-        } else if lists.iter().any(|(_, own)| own.len() >= CANDIDATES_MAX) {
+            // Closing moves a group's last timestamp on, so an idle cluster would otherwise write for every read.
+            let times = lists.iter().map(|&(last, of_row)| match is_closing {
+                true => of_row.first().unwrap_or(last).get() as u64,
+                false => last.get() as u64,
+            });
+            (self.step, self.time) = (Step::Candidates, times.fold(1, u64::max));
+            return Ok(());
+        }
+        if lists.iter().any(|(_, own)| own.len() >= CANDIDATES_MAX) {
             (self.step, self.repetitions) = (Step::Time, self.repetitions + 1);
-        } else if self.groups == before || self.groups.iter().all(|one| one.time >= self.time) {
+            return (self.method != Method::Retreating)
+                .then_some(())
+                .ok_or(Garbled);
+        }
+        let behind = self.behind(lists);
+        if behind.is_empty() || !is_closing && self.groups == before {
             let all = lists.iter().flat_map(|(_, numbers)| *numbers);
             self.candidates = all.map(|number| number.get()).collect();
             self.candidates.sort_unstable();
@@ -112,12 +200,31 @@ impl CutSearch {
             (self.step, self.repetitions) = (Step::Parts, 0);
         } else {
             self.repetitions += 1;
+            if is_closing {
+                self.step = Step::Close(behind);
+            }
         }
+        Ok(())
+    }
+
+    /// Returns the groups that could still change what the reader needs of the cut. A group of which it needs no rows
+    /// can do so only by posting a candidate of a needed group.
+    fn behind(&self, lists: &[(&U128, &[U128])]) -> Vec<u64> {
+        let is_settled = |group: &u64| {
+            let list = lists.get(*group as usize);
+            list.is_some_and(|(_, candidates)| candidates.is_empty())
+        };
+        let mut groups = match &self.method {
+            Method::Closing(needed) if needed.iter().all(is_settled) => needed.clone(),
+            _ => Vec::from_iter(0..self.groups.len() as u64),
+        };
+        groups.retain(|group| self.groups[*group as usize].time < self.time);
+        groups
     }
 
     /// Takes each group's spans of the candidates that were asked for.
     fn located(&mut self, spans: &[&[Span]]) {
-        let mut open = Vec::new();
+        let (mut open, mut first_of_open) = (Vec::new(), self.time);
         let asked = self.asked();
         for (at, number) in self.candidates.drain(..asked).enumerate() {
             let parts = || spans.iter().map(|all| all[at]);
@@ -127,12 +234,20 @@ impl CutSearch {
                 continue;
             }
             if parts().any(|span| span == Span::OPEN) {
+                let posts = parts()
+                    .map(|span| span.first.get())
+                    .filter(|first| *first > 0);
+                first_of_open = posts.fold(first_of_open, u64::min);
                 open.push(number);
                 continue;
             }
             for (span, group) in parts().zip(&mut self.groups) {
                 group.late.extend((span.last > group.time).then_some(span));
             }
+        }
+        if self.method == Method::Retreating && !open.is_empty() {
+            *self = Self::in_copies(first_of_open - 1);
+            return;
         }
         self.repetitions += u32::from(!open.is_empty());
         self.candidates.append(&mut open);

@@ -82,6 +82,8 @@ pub enum Mutant {
     LastAgentOverrules,
     /// A lookup that has found only some of its ids is not repeated.
     LookupUnconfirmed,
+    /// A read of several groups takes a cut without closing the time of the groups that are behind.
+    CutNotClosed,
     /// A transfer's id is checked against the rows of other groups, but not against their claims and intents.
     RacingTransferUnseen,
     /// A transfer is executed although another group has used its id.

@@ -9,18 +9,20 @@ use std::{fs, thread};
 use admin::words::count;
 use backup::catalog::Route;
 use clap::Args;
-use engine::GroupId;
 use engine::changes::{ChangesError, Source};
 use engine::restore::{GroupCopy, RouteError, restorer};
 use engine::spill::is_on_encrypted_volume;
+use engine::{ClientError, GroupId};
 use export::{Export, ExportError};
 use indicatif::{ProgressBar, ProgressStyle};
 use ledger::cut::GroupCut;
+use net::request::Status;
 use rulebook::{stored, words};
 use serde::Serialize;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tempfile::TempDir;
+use transaction::cut::CutSearch;
 
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::{cluster, cold as store, disk};
@@ -304,7 +306,7 @@ impl ExportRun<'_> {
 /// A store, and the groups that have been rebuilt from it.
 struct Backup {
     session: Session,
-    /// The rebuilt copy of each group, which `--follow` keeps for its next update.
+    /// The rebuilt copy of each group. A cut needs all of them at once, and `--follow` keeps them for its next update.
     copies: BTreeMap<u64, GroupCopy>,
     folder: TempDir,
     /// The cluster number and the origin of the timeline that the copies belong to. A *timeline* is a
@@ -369,13 +371,34 @@ impl Backup {
                 run.check_residency(copy)?;
                 run.check_encryption(self.session.has_keys)?;
             }
-            run.update(copy, group, None)?;
-            if !run.arguments.follow {
-                self.copies.remove(&group);
-                fs::remove_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
+        }
+        let groups = route.groups.len() as u64;
+        let cut = self.cut(groups, route.time);
+        let cut = cut.map_err(|error| unanswered(&error, "--store".to_owned()))?;
+        for (&group, copy) in self.copies.range_mut(..groups) {
+            run.update(copy, group, cut.get(group as usize))?;
+        }
+        run.truncate(groups)
+    }
+
+    /// Returns the latest cut up to `time` of which the copies have every chain whole. One group needs none.
+    fn cut(&mut self, groups: u64, time: u64) -> Result<Vec<GroupCut>, ClientError> {
+        if groups == 1 {
+            return Ok(Vec::new());
+        }
+        let mut search = CutSearch::in_copies(time);
+        loop {
+            let asks = search
+                .asks(groups)
+                .into_iter()
+                .zip(self.copies.values_mut());
+            let answers =
+                asks.map(|(ask, copy)| copy.query(GroupId(ask.group), ask.operation, &ask.body));
+            let found = search.answered(&answers.collect::<Result<Vec<_>, _>>()?);
+            if let Some(cut) = found.map_err(|_| ClientError::Refused(Status::TooLarge))? {
+                return Ok(cut);
             }
         }
-        run.truncate(route.groups.len() as u64)
     }
 }
 

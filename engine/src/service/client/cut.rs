@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use ledger::cut::GroupCut;
-use ledger::instruction::operation::GET_CUT;
+use ledger::instruction::operation::CLOSE_TIME;
 use machine::ids::GroupId;
 use net::request::Status;
+use transaction::Ask;
 use transaction::cut::CutSearch;
 
 use crate::service::client::{Client, ClientError};
@@ -23,11 +25,15 @@ impl Client {
         if groups == 1 {
             return Ok(Vec::new());
         }
-        let mut search = CutSearch::default();
+        let mut search = CutSearch::closing(Vec::from_iter(0..groups));
         while Duration::from_nanos(SystemClock.now().since(began)) < self.patience() {
             std::thread::park_timeout(Duration::from_nanos(search.pause_ns()));
-            let ask = |group| self.request(GroupId(group), GET_CUT, search.request());
-            let answers = match (0..groups).map(ask).collect::<Result<Vec<_>, _>>() {
+            let send = |ask: Ask| match self.request(GroupId(ask.group), ask.operation, ask.body) {
+                Err(ClientError::Refused(_)) if ask.operation == CLOSE_TIME => Ok(Bytes::new()),
+                answer => answer,
+            };
+            let answers = search.asks(groups).into_iter().map(send);
+            let answers = match answers.collect::<Result<Vec<_>, _>>() {
                 Err(error) if error.is_unknown_operation() => return Ok(Vec::new()),
                 answers => answers?,
             };

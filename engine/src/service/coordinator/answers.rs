@@ -11,7 +11,7 @@ use shard::shard::orders::CORE;
 use shard::shard::reads::CLAIM;
 use transaction::address;
 
-use crate::service::coordinator::client_request::RequestStep;
+use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::coordinator::plan::Phase;
 use crate::service::coordinator::sub_requests::{CALL, SubRequest, UNAWAITED};
 use crate::service::coordinator::{Coordinator, Effect, calls};
@@ -99,7 +99,7 @@ impl Coordinator {
         else {
             return;
         };
-        let is_refused = is_permanent(head.status);
+        let is_refused = self.is_final_refusal(sub_request, head.status);
         let is_misrouted = sub_request.names_version && has_other_version(head);
         match sub_request.in_flight {
             0 => return self.sub_requests.end_poll(head.id),
@@ -129,6 +129,15 @@ impl Coordinator {
             Status::Unavailable => self.sub_requests.retry_alone(head.id, now),
             _ => self.wait_or_withdraw(head.id, false, now, out),
         }
+    }
+
+    /// Returns whether a sub-request with this answer is not repeated. A read must not wait for space on a disk, so
+    /// its cut does without the closed time.
+    fn is_final_refusal(&self, sub_request: &SubRequest, status: Status) -> bool {
+        let is_cutting = |request: &ClientRequest| matches!(request.phase, Phase::Cut(_));
+        is_permanent(status)
+            || status == Status::StorageFull
+                && (self.requests.all.get(&sub_request.in_flight)).is_some_and(is_cutting)
     }
 
     /// Returns true if this answer of a core only means that the sub-request has to be repeated

@@ -22,7 +22,8 @@ use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
 use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
-use crate::service::coordinator::plan::{self, Phase, PlannedRequest};
+use crate::service::coordinator::instants::{self, QueryInstant};
+use crate::service::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::coordinator::routing::Routing;
 
 /// The maximum number of rounds in which the groups are requested to close a timestamp.
@@ -172,20 +173,21 @@ impl ClientRequest {
         RequestStep::Enter(Phase::Close(closing), planned)
     }
 
-    /// Starts the request's reads, limited to timestamps up to `end`. An `end` of 0 means no limit.
-    fn read_until(&self, end: u64, routing: &Routing) -> RequestStep {
-        let body = match end {
+    /// Goes on with the query, whose rows end at the time `closed`.
+    fn read_until(&self, closed: u64, routing: &Routing) -> RequestStep {
+        let (operation, directory) = (self.request.operation, self.directory(routing));
+        let (body, groups) = (self.body_until(closed), directory.groups());
+        let (phase, planned) = instants::begin(operation, self.shape(), &body, closed, groups)
+            .unwrap_or_else(|| self.query_at(QueryInstant { closed, cut: &[] }, directory));
+        RequestStep::Enter(phase, planned)
+    }
+
+    /// Returns the request's filters, limited to timestamps up to `end`. An `end` of 0 means no limit.
+    pub(super) fn body_until(&self, end: u64) -> Bytes {
+        match end {
             0 => self.body.clone(),
             _ => until(self.request.operation, &self.body, end),
-        };
-        let (phase, planned) = plan::filters(
-            self.request.operation,
-            self.shape(),
-            &body,
-            self.directory(routing),
-            &[],
-        );
-        RequestStep::Enter(phase, planned)
+        }
     }
 }
 

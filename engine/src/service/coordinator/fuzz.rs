@@ -59,7 +59,7 @@ pub fn check(bytes: &[u8]) -> bool {
         Phase::Read(reading) => drop(reading.join(&body, &answers, true)),
         Phase::Close(_) => {
             let closed = closing::until(operation, &body, 1);
-            plan::filters(operation, shape, &closed, directory, &[]);
+            plan::filters(operation, shape, &closed, directory, Default::default());
         }
         _ => {}
     }

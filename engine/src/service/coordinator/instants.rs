@@ -8,20 +8,27 @@
 //! | accounts of several groups | Their balances are read again at a consistent cut. |
 //! | only some of the ids of a lookup | The lookup is repeated until it finds no more. Ids never vanish, so its reply was true between its last two rounds. |
 //! | the newest transfers of all ledgers | The query is limited to a cut from the start. |
+//! | the oldest transfers of all ledgers | The query is limited to the cut at the closed time. A reader continues after the last row, so the reply must not have a late part. The query is repeated until it has none, which is so at the latest when the page is full. |
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ledger::account::Account;
+use ledger::change::ChangeEventsFilter;
 use ledger::cut::{GroupCut, Span};
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{
-    FIND_TRANSFERS, GET_CUT, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_ACCOUNTS, QUERY_TRANSFERS,
+    FIND_TRANSFERS, GET_CHANGE_EVENTS, GET_CUT, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_ACCOUNTS,
+    QUERY_TRANSFERS,
 };
 use ledger::limits::TIMESTAMP_MAX;
 use net::tigerbeetle::batches::Batches;
+use net::tigerbeetle::operation::Shape;
 use transaction::cut::CutSearch;
 use transaction::mutants::{Mutant, is_planted};
 use zerocopy::FromBytes;
+use zerocopy::little_endian::U64;
 
 use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::coordinator::plan::{self, Phase, PlannedRequest, ReadPlan};
@@ -30,10 +37,27 @@ use crate::service::coordinator::routing::Routing;
 /// The rounds of a read that concern a cut.
 #[derive(Debug)]
 pub(super) enum Cutting {
-    /// The cut is being searched, for the accounts in this reply or else for a query that has not begun.
-    Search(CutSearch, Option<Bytes>),
+    Search(CutSearch, Purpose),
     /// The accounts in this reply are being read at the cut, from these groups.
     Accounts(Bytes, Vec<u64>),
+}
+
+/// What a cut is searched for.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    /// The accounts in this reply are read again.
+    Accounts(Bytes),
+    /// A query begins. If the time is not 0, the groups have closed it, and the query ends there.
+    Query(u64),
+}
+
+/// The instant that a query shows.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct QueryInstant<'a> {
+    /// The time that all groups have closed, or 0.
+    pub(super) closed: u64,
+    /// Each group's share of the cut. It is empty unless a filter needs one.
+    pub(super) cut: &'a [GroupCut],
 }
 
 impl Cutting {
@@ -45,50 +69,79 @@ impl Cutting {
     }
 }
 
-fn search(search: CutSearch, reply: Option<Bytes>, groups: u64) -> (Phase, Vec<PlannedRequest>) {
-    let planned = plan::of_all(groups, GET_CUT, &search.request().into());
-    (Phase::Cut(Cutting::Search(search, reply)), planned)
+fn search(search: CutSearch, purpose: Purpose, groups: u64) -> (Phase, Vec<PlannedRequest>) {
+    let planned = search.asks(groups).into_iter().map(|ask| PlannedRequest {
+        group: ask.group,
+        operation: ask.operation,
+        body: ask.body.into(),
+    });
+    let planned = planned.collect();
+    (Phase::Cut(Cutting::Search(search, purpose)), planned)
 }
 
-/// Returns whether a filter asks for the newest transfers of all ledgers, and could have two of one chain.
-fn is_newest(filter: &[u8]) -> bool {
-    QueryFilter::ref_from_prefix(filter).is_ok_and(|(filter, _)| {
-        let (first, last) = (filter.timestamp_min.get(), filter.timestamp_max.get());
-        let is_unbounded = [0, TIMESTAMP_MAX].contains(&last) && first <= TIMESTAMP_MAX;
-        filter.flags == QueryFilter::REVERSED
-            && filter.ledger == 0
-            && filter.limit > 1
-            && is_unbounded
-    })
+/// Returns the first and the last timestamp of a filter for transfers or changes.
+fn range_of(operation: u8, filter: &mut [u8]) -> Option<[&mut U64; 2]> {
+    match operation {
+        GET_CHANGE_EVENTS => {
+            let filter = ChangeEventsFilter::mut_from_bytes(filter).ok()?;
+            Some([&mut filter.timestamp_min, &mut filter.timestamp_max])
+        }
+        QUERY_TRANSFERS | FIND_TRANSFERS => {
+            let (filter, _) = QueryFilter::mut_from_prefix(filter).ok()?;
+            Some([&mut filter.timestamp_min, &mut filter.timestamp_max])
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether a filter asks for the transfers of all ledgers up to the present, and could have two of one
+/// chain. In a query that has closed a time, that time is the present.
+fn needs_cut(operation: u8, filter: &[u8], closed: u64) -> bool {
+    let mut copy = filter.to_vec();
+    let Some([first, last]) = range_of(operation, &mut copy) else {
+        return false;
+    };
+    let selection = ledger::operations::selection(operation, filter);
+    let reaches_present = match closed {
+        0 => selection.reversed && [0, TIMESTAMP_MAX].contains(&last.get()),
+        _ => !selection.reversed && *last == closed,
+    };
+    reaches_present && first.get() <= TIMESTAMP_MAX && selection.ledger == 0 && selection.limit > 1
 }
 
 /// Returns the first round of the search for a cut, if a query with these filters needs one before it begins.
+/// `closed` is the time at which the filters end because the groups have closed it, or 0.
 pub(super) fn begin(
     operation: u8,
-    filters: &Batches<'_>,
+    shape: Shape,
+    body: &[u8],
+    closed: u64,
     groups: u64,
 ) -> Option<(Phase, Vec<PlannedRequest>)> {
-    let is_query = [QUERY_TRANSFERS, FIND_TRANSFERS].contains(&operation);
-    (groups > 1 && is_query && filters.iter().any(is_newest))
-        .then(|| search(CutSearch::default(), None, groups))
+    let mut filters = plan::elements_of(shape, body, shape.event_bytes).chunks(shape.event_bytes);
+    (groups > 1 && filters.any(|filter| needs_cut(operation, filter, closed))).then_some(())?;
+    let cut_search = match closed {
+        0 => CutSearch::closing(Vec::from_iter(0..groups)),
+        _ => CutSearch::at(closed),
+    };
+    Some(search(cut_search, Purpose::Query(closed), groups))
 }
 
 /// Returns the sub-requests that together answer a filter at a cut, if the filter needs one.
 pub(super) fn at_cut(
     operation: u8,
     filter: &[u8],
-    cut: &[GroupCut],
+    instant: QueryInstant<'_>,
 ) -> Option<Vec<PlannedRequest>> {
-    (!cut.is_empty() && is_newest(filter)).then_some(())?;
+    (!instant.cut.is_empty() && needs_cut(operation, filter, instant.closed)).then_some(())?;
     let mut planned = Vec::new();
-    for (group, own) in (0..).zip(cut) {
+    for (group, own) in (0..).zip(instant.cut) {
         let later = |span: &Span| (span.first.get().max(own.time + 1), span.last.get());
         for (first, last) in own.late.iter().map(later).chain([(1, own.time)]) {
             let mut body = filter.to_vec();
-            let (query, _) = QueryFilter::mut_from_prefix(&mut body).ok()?;
-            query.timestamp_min = query.timestamp_min.max(first.into());
-            query.timestamp_max = last.into();
-            if query.timestamp_min <= last {
+            let [min, max] = range_of(operation, &mut body)?;
+            (*min, *max) = (min.get().max(first).into(), last.into());
+            if *min <= last {
                 planned.push(PlannedRequest {
                     group,
                     operation,
@@ -116,6 +169,14 @@ fn spans_groups(reply: &[u8], directory: &Directory) -> bool {
         let first = ledgers.next().map(group_of);
         ledgers.any(|run| Some(group_of(run)) != first)
     })
+}
+
+/// Returns the groups that have the accounts of a reply.
+fn groups_of(reply: &[u8], directory: &Directory) -> Vec<u64> {
+    let accounts = accounts_in(batches_of(reply).elements());
+    let ledgers = accounts.chunk_by(|one, next| one.ledger == next.ledger);
+    let groups = ledgers.map(|run| directory.group_of(run[0].ledger.get()));
+    Vec::from_iter(BTreeSet::from_iter(groups))
 }
 
 /// Returns the round that reads the accounts of a reply at a cut.
@@ -167,6 +228,9 @@ impl ClientRequest {
             reading.join(&self.body, answers, self.wants_duplicates()),
             self.directory(routing),
         );
+        if (joined.as_ref()).is_some_and(|reply| reading.has_late_part(reply)) {
+            return self.split(routing);
+        }
         let is_of_several = directory.groups() > 1 && self.only_ledger().is_none();
         let reply = match joined {
             Some(reply) if is_of_several => reply,
@@ -180,7 +244,8 @@ impl ClientRequest {
         }
         let has_accounts = [LOOKUP_ACCOUNTS, QUERY_ACCOUNTS].contains(&self.request.operation);
         if has_accounts && spans_groups(&reply, directory) {
-            let (phase, planned) = search(CutSearch::default(), Some(reply), directory.groups());
+            let cut_search = CutSearch::closing(groups_of(&reply, directory));
+            let (phase, planned) = search(cut_search, Purpose::Accounts(reply), directory.groups());
             return RequestStep::Enter(phase, planned);
         }
         self.confirm(reply, routing)
@@ -210,8 +275,8 @@ impl ClientRequest {
             unreachable!("only this phase cuts");
         };
         let directory = self.directory(routing);
-        let (mut cut_search, reply) = match cutting {
-            Cutting::Search(cut_search, reply) => (cut_search, reply),
+        let (mut cut_search, purpose) = match cutting {
+            Cutting::Search(cut_search, purpose) => (cut_search, purpose),
             Cutting::Accounts(reply, groups) => {
                 return match replaced(&reply, &groups, answers, directory) {
                     Some(reply) => self.confirm(reply, routing),
@@ -220,17 +285,31 @@ impl ClientRequest {
                 };
             }
         };
+        if self.may_be_stale && routing.own.is_some() || routing.reads_at_followers {
+            cut_search.stop_closing();
+        }
         // The search fails during an upgrade, while a group's leader does not know the operation yet.
-        let (phase, planned) = match (cut_search.answered(answers), reply) {
-            (Ok(None), reply) => search(cut_search, reply, directory.groups()),
-            (Ok(Some(cut)), Some(reply)) => return accounts_at(reply, &cut, directory),
-            (Err(_), Some(reply)) => return self.confirm(reply, routing),
-            (cut, None) => {
-                let cut = cut.ok().flatten().unwrap_or_default();
-                let operation = self.request.operation;
-                plan::filters(operation, self.shape(), &self.body, directory, &cut)
+        let (phase, planned) = match (cut_search.answered(answers), purpose) {
+            (Ok(None), purpose) => search(cut_search, purpose, directory.groups()),
+            (Ok(Some(cut)), Purpose::Accounts(reply)) => {
+                return accounts_at(reply, &cut, directory);
+            }
+            (Err(_), Purpose::Accounts(reply)) => return self.confirm(reply, routing),
+            (cut, Purpose::Query(closed)) => {
+                let cut = &cut.ok().flatten().unwrap_or_default();
+                self.query_at(QueryInstant { closed, cut }, directory)
             }
         };
         RequestStep::Enter(phase, planned)
+    }
+
+    /// Plans the reads of a query that shows this instant.
+    pub(super) fn query_at(
+        &self,
+        instant: QueryInstant<'_>,
+        directory: &Directory,
+    ) -> (Phase, Vec<PlannedRequest>) {
+        let (operation, body) = (self.request.operation, self.body_until(instant.closed));
+        plan::filters(operation, self.shape(), &body, directory, instant)
     }
 }

@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ledger::id_check;
-use ledger::instruction::operation::{ANNOUNCE_IDS, CHECK_ACCOUNT_IDS, RESERVE, RESOLVE};
+use ledger::instruction::operation::{
+    ANNOUNCE_IDS, CHECK_ACCOUNT_IDS, CLOSE_TIME, RESERVE, RESOLVE,
+};
 use machine::ids::Time;
 use machine::ownership;
 use net::request::ReplyHead;
@@ -303,7 +305,7 @@ impl ClientRequest {
     /// group recognises a retry.
     fn sub_request(&self, planned: PlannedRequest, routing: &Routing, now: Time) -> SubRequest {
         let is_transaction = [RESERVE, RESOLVE].contains(&planned.operation);
-        let is_write = is_transaction || planned.operation == ANNOUNCE_IDS;
+        let is_write = is_transaction || [ANNOUNCE_IDS, CLOSE_TIME].contains(&planned.operation);
         let names_version = self.phase.names_version() && !is_write;
         let number = match self.phase {
             Phase::Register | Phase::Directory(_) => 0,

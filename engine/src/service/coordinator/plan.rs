@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use ledger::account::Account;
-use ledger::cut::GroupCut;
 use ledger::directory::Directory;
 use ledger::instruction::operation as inner;
 use ledger::operations::{Body, Operation};
@@ -18,7 +17,7 @@ use shard::sessions;
 use crate::service::coordinator::closing::{self, Closing};
 use crate::service::coordinator::crossing::Crossings;
 use crate::service::coordinator::id_checks::IdCheck;
-use crate::service::coordinator::instants::{self, Cutting};
+use crate::service::coordinator::instants::{self, Cutting, QueryInstant};
 use crate::service::coordinator::lookups::Lookups;
 use crate::service::gateway::limits::PARTS_MAX;
 use crate::service::gateway::once::{self, CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
@@ -124,6 +123,8 @@ pub(super) struct ReadPlan {
     filters: Vec<(Filter, usize)>,
     /// The reply that an earlier round of this lookup has made, and that this round may confirm.
     pub(super) earlier: Option<Bytes>,
+    /// The closed time at which a query ends, if it also reads the late parts of the cut there. Otherwise 0.
+    cut_at: u64,
 }
 
 pub(super) fn register(origin: Origin) -> PlannedRequest {
@@ -261,30 +262,37 @@ pub(super) fn parts(
                 shape,
                 filters: Vec::new(),
                 earlier: None,
+                cut_at: 0,
             };
             (Phase::Read(reading), planned_requests)
         }
         _ => closing::begin(operation, body, groups)
-            .or_else(|| instants::begin(operation, &shape.batched.then(batches)?, groups))
-            .unwrap_or_else(|| filters(operation, shape, body, ledgers.directory, &[])),
+            .or_else(|| instants::begin(operation, shape, body, 0, groups))
+            .unwrap_or_else(|| {
+                let instant = QueryInstant::default();
+                filters(operation, shape, body, ledgers.directory, instant)
+            }),
+    }
+}
+
+/// Returns a valid request or reply without the trailer of its batches, if the operation has batches.
+pub(super) fn elements_of(shape: Shape, body: &[u8], element_bytes: usize) -> &[u8] {
+    match shape.batched {
+        true => (Batches::parse(body, element_bytes).expect("it is valid")).elements(),
+        false => body,
     }
 }
 
 /// Plans the sub-requests of a query. A filter goes to the group of its ledger, or to all groups if
-/// it names no ledger. `cut` is empty unless a filter needs one.
+/// it names no ledger.
 pub(super) fn filters(
     operation: u8,
     shape: Shape,
     body: &Bytes,
     directory: &Directory,
-    cut: &[GroupCut],
+    instant: QueryInstant<'_>,
 ) -> (Phase, Vec<PlannedRequest>) {
-    let elements = if shape.batched {
-        let batches = Batches::parse(body, shape.event_bytes);
-        batches.expect("it was not objected to").elements().len()
-    } else {
-        body.len()
-    };
+    let elements = elements_of(shape, body, shape.event_bytes).len();
     let (mut planned_requests, mut filters) = (Vec::new(), Vec::new());
     for start in (0..elements).step_by(shape.event_bytes) {
         let body = body.slice(start..start + shape.event_bytes);
@@ -294,7 +302,7 @@ pub(super) fn filters(
         match filter.ledger {
             _ if filter.limit == 0 => {}
             0 => planned_requests.extend(
-                instants::at_cut(operation, &body, cut)
+                instants::at_cut(operation, &body, instant)
                     .unwrap_or_else(|| of_all(directory.groups(), operation, &body)),
             ),
             ledger => planned_requests.push(PlannedRequest {
@@ -310,6 +318,7 @@ pub(super) fn filters(
         shape,
         filters,
         earlier: None,
+        cut_at: instant.closed * u64::from(!instant.cut.is_empty()),
     };
     (Phase::Read(reading), planned_requests)
 }
@@ -365,6 +374,18 @@ impl ReadPlan {
             let own = answers.split_off_mut(..*count).unwrap_or_default();
             route::trim_filter(filter, self.shape.result_bytes, time_at, own);
         }
+    }
+
+    /// Returns whether a reply that [`Self::join`] has made has a row after the closed time.
+    pub(super) fn has_late_part(&self, reply: &[u8]) -> bool {
+        let row = Operation::find(self.operation).filter(|_| self.cut_at > 0);
+        let Some(Body::Filter { time_at, .. }) = row.map(|row| row.body) else {
+            return false;
+        };
+        let size = self.shape.result_bytes;
+        let rows = elements_of(self.shape, reply, size).chunks_exact(size);
+        let mut times = rows.filter_map(|row| row[time_at..].first_chunk::<8>());
+        times.any(|time| u64::from_le_bytes(*time) > self.cut_at)
     }
 
     /// Merges the groups' answers into one reply body. Returns `None` if they do not match the

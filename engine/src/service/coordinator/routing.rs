@@ -40,6 +40,8 @@ pub(crate) struct Routing {
     pub(crate) unique_ids: UniqueIds,
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     pub(super) own: Option<usize>,
+    /// True if this is a ledger client whose reads go to the nearest replicas, and should not need the leaders.
+    pub(super) reads_at_followers: bool,
     pub(crate) roster: Roster,
     /// The routing state for remote regions, if the cluster is one of several.
     pub(super) remote: Option<RemoteRegions>,
@@ -60,6 +62,7 @@ impl Routing {
             unique_ids: UniqueIds::All,
             layout,
             own,
+            reads_at_followers: false,
             remote: None,
             leaders: FxHashMap::default(),
             cores: FxHashMap::default(),

@@ -2,14 +2,18 @@
 
 use ledger::account::{Account, AccountFlags};
 use ledger::cut::{self, GroupCut};
-use ledger::instruction::operation::GET_CUT;
+use ledger::instruction::operation::{GET_CUT, LOOKUP_ACCOUNTS, RESERVE};
 use ledger::status::CreateTransferStatus;
+use ledger::transaction::{Context, Reserve};
 use ledger::transfer::{Transfer, TransferFlags};
+use machine::hooks::Waiting;
+use transaction::address;
 use transaction::cut::CutSearch;
-use zerocopy::FromBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use super::cluster::{Cluster, Coordinator, chains};
 use super::events::Events;
+use super::{bank, pay};
 use crate::bank::seeds;
 
 const GROUPS: u64 = 3;
@@ -65,21 +69,21 @@ impl Busy {
     }
 
     /// Reads a group after a few messages of the writers.
-    fn read(&mut self, group: u64, body: &[u8]) -> Vec<u8> {
+    fn read(&mut self, group: u64, operation: u8, body: &[u8]) -> Vec<u8> {
         for _ in 0..self.random.below(4) {
             while self.running.len() < 3 {
                 self.begin_request();
             }
             self.step();
         }
-        self.cluster.send(group, GET_CUT, body)
+        self.cluster.send(group, operation, body)
     }
 
-    fn find_cut(&mut self) -> Vec<GroupCut> {
-        let mut search = CutSearch::default();
+    fn find_cut(&mut self, mut search: CutSearch) -> Vec<GroupCut> {
         for _ in 0..1_000 {
-            let answers = (0..GROUPS).map(|group| self.read(group, &search.request()));
-            let answers = Vec::from_iter(answers);
+            let asks = search.asks(GROUPS).into_iter();
+            let answers =
+                Vec::from_iter(asks.map(|it| self.read(it.group, it.operation, &it.body)));
             if let Some(cut) = search.answered(&answers).expect("answers") {
                 return cut;
             }
@@ -92,7 +96,7 @@ impl Busy {
         let read = |account: Account| {
             let group = self.cluster.group_of(account.ledger.get());
             let body = cut[group as usize].accounts(&[account.id.get()]);
-            Account::read_from_bytes(&self.read(group, &body)).expect("one account")
+            Account::read_from_bytes(&self.read(group, GET_CUT, &body)).expect("one account")
         };
         accounts.into_iter().map(read).collect()
     }
@@ -163,10 +167,15 @@ fn a_cut_has_whole_chains_with_their_causes_and_all_that_was_acknowledged() {
     let mut late_parts = 0;
     for seed in seeds(40).filter(|seed| Events::new(*seed).accounts().len() < 30) {
         let mut busy = Busy::new(seed);
-        let cuts = [(); 8].map(|()| {
-            let (acknowledged, cut) = (busy.created.len(), busy.find_cut());
+        let cuts = [false, true].repeat(4).into_iter().map(|closes| {
+            let search = match closes {
+                true => CutSearch::closing(Vec::from_iter(0..GROUPS)),
+                false => CutSearch::default(),
+            };
+            let (acknowledged, cut) = (busy.created.len(), busy.find_cut(search));
             (acknowledged, busy.accounts_at(&cut), cut)
         });
+        let cuts = Vec::from_iter(cuts);
         while !busy.running.is_empty() {
             busy.step();
         }
@@ -200,4 +209,104 @@ fn a_time_within_a_chain_of_one_group_moves_to_the_end_of_that_chain() {
         u128::read_from_bytes(&reply).expect("only a time") as u64
     });
     assert_eq!(ends, [times[0] - 1, times[2], times[2], times[2], times[3]]);
+}
+
+#[test]
+fn a_payment_of_another_region_holds_no_read_even_if_it_names_no_home_group() {
+    for (decider, awaited) in [(1, 1), (address::of(9, 0), 0)] {
+        let mut cluster = Cluster::new(2, &[1, 2].map(|id| Account::new(id, 2, 1)));
+        let head = Reserve {
+            number: ledger::transaction::number(9, 1, 1, 0).into(),
+            first_group: decider.into(),
+            events: 1.into(),
+            ..Reserve::default()
+        };
+        let mut context = Context::default();
+        context.fingerprint.set(1);
+        let (head, event) = (
+            head.with_context(context),
+            Transfer::new(7, 2, 1).between(1, 2),
+        );
+        cluster.send(0, RESERVE, &[head.as_bytes(), event.as_bytes()].concat());
+        let intents = cluster.groups[0].awaited_by(LOOKUP_ACCOUNTS, &1_u128.to_le_bytes());
+        let candidates = cluster.send(0, GET_CUT, &cut::candidates(1)).len() / 16 - 1;
+        assert_eq!((intents.len(), candidates), (awaited, awaited));
+    }
+}
+
+/// Runs one round of a search in an idle cluster.
+fn advance(search: &mut CutSearch, cluster: &mut Cluster) -> Option<Vec<GroupCut>> {
+    let asks = search.asks(cluster.groups.len() as u64);
+    let answers = Vec::from_iter(asks.iter().map(|ask| cluster.execute(ask)));
+    search.answered(&answers).expect("answers")
+}
+
+fn finish(mut search: CutSearch, cluster: &mut Cluster) -> Vec<GroupCut> {
+    let found = (0..20).find_map(|_| advance(&mut search, cluster));
+    found.expect("the search ends")
+}
+
+/// Books a payment in a ledger of [`bank`], and returns its timestamp.
+fn book(cluster: &mut Cluster, id: u128, ledger: u128) -> u64 {
+    let payment = pay(
+        id,
+        1_000 * ledger + 1,
+        1_000 * ledger + 2,
+        1,
+        TransferFlags::NONE,
+    );
+    let results = cluster.create(ledger as u64 % 2, &[payment]);
+    results[0].timestamp.get()
+}
+
+#[test]
+fn overlapping_cuts_agree_about_the_order_of_two_writes_if_they_close_the_time() {
+    let agree = |begin: fn() -> CutSearch| {
+        let mut cluster = bank(0);
+        cluster.skew_ns = 100_000_000;
+        book(&mut cluster, 1, 1);
+        let mut slow = begin();
+        advance(&mut slow, &mut cluster);
+        let first = book(&mut cluster, 2, 1);
+        let fast = finish(begin(), &mut cluster);
+        // The clock of group 0 is behind.
+        let second = book(&mut cluster, 3, 2);
+        let slow = finish(slow, &mut cluster);
+        assert!(fast[1].has(first) && !fast[0].has(second) && !slow[1].has(first));
+        !slow[0].has(second)
+    };
+    assert!(agree(|| CutSearch::closing(vec![0, 1])));
+    assert!(!agree(CutSearch::default));
+}
+
+#[test]
+fn only_the_first_cut_after_a_write_closes_a_time_and_only_where_it_is_needed() {
+    let mut cluster = bank(0);
+    book(&mut cluster, 1, 1);
+    let writes = [vec![1], vec![0, 1], vec![0, 1]].map(|needed| {
+        let before = cluster.log.len();
+        finish(CutSearch::closing(needed), &mut cluster);
+        cluster.log.len() - before
+    });
+    assert_eq!(writes, [0, 1, 0]);
+}
+
+#[test]
+fn a_cut_of_copies_ends_before_a_chain_that_one_of_them_has_not_posted() {
+    let mut cluster = bank(0);
+    let earlier = book(&mut cluster, 1, 1);
+    let exchange = [
+        pay(2, 1_001, 1_002, 1, TransferFlags::LINKED),
+        pay(3, 2_001, 2_002, 1, TransferFlags::NONE),
+    ];
+    let mut coordinator = cluster.coordinator(1, &exchange);
+    // Both groups reserve, and the first one posts.
+    (0..3).for_each(|_| _ = coordinator.step(&mut cluster));
+    let leg = cluster.groups[1].transfer(2).expect("it is posted");
+    let cut = finish(CutSearch::in_copies(cluster.now), &mut cluster);
+    assert!(cut[1].has(earlier) && !cut[1].has(leg.timestamp.get()));
+    coordinator.finish(&mut cluster);
+    let cut = finish(CutSearch::in_copies(leg.timestamp.get()), &mut cluster);
+    let late = cluster.groups[0].transfer(3).expect("it is posted");
+    assert!(cut[1].has(leg.timestamp.get()) && cut[0].has(late.timestamp.get()));
 }

@@ -12,8 +12,9 @@
 //! Only the payments that a restore has lost are exempt from these checks: in the restored region if
 //! that was a payee, and everywhere if the commit decision was lost. In worlds with backups, `restored`
 //! checks those payments too. `isolation` checks the reasons for refusals, and the order within a
-//! request. `lookups` checks what readers see.
+//! request. `lookups` and `balance_reads` check what readers see.
 
+mod balance_reads;
 mod balances;
 mod compliance;
 mod details;
@@ -94,6 +95,7 @@ pub(super) struct Payments {
     requests: Requests,
     compliance: Compliance,
     lookups: Lookups,
+    balance_reads: balance_reads::BalanceReads,
     restored: BTreeSet<usize>,
     /// The time at which a site stopped answering in a world without faults.
     pub(super) dark_at: Option<u64>,

@@ -4,7 +4,7 @@
 //! - In worlds with faults it occasionally abandons its session, and repeats the unanswered
 //!   payments from a new one.
 //! - It repeats earlier payments, and payments that another client is sending at the same time.
-//! - Between its payments it looks up recent ones, including those that are under way.
+//! - Between its payments it looks up recent ones, including those that are under way, or all balances.
 //! - It races with other clients for the ids of [`contests`].
 
 pub(super) mod contests;
@@ -17,7 +17,7 @@ use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Envelope, Message, Request};
 use net::tigerbeetle::operation::{
-    CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS, REGISTER, REGISTER_BYTES,
+    CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, REGISTER, REGISTER_BYTES,
 };
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -208,6 +208,13 @@ impl Stack {
             payer.begin(LOOKUP_TRANSFERS, batch(ids.as_bytes(), size_of::<u128>()));
             return true;
         }
+        if may_look && payer.chance.permille(200) {
+            let accounts = self.bank.accounts(payer.cluster);
+            let ids = Vec::from_iter(accounts.iter().map(|account| account.id));
+            self.payments.read_balances(number, ids.len(), world.now);
+            payer.begin(LOOKUP_ACCOUNTS, batch(ids.as_bytes(), size_of::<u128>()));
+            return true;
+        }
         if payer.payments.is_empty() {
             if self.contest(world, number) {
                 return true;
@@ -298,6 +305,11 @@ impl Stack {
                         let found = Batches::parse(body, size_of::<Transfer>()).expect("batches");
                         let found = <[Transfer]>::ref_from_bytes(found.elements()).expect("rows");
                         self.payments.looked_up(number, found, world.now)?;
+                    }
+                    LOOKUP_ACCOUNTS => {
+                        let found = Batches::parse(body, size_of::<Account>()).expect("batches");
+                        let found = <[Account]>::ref_from_bytes(found.elements()).expect("rows");
+                        (self.payments).balances_read(number, payer.cluster, found, world.now)?;
                     }
                     // A contested transfer is judged by the ledgers alone.
                     _ if payer.payments.is_empty() => {}
