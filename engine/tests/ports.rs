@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::Mutex;
 
-use engine::NodeAddress;
+use node::NodeAddress;
 
 /// The benchmark's testbed has the ports above these.
 const PORTS: Range<u16> = 10_000..15_000;

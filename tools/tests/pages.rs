@@ -171,8 +171,9 @@ fn files_named_in_prose_exist() {
 #[test]
 fn programs_are_parts_of_examples() {
     let plain = |text: &str| text.replace(|c: char| c.is_whitespace() || c == ',', "");
-    let examples = fs::read_dir(root().join("engine/examples")).expect("there are examples");
-    let examples: Vec<String> = examples
+    let folders = ["engine/examples", "engine/app/examples"].into_iter();
+    let examples: Vec<String> = folders
+        .flat_map(|folder| fs::read_dir(root().join(folder)).expect("there are examples"))
         .map(|entry| fs::read_to_string(entry.expect("readable").path()).expect("text"))
         .map(|text| plain(&text))
         .collect();

@@ -49,6 +49,7 @@ const PLAN: &[(&str, &str)] = &[
                    engine/admin engine/rules engine/ledger engine/transaction engine tools/rulebook tools/api"),
     ("bench", "wal wal/cold net engine/backup engine/admin engine/rules engine/ledger engine/transaction engine \
                tools/rulebook tools/plan"),
+    ("bench/embedded", "engine/app engine"),
     ("tools", "wal wal/sealed wal/cold net engine/machine engine/raft engine/backup engine/admin engine/rules \
                engine/ledger engine/transaction engine tools/tables tools/rulebook tools/api tools/export tools/plan bench"),
 ];
