@@ -2,6 +2,7 @@
 
 use std::task::Poll;
 
+use backup::error::ObjectError;
 use backup::name::Owner;
 use backup::redaction::{GroupRedaction, Pass};
 use backup::retention::thin_group;
@@ -16,8 +17,8 @@ use sealed::SegmentReader;
 use shard::group::entry::{EntryHead, EntryKind};
 use shard::group::packing::Packed;
 
-use crate::backups::erasures::attachment;
-use crate::backups::fake_backup::{DAY, FakeBackup};
+use crate::backups::erasures::{attachment, replacement};
+use crate::backups::fake_backup::{DAY, FakeBackup, seal};
 use crate::backups::replay::Cluster;
 
 type Key = Vec<u8>;
@@ -82,6 +83,32 @@ impl Cluster {
         let redactor = self.machine.hooks().secrets.redactor(0).unwrap();
         let pass = (self.fixture).run(async |store| redaction.pass(store, 0, &*redactor).await);
         pass.unwrap()
+    }
+
+    /// Replaces all segments by one, as the maintenance of a quiet group does.
+    fn merge_log(&mut self) {
+        let mut entries = Vec::new();
+        for line in self.manifest().segments() {
+            let file = (self.fixture).run(async |store| store.segment(line.segment).await);
+            let segment = SegmentReader::open(file.unwrap()).unwrap();
+            entries.extend(segment.entries(0).map(Result::unwrap));
+        }
+        let (segment, file) = seal(0, 0, &Vec::from_iter(entries.iter().map(|it| it.borrow())));
+        self.fixture.store_segment(segment, file);
+        self.fixture.publish(segment);
+    }
+
+    /// Redacts some days later, and returns the days left for texts in clear, and whether that is a failure.
+    fn notice_after(&mut self, days: u64, period: Option<u64>) -> Option<(u64, bool)> {
+        self.fixture.wall += days * DAY;
+        let mut redaction = GroupRedaction::default();
+        redaction.period = period;
+        match self.redact(&mut redaction).obstacle? {
+            ObjectError::InClear {
+                days, is_last_call, ..
+            } => Some((days, is_last_call)),
+            other => panic!("{other}"),
+        }
     }
 
     fn manifest(&mut self) -> Manifest {
@@ -266,4 +293,52 @@ fn nodes_that_restore_before_and_after_a_redaction_get_the_same_files() {
     let before = past.times.map(|time| cluster.fresh(time));
     cluster.redact(&mut GroupRedaction::default());
     assert_eq!(past.times.map(|time| cluster.fresh(time)), before);
+}
+
+#[test]
+fn the_times_that_need_an_erased_text_of_level_6_are_given_up_after_a_notice() {
+    let mut cluster = Cluster::after(1);
+    cluster.level = 6;
+    for (account, text) in [(1, "Erika"), (2, "Max")] {
+        let body = replacement(account, text.as_bytes());
+        cluster.append(EntryKind::Command, op::PUT_ATTACHMENTS, &body, 0);
+    }
+    cluster.state();
+    let early = cluster.second();
+    cluster.level = 7;
+    cluster.second();
+    assert_eq!(cluster.notice_after(0, None), None);
+    cluster.attach_encrypted(&[(1, "")]);
+    cluster.store_erasures();
+    cluster.second();
+    let has_text = |cluster: &mut Cluster| count(&cluster.stored_log().0, &[b"Erika".to_vec()]) > 0;
+    let texts_at = |cluster: &mut Cluster, time| {
+        let machine = cluster.restored_to(time);
+        [1, 2].map(|id| String::from_utf8(attachment(machine.inner(), id)).unwrap())
+    };
+    assert_eq!(cluster.notice_after(0, None), Some((30, false)));
+    assert_eq!(cluster.notice_after(25, None), Some((5, true)));
+    // A retention period overrules the notice, and a start without it needs a new one.
+    assert_eq!(
+        cluster.notice_after(9, Some(90 * 86_400)),
+        Some((90, false))
+    );
+    assert_eq!(cluster.notice_after(40, None), Some((30, false)));
+    // No later snapshot is stored yet.
+    assert_eq!(cluster.notice_after(31, None), Some((0, true)));
+    assert!(has_text(&mut cluster));
+    assert_eq!(texts_at(&mut cluster, early), ["", "Max"]);
+
+    cluster.second();
+    cluster.state();
+    let late = cluster.second();
+    cluster.merge_log();
+    for _ in 0..2 {
+        assert_eq!(cluster.notice_after(1, None), None);
+        let objects = cluster.fixture.names(&cold::name::segments_of(0));
+        assert_eq!(objects, [cluster.manifest().segments()[0].segment.object()]);
+        assert!(!has_text(&mut cluster) && cluster.fixture.route(Some(early)).is_err());
+        assert_eq!(cluster.fixture.names(&backup::name::states_of(0)).len(), 1);
+        assert_eq!(texts_at(&mut cluster, late), ["", "Max"]);
+    }
 }

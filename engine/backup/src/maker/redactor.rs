@@ -12,15 +12,16 @@ use std::convert::Infallible;
 use cold::kinds::Kind;
 use cold::name::segments_of;
 use cold::offload::Policy;
-use cold::store::{StoreError, Task};
+use cold::store::StoreError;
 use foundation::executor::until;
 use futures_lite::future::or;
 
 use super::{MakerState, SECOND};
 use crate::erasures::Erasure;
 use crate::error::ObjectError;
-use crate::redaction::{GroupRedaction, delete_old_versions, is_passing, is_refusal};
+use crate::redaction::{GroupRedaction, create_empty, delete_old_versions, is_passing, is_refusal};
 use crate::restorable::Redaction;
+use crate::retention::period_of;
 
 /// The periods of maintenance between two redactions, which make a day by default.
 const PERIODS_BETWEEN: u64 = 24;
@@ -109,7 +110,9 @@ async fn redact(
     for &(group, hash) in batch.groups.iter().filter(is_backed_up) {
         let name = format!("{}{hash:032x}", Kind::Redaction.prefix(group));
         if !store.has(&name).await? {
-            groups.entry(group).or_default().restart();
+            let redaction = groups.entry(group).or_default();
+            redaction.period = period_of(shared.settings.policy).map(|period| period / SECOND);
+            redaction.restart();
             due.push((group, name));
         }
     }
@@ -126,7 +129,7 @@ async fn redact(
                 Err(error) => obstacle = Some(error),
                 Ok(pass) if nth == 0 || pass.replaced > 0 => due.push((group, name)),
                 Ok(pass) if pass.obstacle.is_some() => obstacle = pass.obstacle,
-                Ok(_) => record(shared, name).await?,
+                Ok(_) => create_empty(store, &name).await?,
             }
         }
     }
@@ -135,15 +138,4 @@ async fn redact(
         return Err(ObjectError::of_task(&segments_of(*group), cause));
     }
     obstacle.map_or(Ok(had_work), Err)
-}
-
-async fn record(shared: &MakerState<'_>, name: String) -> Result<(), ObjectError> {
-    let create = Task::Create {
-        name: name.clone(),
-        pieces: Vec::new(),
-    };
-    match shared.store.perform(create).await {
-        Ok(_) | Err(StoreError::Exists) => Ok(()),
-        Err(error) => Err(ObjectError::of_task(&name, error)),
-    }
 }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use backup::error::ObjectError;
 use backup::maker::{Obstacle, Report};
 use backup::redaction::is_refusal;
 use machine::ids::{NodeId, Time};
@@ -35,8 +36,10 @@ const PUT_BACK: &str = "`quorate backup verify` lists the times that can be rest
 const FREE_OBJECT: &str = "check that object, the keys and the node's rights in the store; the node tries again by itself, and at once after a restart";
 
 /// The remedy for old versions that the store refuses to list or to delete.
-const GRANT_RIGHT: &str =
-    "grant the nodes s3:ListBucketVersions and s3:DeleteObjectVersion; they try again every minute";
+const GRANT_RIGHT: &str = "grant the nodes that right; they try again every minute";
+
+/// The choice that an operator has about the times whose replay needs an erased text.
+const KEEP_TIMES: &str = "every transfer stays; to keep those times and the text, give all nodes a long --cold-retention expire:TIME, or choose a short one to end the wait sooner";
 
 /// A handle to a node's knowledge of the backup. Clones share it.
 #[derive(Clone, Debug)]
@@ -361,6 +364,12 @@ fn unredacted_of(report: &Report) -> Option<Trouble> {
         return Some(Trouble::failure(kinds::ERASURE_OVERDUE, text, GRANT_RIGHT));
     }
     let error = report.redaction_error.as_ref().or(versions)?;
+    if let ObjectError::InClear { is_last_call, .. } = error {
+        return Some(Trouble {
+            is_failure: *is_last_call,
+            ..Trouble::warning(kinds::ERASURE_OVERDUE, error.to_string(), KEEP_TIMES)
+        });
+    }
     let text = format!("the backup may still have the key of an erased attachment: {error}");
     Some(Trouble::warning(kinds::ERASURE_OVERDUE, text, FREE_OBJECT))
 }
