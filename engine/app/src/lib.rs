@@ -12,6 +12,7 @@
 
 mod app;
 mod app_machine;
+mod backup;
 mod client;
 mod codec;
 mod context;
@@ -34,6 +35,12 @@ mod wire;
 
 pub use journal::{Order, ReadError, TooLarge};
 pub use node::client::batching::CallError;
+pub use node::config::archive::{ColdOptions, Retention};
+pub use node::network::addresses::place::Place;
+pub use node::restore::{
+    Origin, Period, Progress, RestoreFailure, RestoreOptions, Restorer, RouteError, Standby,
+    StandbyStatus, Verified,
+};
 pub use node::storage::keys::{KeysError, Provider};
 pub use node::{
     Addresses, ByteSize, EngineError, Io, Layout, Losses, NodeAddress, Options, Security, Status,

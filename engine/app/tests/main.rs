@@ -1,5 +1,6 @@
 //! Tests of the typed interface, with the examples' rules: in the test kit, and on real nodes.
 
+mod backup;
 #[allow(dead_code)]
 #[path = "../examples/books.rs"]
 mod books;
@@ -15,3 +16,4 @@ mod ports;
 mod versions;
 #[path = "../examples/wallets.rs"]
 mod wallets;
+mod years;

@@ -1,0 +1,88 @@
+//! The backup of an application: its store, and the restore, the standby and the verification.
+
+#![expect(clippy::result_large_err, reason = "a restore returns once")]
+
+use std::time::Duration;
+
+use node::ByteSize;
+use node::config::archive::ColdOptions;
+use node::restore::{Origin, RestoreFailure, RestoreOptions, Restorer, Standby, Verified};
+use node::storage::keys::Provider;
+
+use crate::app::App;
+use crate::app_machine::Factory;
+use crate::host::{Host, HostBuilder};
+
+impl<A: App> HostBuilder<A> {
+    /// Keeps a backup and the old records in an object store, such as `s3://bucket/books` or `file:///backups/books`.
+    /// Every node needs the same store. [`ColdOptions`] in place of the address also set the retention.
+    ///
+    /// The cluster makes a restore point every few seconds, and its status reports a trouble when it cannot.
+    pub fn cold(mut self, store: impl Into<ColdOptions>) -> Self {
+        self.supervisor = self.supervisor.cold(store);
+        self
+    }
+
+    /// Sets the time between two restore points while the state changes. The default is two seconds, and ten under a
+    /// sustained light load.
+    pub fn cold_every(mut self, every: Duration) -> Self {
+        self.supervisor = self.supervisor.cold_every(every);
+        self
+    }
+
+    /// Limits the old records that stay on the disk once the store has them. By default all of them stay.
+    pub fn cold_disk(mut self, bytes: ByteSize) -> Self {
+        self.supervisor = self.supervisor.cold_disk(bytes);
+        self
+    }
+
+    /// Names a store that the cluster used before, or from which it was [restored in
+    /// place](RestoreOptions::is_in_place). Old records are read from there until the present store has them.
+    pub fn cold_previous(mut self, address: impl Into<String>) -> Self {
+        self.supervisor = self.supervisor.cold_previous(address.into());
+        self
+    }
+}
+
+impl<A: App> Host<A> {
+    /// Restores a backup into the folder of a node of a new cluster, which is then started like any other. `at` is a
+    /// time in nanoseconds since the Unix epoch, or `None` for the newest restore point. The other nodes must be
+    /// restored to the time in the result.
+    ///
+    /// # Errors
+    /// Fails if the options, the folder or the store cannot be used, if another application or a later version has
+    /// made the backup, or if the backup does not cover the time.
+    pub fn restore(options: &RestoreOptions, at: Option<u64>) -> Result<Origin, RestoreFailure> {
+        Self::restorer().restore(options, at, &|progress| progress.log())
+    }
+
+    /// Keeps the folder as a standby, which applies every new restore point until it is [promoted](Standby::promote).
+    ///
+    /// # Errors
+    /// Fails if its thread cannot be started. [`Standby::status`] shows later errors.
+    pub fn standby(options: RestoreOptions) -> Result<Standby, RestoreFailure> {
+        Self::restorer().standby(options)
+    }
+
+    /// Reads every object of a backup, and replays its newest restore point. The cluster may be running.
+    ///
+    /// # Errors
+    /// Fails if an object is missing or damaged, or if the replay does not give the state that the cluster had.
+    pub fn verify(store: &str, keys: Option<Provider>) -> Result<Verified, RestoreFailure> {
+        Self::restorer().verify(store, keys)
+    }
+
+    /// Returns what the three functions above use, for a caller that wants to show their progress.
+    #[must_use]
+    pub fn restorer() -> Restorer {
+        restorer(Factory::of::<A>())
+    }
+}
+
+fn restorer(factory: Factory) -> Restorer {
+    let (name, version) = (
+        factory.versions.name(),
+        factory.versions.newest().tag.version,
+    );
+    Restorer::named(name, version, move |_, _| Box::new(factory.offline()))
+}
