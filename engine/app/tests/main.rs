@@ -7,6 +7,7 @@ mod books;
 mod calls;
 mod cluster;
 mod faults;
+mod history;
 mod kit;
 #[path = "../examples/large_state.rs"]
 mod large_state;
