@@ -83,6 +83,7 @@ use crate::service::coordinator::read_leases::ReadLeases;
 use crate::service::coordinator::reads::Reads;
 use crate::service::coordinator::replies::Replies;
 use crate::service::coordinator::requests::Requests;
+use crate::service::coordinator::roster::Found;
 use crate::service::coordinator::routing::Routing;
 use crate::service::coordinator::stale_reads::StaleReads;
 use crate::service::coordinator::sub_requests::{CALL, SubRequests};
@@ -93,7 +94,6 @@ use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
 use crate::service::region::remote::RemoteRegions;
-use node::client::upstreams::Found;
 use node::config::{Layout, cluster_number};
 use node::telemetry::gateway::Counters;
 
@@ -208,6 +208,13 @@ impl Coordinator {
     #[must_use]
     pub(crate) fn with_stale_reads(mut self, bound_ms: Option<u32>) -> Self {
         self.stale_reads.bound_ms = bound_ms;
+        self
+    }
+
+    /// Tells a ledger client's coordinator whether its reads go to the nearest replicas.
+    #[must_use]
+    pub(crate) fn reading_at_followers(mut self, is_on: bool) -> Self {
+        self.sub_requests.routing.reads_at_followers = is_on;
         self
     }
 

@@ -5,15 +5,15 @@
 //! - If every node refuses permanently, all waiting calls fail at once.
 //! - A read that nobody waits for is dropped, and the cores stop working on it.
 
-use std::io;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::io::{self, Read};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ledger::directory::Directory;
 use machine::ids::Time;
-use mio::{Events, Poll};
+use mio::{Events, Poll, Token, Waker};
 use net::client::ClientError;
 use net::request::ReplyHead;
 use net::session::SessionError;
@@ -22,20 +22,20 @@ use net::tigerbeetle::message::{Announced, Envelope, Message};
 use shard::shard::reads::{CANCEL, PROBE};
 
 use crate::service::coordinator::{ClientConnectionId, Coordinator, Effect};
-use crate::service::ledger_client::LedgerClientError;
-use crate::service::ledger_client::call::QueuedCall;
+use crate::service::gateway::upstreams::{Question, Upstreams};
+use crate::service::ledger_client::call::{Charge, QueuedCall};
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::dispatcher::{Dispatcher, Outgoing, SESSIONS, Way};
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::layout_check::LayoutCheck;
+use crate::service::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX};
 use node::client::discovery::Discovery;
-use node::client::queue::{Handle, Queue, random_identity, wake_of};
 use node::client::search::{OVERDUE_NS, Search};
-use node::client::upstreams::{Question, Upstreams};
 use node::config::clock::SystemClock;
 use node::runtime::driver::wake::Wake;
 use node::telemetry::gateway::Counters;
 
+const WAKER: Token = Token(usize::MAX);
 pub(super) const EVENTS: usize = 256;
 /// How often the worker checks whether a request in flight has to be repeated.
 const LOOK: Duration = Duration::from_millis(50);
@@ -59,6 +59,10 @@ pub(super) enum Route {
 }
 
 impl Route {
+    const fn only_reads(&self) -> bool {
+        matches!(self, Self::Demanding(demands) if demands.only_reads())
+    }
+
     fn end_request(&mut self, client: u128) {
         if let Self::Demanding(demands) = self {
             demands.end_request(client);
@@ -66,35 +70,61 @@ impl Route {
     }
 }
 
-/// The directory (the assignment of ledgers to groups), as the worker shows it to the callers.
+/// The calls that the worker thread has not taken yet.
 #[derive(Debug, Default)]
-struct KnownDirectory {
+struct Queue {
+    calls: Vec<QueuedCall>,
+    /// True while the worker sleeps and could send a call at once.
+    awaits_call: bool,
+    closed: bool,
+}
+
+/// The state that callers and the worker thread share.
+#[derive(Debug, Default)]
+struct WorkerState {
+    queue: Mutex<Queue>,
+    /// The bytes of the calls that wait, here or in the dispatcher.
+    queued: Arc<AtomicUsize>,
+    stop: AtomicBool,
     directory_version: Arc<AtomicU32>,
-    /// The newest directory that a request has needed, once ledgers were reassigned.
+    /// The newest directory (the assignment of ledgers to groups) that a request has needed, once
+    /// ledgers were reassigned.
     directory: Mutex<Option<Arc<Directory>>>,
+}
+
+impl WorkerState {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        // No code that may panic runs under this lock.
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The callers' handle to a worker. Dropping it ends the worker, and calls that are still
 /// waiting fail with `Closed`.
 #[derive(Debug)]
 pub(super) struct Worker {
-    handle: Handle<Vec<QueuedCall>>,
-    shared: Arc<KnownDirectory>,
+    shared: Arc<WorkerState>,
+    wake: Wake,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl Worker {
     pub(super) fn start(discovery: &Discovery, route: Route) -> io::Result<Self> {
         let work = Work::new(discovery, route)?;
-        let mut worker = Self::of(&work, wake_of(work.poll.registry())?);
-        worker.handle.spawn("quorate-ledger", move || work.run())?;
+        let waker = Waker::new(work.poll.registry(), WAKER)?;
+        // An error means that the counter in the kernel is full: then the thread wakes in any case.
+        let mut worker = Self::of(&work, Wake::new(Arc::new(move || drop(waker.wake()))));
+        let thread = thread::Builder::new().name("quorate-ledger".to_owned());
+        worker.thread = Some(thread.spawn(move || work.run())?);
         Ok(worker)
     }
 
     /// Returns the handle to a worker that gets a turn after each call of `wake`.
     pub(super) fn of(work: &Work, wake: Wake) -> Self {
         Self {
-            handle: Handle::new(Arc::clone(&work.queue), wake),
             shared: Arc::clone(&work.shared),
+            wake,
+            thread: None,
         }
     }
 
@@ -111,20 +141,20 @@ impl Worker {
     }
 
     pub(super) fn room(&self) -> usize {
-        self.handle.queue.room()
+        QUEUE_BYTES_MAX.saturating_sub(self.shared.queued.load(Ordering::Relaxed))
     }
 
     pub(super) fn take(&self, mut call: QueuedCall) -> Result<(), LedgerClientError> {
-        let mut queue = self.handle.queue.lock();
-        if queue.is_closed {
+        let mut queue = self.shared.queue();
+        if queue.closed {
             return Err(LedgerClientError::Closed);
         }
         if call.elements.len() > self.room() {
             return Err(LedgerClientError::Busy);
         }
-        call.charge = Some(self.handle.queue.charge(call.elements.len()));
+        call.charge = Some(Charge::new(&self.shared.queued, call.elements.len()));
         // The callers of a polled worker are tasks, which need no signal.
-        if self.handle.has_thread()
+        if self.thread.is_some()
             && let Some(previous) = queue.calls.last()
             && previous.is_like(&call)
             && call.elements.len() <= SHARING_BYTES_MAX
@@ -133,15 +163,44 @@ impl Worker {
             call.slot.share_signal(&previous.slot);
         }
         queue.calls.push(call);
-        self.handle.notify(queue);
+        let wakes = std::mem::take(&mut queue.awaits_call);
+        drop(queue);
+        if wakes {
+            self.wake.wake();
+        }
         Ok(())
     }
 }
 
-fn close(calls: Vec<QueuedCall>) {
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.shared.stop.store(true, Ordering::Release);
+        self.wake.wake();
+        if let Some(thread) = self.thread.take() {
+            let ended = thread.join();
+            // After a panic of the thread, waiting callers get their error below.
+            drop(ended);
+        }
+        close(&self.shared);
+    }
+}
+
+/// Fails all waiting and later calls.
+fn close(shared: &WorkerState) {
+    let mut queue = shared.queue();
+    queue.closed = true;
+    let calls = std::mem::take(&mut queue.calls);
+    drop(queue);
     for call in calls {
         call.end(Err(LedgerClientError::Closed));
     }
+}
+
+/// Returns a random, nonzero client id.
+fn identity() -> io::Result<u128> {
+    let mut bytes = [0; 16];
+    std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(u128::from_le_bytes(bytes).max(1))
 }
 
 /// Returns the connection under which the coordinator knows one of the client's sessions.
@@ -161,8 +220,7 @@ pub(super) struct Work {
     route: Route,
     dispatcher: Dispatcher,
     cluster: u128,
-    queue: Arc<Queue<Vec<QueuedCall>>>,
-    shared: Arc<KnownDirectory>,
+    shared: Arc<WorkerState>,
     effects: Vec<Effect>,
     /// The search for nodes. It also keeps the certificate watcher alive, so that replaced
     /// certificates are reloaded.
@@ -176,26 +234,27 @@ impl Work {
     pub(super) fn new(discovery: &Discovery, route: Route) -> io::Result<Self> {
         let way = match &route {
             Route::Gateways(_) => Way::Gateway,
-            Route::Demanding(demands) if demands.only_reads() => Way::OnlyReads,
+            _ if route.only_reads() => Way::OnlyReads,
             _ => Way::Direct,
         };
-        let dispatcher = Dispatcher::new(random_identity()?, way);
-        let shared = Arc::new(KnownDirectory {
+        let dispatcher = Dispatcher::new(identity()?, way);
+        let shared = Arc::new(WorkerState {
+            queued: dispatcher.queued(),
             directory_version: Arc::clone(&dispatcher.version),
-            directory: Mutex::default(),
+            ..WorkerState::default()
         });
         let layout = discovery.layout.clone();
         let mut upstreams = Upstreams::new(&layout, discovery.founding.clone(), 0);
         if let Some(tls) = &discovery.tls {
             upstreams.secure(tls.reception());
         }
+        let coordinator = Coordinator::of_client(layout.clone(), Arc::<Counters>::default());
         Ok(Self {
             upstreams,
+            coordinator: coordinator.reading_at_followers(route.only_reads()),
             route,
             cluster: layout.cluster.into(),
-            layout_check: (discovery.is_assumed).then(|| LayoutCheck::new(layout.clone())),
-            coordinator: Coordinator::of_client(layout, Arc::<Counters>::default()),
-            queue: Queue::new(dispatcher.queued(), close),
+            layout_check: (discovery.is_assumed).then(|| LayoutCheck::new(layout)),
             dispatcher,
             poll: Poll::new()?,
             shared,
@@ -221,18 +280,18 @@ impl Work {
 
     /// Returns true once the client has been dropped.
     pub(super) fn is_stopped(&self) -> bool {
-        self.queue.is_stopped()
+        self.shared.stop.load(Ordering::Acquire)
     }
 
     /// Fails all waiting and later calls.
     pub(super) fn end(&mut self) {
         self.dispatcher.fail_all(|| LedgerClientError::Closed);
-        self.queue.close();
+        close(&self.shared);
     }
 
     /// Begins a turn by reading the connections that have these events. Returns the turn's time.
     pub(super) fn receive(&mut self, events: &Events) -> Time {
-        self.queue.lock().awaits_call = false;
+        self.shared.queue().awaits_call = false;
         let now = SystemClock.now();
         self.coordinator.wall_is(SystemClock.wall());
         for event in events {
@@ -245,7 +304,7 @@ impl Work {
 
     /// Ends a turn by taking the new calls, and sending all requests that are due.
     pub(super) fn send(&mut self, now: Time) {
-        let calls = std::mem::take(&mut self.queue.lock().calls);
+        let calls = std::mem::take(&mut self.shared.queue().calls);
         calls
             .into_iter()
             .for_each(|call| self.dispatcher.take(call));
@@ -276,7 +335,8 @@ impl Work {
             match check.advance(&mut self.search, now) {
                 Ok(None) => {}
                 Ok(Some(layout)) => {
-                    self.coordinator = Coordinator::of_client(layout, Arc::default());
+                    self.coordinator = Coordinator::of_client(layout, Arc::default())
+                        .reading_at_followers(self.route.only_reads());
                     self.coordinator.wall_is(SystemClock.wall());
                     self.layout_check = None;
                 }
@@ -291,10 +351,10 @@ impl Work {
     /// once.
     fn yield_to_callers(&mut self) {
         let answered = self.dispatcher.take_answered();
-        let mut queued = self.queue.lock().calls.len();
+        let mut queued = self.shared.queue().calls.len();
         while answered >= YIELD_CALLS_MIN && queued < answered {
             thread::yield_now();
-            match self.queue.lock().calls.len() {
+            match self.shared.queue().calls.len() {
                 more if more > queued => queued = more,
                 _ => break,
             }
@@ -365,7 +425,7 @@ impl Work {
     /// Returns how long the worker may sleep. A new call wakes it only if a session is free.
     pub(super) fn prepare_sleep(&self) -> Option<Duration> {
         if self.dispatcher.has_idle_session() {
-            let mut queue = self.queue.lock();
+            let mut queue = self.shared.queue();
             queue.awaits_call = queue.calls.is_empty();
             if !queue.awaits_call {
                 return Some(Duration::ZERO);
