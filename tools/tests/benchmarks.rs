@@ -222,6 +222,25 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
 }
 
 #[test]
+fn a_report_says_whether_its_ids_were_checked_in_all_groups() {
+    let cluster = Cluster::of(1).groups(2).with_gateways().started();
+    let is_unchecked = |flags: &str| {
+        let line = format!("bench --accounts 10 --clients 2 --batch 10 {flags}");
+        let report = Shell::new(cluster.folder()).measure(&line, &["/claim/accepted"]);
+        let mut warnings = report["warnings"].as_array().expect("a list").iter();
+        warnings.any(|warning| warning == "ids_unchecked")
+    };
+    // The default load goes straight to the groups.
+    assert!(is_unchecked("--data-dir . --replicas 1 --groups 2"));
+    let (nodes, gateway) = (cluster.at(), cluster.ports[0].gateway);
+    let ways = [nodes, format!("{gateway} --protocol tigerbeetle")]
+        .map(|at| format!("--write-for-ever --rate 500 --cluster {CLUSTER} --addresses {at}"));
+    assert!(!ways.iter().any(|flags| is_unchecked(flags)));
+    cluster.remote().text("cluster unique-ids --only names");
+    assert!(ways.iter().all(|flags| is_unchecked(flags)));
+}
+
+#[test]
 fn all_repeats_keep_their_histograms_and_a_worse_report_has_an_exit_code() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let line =

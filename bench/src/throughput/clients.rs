@@ -26,6 +26,8 @@ use engine::clock::SystemClock;
 use engine::{GroupId, LedgerClient};
 use ledger::id_check::UniqueIds;
 use ledger::instruction::operation::GET_UNIQUE_IDS;
+use ledger::status::CreateTransferStatus;
+use ledger::transfer::Transfer;
 use net::tigerbeetle::client::{self, Client};
 
 use self::calls::{Attaching, Calls, HttpSession};
@@ -63,15 +65,23 @@ pub enum Existing {
 }
 
 impl Existing {
-    /// Returns whether an operator has exempted numeric ids from the check against all groups. Gateways are not
-    /// asked, because they may be TigerBeetle's replicas.
-    fn exempts_numeric_ids(&self) -> bool {
+    /// Returns whether an operator has exempted numeric ids from the check against all groups. TigerBeetle's protocol
+    /// cannot ask for that setting, so gateways get a transfer without accounts in two ledgers. It books nothing, and
+    /// the second one fails for another reason if the first has spent its id.
+    fn exempts_numeric_ids(&self, session: &Session, mix: &Mix) -> bool {
         let Self::Nodes(discovery) = self else {
-            return false;
+            let unused = u128::from(mix.run) << 64 | u128::from(u64::MAX >> 1);
+            let lacks_account = |ledger: u32| {
+                let transfer = Transfer::new(unused, ledger, 1).between(unused, unused - 1);
+                let status = Some(CreateTransferStatus::DebitAccountNotFound);
+                (session.submit(&[transfer])).is_ok_and(|all| all[0].transfer_status() == status)
+            };
+            return lacks_account(mix.ledgers.start) && lacks_account(mix.ledgers.start + 1);
         };
         let mut client = engine::Client::discovered(discovery.clone(), SystemClock.wall().into());
         let setting = client.request(GroupId(0), GET_UNIQUE_IDS, Vec::new());
         setting.is_ok_and(|setting| UniqueIds::decode(&setting) == Some(UniqueIds::Names))
+            && client.group_count().is_ok_and(|groups| groups > 1)
     }
 
     /// Opens the sessions. Gateways do not report the numbers of cores and groups, so with them the
@@ -277,8 +287,9 @@ pub(crate) fn measure_existing(
         clock,
         not_before,
     };
+    let mix = &mix_of(load, supervisor)?;
     let measured = measure(
-        &mix_of(load, supervisor)?,
+        mix,
         supervisor,
         &sessions,
         &[],
@@ -289,7 +300,7 @@ pub(crate) fn measure_existing(
     Ok(Measured {
         is_secured,
         is_existing: true,
-        skips_id_check: existing.exempts_numeric_ids(),
+        skips_id_check: existing.exempts_numeric_ids(&sessions[0], mix),
         ..measured
     })
 }
