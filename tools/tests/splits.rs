@@ -167,6 +167,36 @@ fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
 }
 
 #[test]
+fn an_id_stays_used_when_a_ledger_is_assigned_to_another_group() {
+    use CreateTransferStatus as S;
+    let cluster = Cluster::of(1).groups(2).started();
+    let (early, late) = (client_of(&cluster), client_of(&cluster));
+    let open = |ids: [u128; 2], number| {
+        results_of(late.create_accounts(&ids.map(|id| Account::new(id, number, 1))));
+    };
+    let pay = |client: &LedgerClient, id, number, debit| {
+        let transfer = Transfer::new(id, number, 1).between(debit, debit + 1);
+        results_of(client.create_transfers(&[transfer]))[0].transfer_status()
+    };
+    open([1, 2], 2);
+    // Group 0 books one id, and spends another in the ledger that leaves.
+    assert_eq!(pay(&early, 1, 2, 1), Some(S::Created));
+    assert_eq!(pay(&early, 2, 4, 3), Some(S::DebitAccountNotFound));
+    cluster
+        .remote()
+        .text("cluster assign --ledgers 4 --group 1");
+    open([3, 4], 4);
+    assert_eq!(pay(&late, 3, 4, 3), Some(S::Created));
+    let differs = Some(S::ExistsWithDifferentDebitAccountId);
+    for client in [&early, &late] {
+        assert_eq!(pay(client, 1, 4, 3), differs);
+        assert_eq!(pay(client, 2, 4, 3), Some(S::IdAlreadyFailed));
+        assert_eq!(pay(client, 3, 2, 1), differs);
+        assert_eq!(pay(client, 3, 4, 3), Some(S::Exists));
+    }
+}
+
+#[test]
 fn a_client_that_knows_no_split_posts_a_hold_of_the_new_group_without_its_ledger() {
     let cluster = Cluster::of(1).started();
     let ledger = client_of(&cluster);
