@@ -248,8 +248,8 @@ impl AppMachine {
         };
         let outcome = read.unwrap_or_else(|error| match error {
             ReadError::Lost => Outcome::RecordsLost,
-            ReadError::Damaged => Outcome::RecordsDamaged,
             ReadError::TooMuch => Outcome::ReadsTooMuch,
+            _ => Outcome::RecordsDamaged,
         });
         outcome.close(reply, start, ANSWER_BYTES_MAX);
         Some(())
