@@ -83,7 +83,6 @@ use crate::service::coordinator::read_leases::ReadLeases;
 use crate::service::coordinator::reads::Reads;
 use crate::service::coordinator::replies::Replies;
 use crate::service::coordinator::requests::Requests;
-use crate::service::coordinator::roster::Found;
 use crate::service::coordinator::routing::Routing;
 use crate::service::coordinator::stale_reads::StaleReads;
 use crate::service::coordinator::sub_requests::{CALL, SubRequests};
@@ -94,6 +93,7 @@ use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
 use crate::service::region::remote::RemoteRegions;
+use node::client::upstreams::Found;
 use node::config::{Layout, cluster_number};
 use node::telemetry::gateway::Counters;
 

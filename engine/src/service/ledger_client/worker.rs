@@ -5,15 +5,15 @@
 //! - If every node refuses permanently, all waiting calls fail at once.
 //! - A read that nobody waits for is dropped, and the cores stop working on it.
 
-use std::io::{self, Read};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
 use std::time::Duration;
 
 use ledger::directory::Directory;
 use machine::ids::Time;
-use mio::{Events, Poll, Token, Waker};
+use mio::{Events, Poll};
 use net::client::ClientError;
 use net::request::ReplyHead;
 use net::session::SessionError;
@@ -22,20 +22,20 @@ use net::tigerbeetle::message::{Announced, Envelope, Message};
 use shard::shard::reads::{CANCEL, PROBE};
 
 use crate::service::coordinator::{ClientConnectionId, Coordinator, Effect};
-use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::ledger_client::call::{Charge, QueuedCall};
+use crate::service::ledger_client::LedgerClientError;
+use crate::service::ledger_client::call::QueuedCall;
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::dispatcher::{Dispatcher, Outgoing, SESSIONS, Way};
 use crate::service::ledger_client::gateways::Gateways;
 use crate::service::ledger_client::layout_check::LayoutCheck;
-use crate::service::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX};
 use node::client::discovery::Discovery;
+use node::client::queue::{Handle, Queue, random_identity, wake_of};
 use node::client::search::{OVERDUE_NS, Search};
+use node::client::upstreams::{Question, Upstreams};
 use node::config::clock::SystemClock;
 use node::runtime::driver::wake::Wake;
 use node::telemetry::gateway::Counters;
 
-const WAKER: Token = Token(usize::MAX);
 pub(super) const EVENTS: usize = 256;
 /// How often the worker checks whether a request in flight has to be repeated.
 const LOOK: Duration = Duration::from_millis(50);
@@ -70,61 +70,35 @@ impl Route {
     }
 }
 
-/// The calls that the worker thread has not taken yet.
+/// The directory (the assignment of ledgers to groups), as the worker shows it to the callers.
 #[derive(Debug, Default)]
-struct Queue {
-    calls: Vec<QueuedCall>,
-    /// True while the worker sleeps and could send a call at once.
-    awaits_call: bool,
-    closed: bool,
-}
-
-/// The state that callers and the worker thread share.
-#[derive(Debug, Default)]
-struct WorkerState {
-    queue: Mutex<Queue>,
-    /// The bytes of the calls that wait, here or in the dispatcher.
-    queued: Arc<AtomicUsize>,
-    stop: AtomicBool,
+struct KnownDirectory {
     directory_version: Arc<AtomicU32>,
-    /// The newest directory (the assignment of ledgers to groups) that a request has needed, once
-    /// ledgers were reassigned.
+    /// The newest directory that a request has needed, once ledgers were reassigned.
     directory: Mutex<Option<Arc<Directory>>>,
-}
-
-impl WorkerState {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        // No code that may panic runs under this lock.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The callers' handle to a worker. Dropping it ends the worker, and calls that are still
 /// waiting fail with `Closed`.
 #[derive(Debug)]
 pub(super) struct Worker {
-    shared: Arc<WorkerState>,
-    wake: Wake,
-    thread: Option<JoinHandle<()>>,
+    handle: Handle<Vec<QueuedCall>>,
+    shared: Arc<KnownDirectory>,
 }
 
 impl Worker {
     pub(super) fn start(discovery: &Discovery, route: Route) -> io::Result<Self> {
         let work = Work::new(discovery, route)?;
-        let waker = Waker::new(work.poll.registry(), WAKER)?;
-        // An error means that the counter in the kernel is full: then the thread wakes in any case.
-        let mut worker = Self::of(&work, Wake::new(Arc::new(move || drop(waker.wake()))));
-        let thread = thread::Builder::new().name("quorate-ledger".to_owned());
-        worker.thread = Some(thread.spawn(move || work.run())?);
+        let mut worker = Self::of(&work, wake_of(work.poll.registry())?);
+        worker.handle.spawn("quorate-ledger", move || work.run())?;
         Ok(worker)
     }
 
     /// Returns the handle to a worker that gets a turn after each call of `wake`.
     pub(super) fn of(work: &Work, wake: Wake) -> Self {
         Self {
+            handle: Handle::new(Arc::clone(&work.queue), wake),
             shared: Arc::clone(&work.shared),
-            wake,
-            thread: None,
         }
     }
 
@@ -141,20 +115,20 @@ impl Worker {
     }
 
     pub(super) fn room(&self) -> usize {
-        QUEUE_BYTES_MAX.saturating_sub(self.shared.queued.load(Ordering::Relaxed))
+        self.handle.queue.room()
     }
 
     pub(super) fn take(&self, mut call: QueuedCall) -> Result<(), LedgerClientError> {
-        let mut queue = self.shared.queue();
-        if queue.closed {
+        let mut queue = self.handle.queue.lock();
+        if queue.is_closed {
             return Err(LedgerClientError::Closed);
         }
         if call.elements.len() > self.room() {
             return Err(LedgerClientError::Busy);
         }
-        call.charge = Some(Charge::new(&self.shared.queued, call.elements.len()));
+        call.charge = Some(self.handle.queue.charge(call.elements.len()));
         // The callers of a polled worker are tasks, which need no signal.
-        if self.thread.is_some()
+        if self.handle.has_thread()
             && let Some(previous) = queue.calls.last()
             && previous.is_like(&call)
             && call.elements.len() <= SHARING_BYTES_MAX
@@ -163,44 +137,15 @@ impl Worker {
             call.slot.share_signal(&previous.slot);
         }
         queue.calls.push(call);
-        let wakes = std::mem::take(&mut queue.awaits_call);
-        drop(queue);
-        if wakes {
-            self.wake.wake();
-        }
+        self.handle.notify(queue);
         Ok(())
     }
 }
 
-impl Drop for Worker {
-    fn drop(&mut self) {
-        self.shared.stop.store(true, Ordering::Release);
-        self.wake.wake();
-        if let Some(thread) = self.thread.take() {
-            let ended = thread.join();
-            // After a panic of the thread, waiting callers get their error below.
-            drop(ended);
-        }
-        close(&self.shared);
-    }
-}
-
-/// Fails all waiting and later calls.
-fn close(shared: &WorkerState) {
-    let mut queue = shared.queue();
-    queue.closed = true;
-    let calls = std::mem::take(&mut queue.calls);
-    drop(queue);
+fn close(calls: Vec<QueuedCall>) {
     for call in calls {
         call.end(Err(LedgerClientError::Closed));
     }
-}
-
-/// Returns a random, nonzero client id.
-fn identity() -> io::Result<u128> {
-    let mut bytes = [0; 16];
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(u128::from_le_bytes(bytes).max(1))
 }
 
 /// Returns the connection under which the coordinator knows one of the client's sessions.
@@ -220,7 +165,8 @@ pub(super) struct Work {
     route: Route,
     dispatcher: Dispatcher,
     cluster: u128,
-    shared: Arc<WorkerState>,
+    queue: Arc<Queue<Vec<QueuedCall>>>,
+    shared: Arc<KnownDirectory>,
     effects: Vec<Effect>,
     /// The search for nodes. It also keeps the certificate watcher alive, so that replaced
     /// certificates are reloaded.
@@ -237,11 +183,10 @@ impl Work {
             _ if route.only_reads() => Way::OnlyReads,
             _ => Way::Direct,
         };
-        let dispatcher = Dispatcher::new(identity()?, way);
-        let shared = Arc::new(WorkerState {
-            queued: dispatcher.queued(),
+        let dispatcher = Dispatcher::new(random_identity()?, way);
+        let shared = Arc::new(KnownDirectory {
             directory_version: Arc::clone(&dispatcher.version),
-            ..WorkerState::default()
+            directory: Mutex::default(),
         });
         let layout = discovery.layout.clone();
         let mut upstreams = Upstreams::new(&layout, discovery.founding.clone(), 0);
@@ -255,6 +200,7 @@ impl Work {
             route,
             cluster: layout.cluster.into(),
             layout_check: (discovery.is_assumed).then(|| LayoutCheck::new(layout)),
+            queue: Queue::new(dispatcher.queued(), close),
             dispatcher,
             poll: Poll::new()?,
             shared,
@@ -280,18 +226,18 @@ impl Work {
 
     /// Returns true once the client has been dropped.
     pub(super) fn is_stopped(&self) -> bool {
-        self.shared.stop.load(Ordering::Acquire)
+        self.queue.is_stopped()
     }
 
     /// Fails all waiting and later calls.
     pub(super) fn end(&mut self) {
         self.dispatcher.fail_all(|| LedgerClientError::Closed);
-        close(&self.shared);
+        self.queue.close();
     }
 
     /// Begins a turn by reading the connections that have these events. Returns the turn's time.
     pub(super) fn receive(&mut self, events: &Events) -> Time {
-        self.shared.queue().awaits_call = false;
+        self.queue.lock().awaits_call = false;
         let now = SystemClock.now();
         self.coordinator.wall_is(SystemClock.wall());
         for event in events {
@@ -304,7 +250,7 @@ impl Work {
 
     /// Ends a turn by taking the new calls, and sending all requests that are due.
     pub(super) fn send(&mut self, now: Time) {
-        let calls = std::mem::take(&mut self.shared.queue().calls);
+        let calls = std::mem::take(&mut self.queue.lock().calls);
         calls
             .into_iter()
             .for_each(|call| self.dispatcher.take(call));
@@ -351,10 +297,10 @@ impl Work {
     /// once.
     fn yield_to_callers(&mut self) {
         let answered = self.dispatcher.take_answered();
-        let mut queued = self.shared.queue().calls.len();
+        let mut queued = self.queue.lock().calls.len();
         while answered >= YIELD_CALLS_MIN && queued < answered {
             thread::yield_now();
-            match self.shared.queue().calls.len() {
+            match self.queue.lock().calls.len() {
                 more if more > queued => queued = more,
                 _ => break,
             }
@@ -425,7 +371,7 @@ impl Work {
     /// Returns how long the worker may sleep. A new call wakes it only if a session is free.
     pub(super) fn prepare_sleep(&self) -> Option<Duration> {
         if self.dispatcher.has_idle_session() {
-            let mut queue = self.shared.queue();
+            let mut queue = self.queue.lock();
             queue.awaits_call = queue.calls.is_empty();
             if !queue.awaits_call {
                 return Some(Duration::ZERO);
