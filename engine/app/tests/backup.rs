@@ -52,8 +52,8 @@ impl Cluster {
     /// Restores a time as a cluster of one node, and starts that.
     fn restored<A: App>(&self, at: Option<u64>) -> Host<A> {
         let [options] = self.successors(&format!("restored-{}", at.unwrap_or(0)));
-        Host::<A>::restore(&options, at).unwrap();
-        quick(&options.dir).start().unwrap()
+        Host::<A>::restore(&options, at).expect("it is restored");
+        quick(&options.dir).start().expect("the node starts")
     }
 }
 
@@ -71,11 +71,15 @@ fn await_restore_point<A: App>(host: &Host<A>) {
 /// Returns the time of the payment with this number.
 fn time_of(client: &Client<Books>, number: u64) -> u64 {
     let answer = done(client.query((format!("customer/{}", number % 7), number)));
-    answer.unwrap().1[0].time
+    answer.expect("a statement").1[0].time
 }
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {
-    let paths = dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
+    let paths = dir
+        .read_dir()
+        .expect("a folder")
+        .flatten()
+        .map(|entry| entry.path());
     Vec::from_iter(paths.flat_map(|path| match path.is_dir() {
         true => files_in(&path),
         false => vec![path],
