@@ -22,7 +22,9 @@ pub use node::{monitor, protections, security};
 
 pub use crate::server::restore;
 pub use crate::service::{access, background, client};
-pub use crate::service::{changes, coordinator, gateway, ledger_client, region, resolver, spill};
+pub use crate::service::{
+    changes, coordinator, gateway, ledger_client, region, resolver, sessions, spill,
+};
 
 pub use ledger;
 pub use ledger::account::{Account, AccountFlags};

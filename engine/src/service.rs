@@ -14,4 +14,5 @@ pub(crate) mod operations;
 pub(crate) mod prefault;
 pub mod region;
 pub mod resolver;
+pub mod sessions;
 pub mod spill;

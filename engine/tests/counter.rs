@@ -1,6 +1,4 @@
 //! The state machine of all tests that need no ledger, and the calls of its clients.
-//!
-//! The compiler generates a whole shard for each type of state machine, so this one serves every purpose.
 
 use machine::hooks::{self, Hooks};
 use std::collections::BTreeMap;

@@ -427,7 +427,7 @@ fn a_quiet_client_finds_its_way_back() {
     for _ in 0..machine::sessions::SESSIONS_MAX {
         let reply = (bank.group_client()).request(
             engine::GroupId(0),
-            shard::sessions::REGISTER,
+            engine::sessions::REGISTER,
             Vec::new(),
         );
         reply.expect("a session");

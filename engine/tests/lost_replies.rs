@@ -1,76 +1,112 @@
-//! Tests that a client repeats a write whose reply is lost, in such a way that a state machine like the
-//! example's applies it once.
+//! Tests that both clients repeat a write whose reply is lost, in such a way that a state machine which
+//! implements only `apply` executes it once.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 
-use engine::{Asker, Client, Command, Index, Io, StateMachine};
+use engine::machine::sessions::SESSIONS_MAX;
+use engine::{Client, ClientError, Layout, Status};
+use node::CallError;
 
-use crate::counter::{add, number, summing};
+use crate::batches::{GROUP, TAKE, TAKEN, client_of, tickets};
+use crate::cluster::{Cluster, TIMEOUT, small_layout, wait_until};
+use crate::counter::number;
 
-#[path = "../node/examples/embed.rs"]
-#[allow(dead_code, reason = "only its state machine is needed")]
-mod embed;
-
-/// Relays connections to a node. While `loses` is true, the next reply ends its connection instead.
-fn relay(node: SocketAddr, loses: Arc<AtomicBool>) -> io::Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let address = listener.local_addr();
-    let serve = move |mut client: TcpStream| -> io::Result<()> {
-        let (mut server, mut bytes) = (TcpStream::connect(node)?, [0; 4096]);
-        let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
-        thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
-        loop {
-            let count = server.read(&mut bytes)?;
-            if count == 0 || loses.swap(false, Ordering::SeqCst) {
-                return client.shutdown(Shutdown::Both);
-            }
-            client.write_all(&bytes[..count])?;
-        }
-    };
-    thread::spawn(move || {
-        listener
-            .incoming()
-            .flatten()
-            .for_each(|one| drop(serve(one)))
-    });
-    address
+/// The controls of a relay.
+#[derive(Default)]
+struct Relay {
+    /// While this is true, the next reply ends its connection instead of being passed on.
+    loses: AtomicBool,
+    /// While this is locked, no new connection is served.
+    gate: Mutex<()>,
 }
 
-#[test]
-fn a_write_whose_reply_is_lost_is_applied_once() {
-    let mut cluster = summing(Io::Threads, 1, None);
-    cluster.start(1);
-    let (mut layout, loses) = (cluster.layout.clone(), Arc::new(AtomicBool::new(false)));
-    layout.nodes[0].address = relay(layout.nodes[0].address, loses.clone()).expect("a free port");
-    let mut client = Client::new(layout, 1);
-    for (sum, is_lost) in [(5_u64, false), (10, true), (15, false)] {
-        loses.store(is_lost, Ordering::SeqCst);
-        assert_eq!(add(&mut client, 0, 5).expect("a reply"), sum);
-        assert!(!loses.load(Ordering::SeqCst));
+/// Relays one connection to a node.
+fn serve(mut client: TcpStream, node: SocketAddr, relay: &Relay) -> io::Result<()> {
+    drop(relay.gate.lock());
+    let (mut server, mut bytes) = (TcpStream::connect(node)?, [0; 4096]);
+    let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+    thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+    loop {
+        let count = server.read(&mut bytes)?;
+        if count == 0 || relay.loses.swap(false, Ordering::SeqCst) {
+            return client.shutdown(Shutdown::Both);
+        }
+        client.write_all(&bytes[..count])?;
     }
 }
 
-#[test]
-fn the_example_applies_a_repeated_write_once() {
-    let mut counter = embed::Counter::default();
-    let sums = [1, 2, 2, 3].map(|request| {
-        let sender = Asker {
-            client: 1,
-            number: request,
-        };
-        let command = Command {
-            index: Index(1),
-            time: 1,
-            operation: embed::ADD,
-            payload: &5_u64.to_le_bytes(),
-        };
-        let mut reply = Vec::new();
-        counter.apply_for(sender, command, &mut reply);
-        number(&reply)
+/// Starts a node behind a relay, which serves one connection at a time. The layout leads to the relay.
+fn relayed() -> (Cluster, Layout, Arc<Relay>) {
+    let mut cluster = tickets(small_layout(1, 1, 1));
+    cluster.start(1);
+    let (mut layout, relay) = (cluster.layout.clone(), Arc::<Relay>::default());
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    let (node, shared) = (layout.nodes[0].address, Arc::clone(&relay));
+    layout.nodes[0].address = listener.local_addr().expect("it is bound");
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            drop(serve(client, node, &shared));
+        }
     });
-    assert_eq!(sums, [5, 10, 10, 15]);
+    (cluster, layout, relay)
+}
+
+/// Loses two replies to `take`, which returns a ticket, or `None` if the outcome is unknown. After the second loss,
+/// other clients evict its session.
+fn check(cluster: &Cluster, relay: &Relay, mut take: impl FnMut() -> Option<u64> + Send) {
+    for (ticket, is_lost) in [(1, false), (2, true), (3, false)] {
+        relay.loses.store(is_lost, Ordering::SeqCst);
+        assert_eq!(take(), Some(ticket));
+        assert!(!relay.loses.load(Ordering::SeqCst));
+    }
+    let evict = || {
+        let request = |_| cluster.client().request(GROUP, TAKE, Vec::new());
+        assert!((0..SESSIONS_MAX).map(request).all(|reply| reply.is_ok()));
+    };
+    let outcome = thread::scope(|scope| {
+        let gate = relay.gate.lock();
+        relay.loses.store(true, Ordering::SeqCst);
+        let taking = scope.spawn(&mut take);
+        wait_until("it is lost", || !relay.loses.load(Ordering::SeqCst));
+        evict();
+        drop(gate);
+        taking.join().expect("it ends")
+    });
+    assert_eq!(outcome, None);
+    let taken = cluster.client().request(GROUP, TAKEN, Vec::new());
+    let others = SESSIONS_MAX as u64;
+    assert_eq!(number(&taken.expect("a read")), 4 + others);
+    assert_eq!(take(), Some(5 + others));
+    // An idle client does not notice that its session was evicted.
+    evict();
+    assert_eq!(take(), Some(6 + 2 * others));
+}
+
+#[test]
+fn the_blocking_client_executes_a_write_once_or_says_that_its_outcome_is_unknown() {
+    let (cluster, layout, relay) = relayed();
+    let mut client = Client::new(layout, u128::MAX);
+    client.set_patience(TIMEOUT);
+    check(&cluster, &relay, || {
+        match client.request(GROUP, TAKE, Vec::new()) {
+            Err(ClientError::Unavailable(Status::Unavailable)) => None,
+            reply => Some(number(&reply.expect("a ticket"))),
+        }
+    });
+}
+
+#[test]
+fn the_batching_client_executes_a_command_once_or_says_that_its_outcome_is_unknown() {
+    let (cluster, layout, relay) = relayed();
+    let client = client_of(&layout);
+    check(&cluster, &relay, || {
+        match client.submit(GROUP, TAKE, &[]).wait_for(TIMEOUT) {
+            Err(CallError::OutcomeUnknown) => None,
+            reply => Some(number(&reply.expect("a ticket"))),
+        }
+    });
 }

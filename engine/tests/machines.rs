@@ -1,9 +1,9 @@
 //! The state machine for tests that need a ledger with client sessions.
 
 use engine::gateway::with_sessions;
+use engine::sessions::Sessions;
 use engine::{GroupId, Limits};
 use ledger::ledger::Ledger;
-use shard::sessions::Sessions;
 
 /// Creates a group's ledger with sessions, using the limits of the layout.
 pub(crate) fn bank(group: GroupId, limits: Limits) -> Sessions<Ledger> {

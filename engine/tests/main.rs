@@ -15,6 +15,7 @@ macro_rules! on_both_drivers {
 
 mod backups;
 mod bad_streams;
+mod batches;
 mod choices;
 mod client_log;
 mod cluster;
@@ -39,6 +40,7 @@ mod redirects;
 mod refusals;
 mod rest;
 mod server;
+mod sessions;
 #[path = "../../tools/tests/skipping.rs"]
 mod skipping;
 mod slow_reads;

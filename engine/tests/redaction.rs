@@ -1,6 +1,7 @@
 //! Tests that the keys of erased attachments are found in the requests and snapshots of a group with sessions.
 
 use engine::gateway::once::CREATE_ACCOUNTS_TOLD;
+use engine::sessions::number;
 use engine::{GroupId, Limits};
 use ledger::account::Account;
 use ledger::instruction::operation::PUT_ATTACHMENTS;
@@ -8,7 +9,6 @@ use ledger::pieces::Events;
 use machine::ids::Index;
 use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::batches;
-use shard::sessions::number;
 
 use crate::machines::bank;
 

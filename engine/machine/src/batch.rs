@@ -18,7 +18,7 @@ use std::ops::Range;
 use crate::sessions::{KEPT_BYTES_MAX, Verdict};
 
 /// The operation of a batch.
-pub const BATCH: u8 = 253;
+pub const BATCH: u8 = 160;
 /// The maximum size in bytes of one command's payload.
 pub const COMMAND_BYTES_MAX: usize = 512 << 10;
 /// The maximum size in bytes of one command's reply.

@@ -1,5 +1,22 @@
 //! The facts about the sender of a request, by which a state machine limits what the request may do.
 
+use std::fmt::Display;
+use std::io::{Cursor, Write};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The maximum bytes of a name that are hashed. No certificate's holder has a name this long.
+const NAME_BYTES_MAX: usize = 128;
+
+/// Returns the hash of the name of a certificate's holder or of a local user.
+#[must_use]
+pub fn hash_name(name: &impl Display) -> u32 {
+    let mut text = Cursor::new([0; NAME_BYTES_MAX]);
+    // A name that does not fit is truncated, so the error is ignored.
+    let _ = write!(text, "{name}");
+    xxh3_64(&text.get_ref()[..text.position() as usize]) as u32
+}
+
 /// The facts that a node knows about the sender of a request, who holds a client's or an auditor's
 /// certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

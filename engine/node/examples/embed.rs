@@ -1,20 +1,15 @@
 //! Example of a custom state machine: a durable counter that one node keeps in a temporary folder.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 
-use node::{
-    Admission, Asker, Client, Command, GroupId, Layout, Node, Options, Refusal, StateMachine,
-};
+use node::{Admission, Client, Command, GroupId, Layout, Node, Options, Refusal, StateMachine};
 
-pub(crate) const ADD: u8 = 1;
+const ADD: u8 = 1;
 const READ: u8 = 2;
 
 #[derive(Default)]
-pub(crate) struct Counter {
+struct Counter {
     sum: u64,
-    /// The number of each client's last write, and the reply to it.
-    last_writes: BTreeMap<u128, (u64, Vec<u8>)>,
 }
 
 impl StateMachine for Counter {
@@ -30,18 +25,6 @@ impl StateMachine for Counter {
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         self.sum += command.payload.try_into().map_or(0, u64::from_le_bytes);
         reply.extend(self.sum.to_le_bytes());
-    }
-
-    /// A client repeats a request whose reply is lost, so the log can have it twice.
-    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
-        let (number, mut last_reply) = self.last_writes.remove(&asker.client).unwrap_or_default();
-        if asker.number > number {
-            last_reply.clear();
-            self.apply(command, &mut last_reply);
-        }
-        reply.extend(&last_reply);
-        let last_write = (number.max(asker.number), last_reply);
-        self.last_writes.insert(asker.client, last_write);
     }
 
     fn query(&self, _operation: u8, _body: &[u8], reply: &mut Vec<u8>) {

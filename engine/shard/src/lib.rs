@@ -44,7 +44,6 @@ mod mutants;
 pub mod operations;
 pub mod peers;
 pub mod recovery;
-pub mod sessions;
 pub mod setup;
 pub mod shard;
 pub mod snapshot;

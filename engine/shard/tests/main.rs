@@ -73,8 +73,6 @@ mod replication;
 mod restarts;
 #[path = "main/sealed_segments.rs"]
 mod sealed_segments;
-#[path = "main/sessions.rs"]
-mod sessions;
 #[path = "main/snapshots.rs"]
 mod snapshots;
 #[path = "main/spares.rs"]

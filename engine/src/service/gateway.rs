@@ -15,7 +15,7 @@
 //! ```
 //!
 //! - To the cores, the gateway is an ordinary client.
-//! - The gateway has no durable state. The groups store the sessions ([`shard::sessions`]), so a
+//! - The gateway has no durable state. The groups store the sessions ([`crate::service::sessions`]), so a
 //!   client may use any node's gateway, and nothing is lost when a gateway stops.
 //! - TigerBeetle's protocol has no authentication, so listening beyond the loopback needs an
 //!   explicit option, and connections on the loopback can be limited to certain users.
@@ -40,13 +40,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use mio::{Poll, Waker};
-use shard::sessions::Sessions;
 
 use crate::service::gateway::acceptor::Acceptor;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::serve::{Common, EventLoop};
 use crate::service::region::Region;
 use crate::service::region::remote::RemoteRegions;
+use crate::service::sessions::Sessions;
 use node::application::{GatewayStart, RunningGateway};
 use node::config::error::EngineError;
 pub use node::config::gateway::GatewayOptions;

@@ -1,6 +1,7 @@
 //! Tests that the first timestamp of an entry is known before the entry is applied.
 
 use backup::restorable::Restorable;
+use engine::sessions::{Once, REGISTER, Sessions, number};
 use ledger::Ledger;
 use ledger::account::Account;
 use ledger::instruction::operation as op;
@@ -8,7 +9,6 @@ use ledger::limits::Limits;
 use machine::state_machine::{Asker, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
-use shard::sessions::{Once, REGISTER, Sessions, number};
 use zerocopy::IntoBytes;
 
 use crate::backups::commands::command;

@@ -1,6 +1,7 @@
 //! Tests that a restore to a time before an erasure does not bring the attachment back.
 
 use backup::erasures;
+use engine::sessions::Sessions;
 use ledger::Ledger;
 use ledger::change::{AttachmentChange, Change, ChangesFilter};
 use ledger::detail_lookup::{DetailKey, DetailLookup, DetailPart};
@@ -9,7 +10,6 @@ use ledger::instruction::operation as op;
 use ledger::pieces::{Events, Subject};
 use machine::state_machine::StateMachine;
 use shard::group::entry::EntryKind;
-use shard::sessions::Sessions;
 use shard::snapshot::restoring::restore_one;
 use wal::archive::memory::MemoryStore;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::coordinator::{ClientConnectionId, Coordinator, Effect};
 use engine::gateway::with_sessions;
+use engine::sessions::SESSION_OF;
+use engine::sessions::Sessions;
 use engine::{Admission, Asker, Command, GroupId, Index, Layout, NodeAddress, StateMachine};
 use ledger::change::{Change, ChangeEvent, ChangesFilter};
 use ledger::instruction::operation::GET_CHANGES;
@@ -18,8 +20,6 @@ use net::tigerbeetle::Release;
 use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::{Announced, Envelope, Message, Request};
 use net::tigerbeetle::operation::{REGISTER, REGISTER_BYTES};
-use shard::sessions::SESSION_OF;
-use shard::sessions::Sessions;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::splitter::Splitter;

@@ -3,12 +3,12 @@
 use engine::GroupId;
 use engine::gateway::with_sessions;
 
+use engine::sessions::Sessions;
 use ledger::directory::{Directory, Step, StepStatus};
 use ledger::instruction::operation::REASSIGN;
 use ledger::ledger::Ledger;
 use machine::ids::Index;
 use machine::state_machine::{Command, StateMachine};
-use shard::sessions::Sessions;
 
 use super::cluster::LIMITS;
 use super::events::{Events, LEDGERS};

@@ -3,6 +3,7 @@
 
 use engine::gateway::once::CREATE_ACCOUNTS_ONCE;
 use engine::gateway::with_sessions;
+use engine::sessions;
 use engine::{GroupId, Io};
 use ledger::Ledger;
 use ledger::capacity::{Capacity, TableRows};
@@ -11,7 +12,6 @@ use ledger::limits::Limits;
 use machine::ids::Index;
 use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::operation::CREATE_ACCOUNTS;
-use shard::sessions;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::gateway::caller::{Caller, account, batch, statuses};

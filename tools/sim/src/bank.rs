@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use engine::sessions::REGISTER;
 use ledger::account::{Account, AccountFlags};
 use ledger::credit_limit::CreditLimit;
 use ledger::instruction::operation;
@@ -15,7 +16,6 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::request::Consistency;
 use shard::log_archive::ENTRIES;
-use shard::sessions::REGISTER;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64, U128};

@@ -6,12 +6,12 @@
 //! - The two kinds of state machine use different operation numbers.
 
 use engine::gateway::with_sessions;
+use engine::sessions::{REGISTER, Sessions};
 use ledger::PageCache;
 use ledger::ledger::Ledger;
 use ledger::operations::Operation;
 use machine::ids::GroupId;
 use machine::state_machine::{Admission, Asker, Command, Refusal, StateMachine};
-use shard::sessions::{REGISTER, Sessions};
 
 use crate::objects::{self, Objects};
 use crate::traits::{Trait, Traits};

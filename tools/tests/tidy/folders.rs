@@ -21,7 +21,7 @@ struct Layers {
 const CRATES: [Layers; 5] = [
     Layers {
         root: "engine/shard/src/",
-        order: "limits operations bucket clock founding setup mutants io sessions group metrics peers turn context \
+        order: "limits operations bucket clock founding setup mutants io group metrics peers turn context \
                 log_archive snapshot log_space shard recovery fuzz",
         exempts_tests: false,
     },

@@ -73,6 +73,7 @@ const fn core_operation_name(operation: u8) -> Option<&'static str> {
         core_operations::UNFINISHED => "unfinished",
         core_operations::ENTRIES => "entries",
         NAMED => "named",
+        machine::batch::BATCH => "batch",
         _ => return None,
     })
 }

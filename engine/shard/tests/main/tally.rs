@@ -17,7 +17,7 @@ use machine::state_machine::{
     Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice,
     Refusal, RestoreError, StateMachine,
 };
-use shard::sessions::SESSION_OF;
+use shard::operations::SESSION_OF;
 
 /// The operation that stores the payload and adds it to the digest.
 pub(crate) const ADD: u8 = 1;

@@ -24,14 +24,14 @@ use machine::levels::BACKUP_LEVEL;
 use machine::state_machine::{Asker, Command, StateMachine};
 use machine::{Ask, barriers};
 use node::config::Limits;
-use shard::sessions::Sessions;
-use shard::sessions::redaction::SessionRedactor;
 use xxhash_rust::xxh3::Xxh3;
 use zerocopy::IntoBytes;
 
 use crate::server::ledgers;
 use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::gateway::with_sessions;
+use crate::service::sessions::Sessions;
+use crate::service::sessions::redaction::SessionRedactor;
 
 const _: () = assert!(CLOSE_TIME == barriers::CLOSE_TIME && GET_MARKS == barriers::GET_MARKS);
 const _: () = assert!(MARK_MOMENT == barriers::MARK_MOMENT);

@@ -6,7 +6,6 @@ use machine::ids::Time;
 use net::demand::Demand;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
-use shard::sessions::{self, Once};
 use shard::shard::orders::CORE;
 use shard::shard::reads::CLAIM;
 use transaction::address;
@@ -16,6 +15,7 @@ use crate::service::coordinator::plan::Phase;
 use crate::service::coordinator::sub_requests::{CALL, SubRequest, UNAWAITED};
 use crate::service::coordinator::{Coordinator, Effect, calls};
 use crate::service::gateway::once::LEDGER_ONCE;
+use crate::service::sessions::{self, Once};
 use node::telemetry::notices::Severity;
 
 /// Returns true if a retry would be refused in the same way.

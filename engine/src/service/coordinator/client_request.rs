@@ -20,7 +20,6 @@ use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::message::{Reason, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
-use shard::sessions::{self, Outcome};
 
 use crate::service::coordinator::ClientConnectionId;
 use crate::service::coordinator::affinity::Affinities;
@@ -31,6 +30,7 @@ use crate::service::coordinator::sub_requests::SubRequest;
 use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
 use crate::service::gateway::shapes::shape_of;
+use crate::service::sessions::{self, Outcome};
 use node::telemetry::front_ends::{RequestKind, Stages, TimedRequest};
 
 /// The next step that the coordinator must take for a client request.

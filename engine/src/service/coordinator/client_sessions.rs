@@ -8,7 +8,6 @@ use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Reason, Request};
 use net::tigerbeetle::operation::REGISTER;
 use rustc_hash::FxHashMap;
-use shard::sessions;
 
 use crate::service::coordinator::Effect;
 use crate::service::coordinator::affinity::Affinities;
@@ -20,6 +19,7 @@ use crate::service::coordinator::sub_requests::SubRequests;
 use crate::service::gateway::limits;
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::registrations::Registrations;
+use crate::service::sessions;
 
 /// The number of the session that all auditors share.
 const AUDITORS_SESSION: u32 = u32::MAX;

@@ -9,7 +9,6 @@
 use bytes::Bytes;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
-use shard::sessions;
 use transaction::address;
 use transaction::request_chains::{ChainSpan, RequestEvents};
 use transaction::sequence::IntentCoordinator;
@@ -20,6 +19,7 @@ use crate::service::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::coordinator::routing::Routing;
 use crate::service::gateway::route::{self, Spread};
 use crate::service::region::remote::RemoteRegions;
+use crate::service::sessions;
 
 /// The state of a request's transactions, with the answers to the rest of the request.
 pub(super) struct Crossings {

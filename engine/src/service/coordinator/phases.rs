@@ -12,7 +12,6 @@ use machine::ownership;
 use net::request::ReplyHead;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::REGISTER;
-use shard::sessions;
 use transaction::votes;
 
 use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
@@ -23,6 +22,7 @@ use crate::service::coordinator::routing::Routing;
 use crate::service::coordinator::sub_requests::{SubRequest, Target};
 use crate::service::coordinator::{Coordinator, Effect};
 use crate::service::gateway::limits::CHECK_WINDOW_BYTES;
+use crate::service::sessions;
 
 impl Coordinator {
     /// Returns a request's first step: it registers a session, checks the session with group 0, or goes

@@ -12,7 +12,6 @@ use net::tigerbeetle::batches::{self, Batches};
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::{self, BODY_BYTES_MAX, REGISTER_BYTES, REGISTERED_BYTES, Shape};
 use net::tigerbeetle::{Release, older};
-use shard::sessions;
 
 use crate::service::coordinator::closing::{self, Closing};
 use crate::service::coordinator::crossing::Crossings;
@@ -23,6 +22,7 @@ use crate::service::gateway::limits::PARTS_MAX;
 use crate::service::gateway::once::{self, CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::route::{self, Chains, Filter, Ledgers, Spread};
+use crate::service::sessions;
 
 /// The phase of a client request, which says what answers it is waiting for.
 #[derive(Debug)]

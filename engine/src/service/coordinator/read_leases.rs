@@ -18,7 +18,6 @@ use machine::ids::Time;
 use net::checksum::crc;
 use net::request::RequestHead;
 use rustc_hash::FxHashMap;
-use shard::sessions;
 use shard::shard::reads::CLAIM;
 use shard::shard::reads::claims::{Action, CLAIM_NS, TAKEN};
 
@@ -31,6 +30,7 @@ use crate::service::coordinator::sub_requests::SubRequests;
 use crate::service::coordinator::{ClientConnectionId, Effect};
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::{limits, once};
+use crate::service::sessions;
 
 const _: () = assert!(limits::PROBE_NS <= CLAIM_NS / 4, "a renewal may be late");
 

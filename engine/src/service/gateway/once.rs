@@ -7,8 +7,9 @@ use ledger::id_check::{CLAIM_IDS, CLAIM_IDS_TOLD, REVOKE_CLAIMS};
 use ledger::instruction::operation::{CHECK_TRANSFER_IDS, CREATE_ACCOUNTS, GET_UNIQUE_IDS};
 use ledger::operations::{Body, OPERATIONS};
 use shard::operations::RESERVED;
-use shard::sessions::Once;
-use shard::sessions::claims::Claims;
+
+use crate::service::sessions::Once;
+use crate::service::sessions::claims::Claims;
 
 /// `create_accounts`, once per request number.
 pub const CREATE_ACCOUNTS_ONCE: u8 = once(CREATE_ACCOUNTS).expect("it has a row").operation;
@@ -47,6 +48,7 @@ const COLLECTED: ([Once; OPERATIONS.len()], usize) = {
     };
     let (mut all, mut count) = ([unused; OPERATIONS.len()], 0);
     let (mut taken, mut at) = ([false; 256], 0);
+    reserve_number(&mut taken, machine::batch::BATCH);
     reserve_number(&mut taken, CLAIM_IDS);
     reserve_number(&mut taken, CLAIM_IDS_TOLD);
     reserve_number(&mut taken, REVOKE_CLAIMS);

@@ -13,11 +13,11 @@ use std::net::IpAddr;
 use foundation::token_bucket::TokenBucket;
 use machine::ids::Time;
 use rustc_hash::FxHashMap;
-use shard::sessions::origins;
 
 use crate::service::gateway::limits::{
     ORIGINS_MAX, REGISTER_EVERY_NS, REGISTERS_PER_CONNECTION, REGISTERS_PER_ORIGIN,
 };
+use crate::service::sessions::origins;
 
 /// A client's name or source address, reduced to 32 bits ([`origins`]).
 pub type Origin = u32;
@@ -39,7 +39,7 @@ pub(crate) fn origin_of(address: IpAddr) -> Origin {
 
 /// Returns the identity of a client that is known by its certificate or as a local user.
 pub(super) fn origin_of_name(name: &impl Display) -> Origin {
-    origins::of_gateway_client(origins::hash(name))
+    origins::of_gateway_client(machine::sender::hash_name(name))
 }
 
 /// The registration rate limiter of one gateway.

@@ -4,10 +4,10 @@ use machine::ids::Time;
 use net::request::RequestHead;
 use net::tigerbeetle::batches::Batches;
 use net::waits::Waits;
-use shard::sessions::Once;
 
 use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::gateway::shapes::shape_of;
+use crate::service::sessions::Once;
 
 /// Returns the exactly-once write that an operation stands for, and the batches in its body.
 pub(crate) fn unwrap_once(operation: u8, body: &[u8]) -> Option<(&'static Once, &[u8])> {

@@ -14,9 +14,10 @@ use machine::ids::Time;
 use net::demand::Demand;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
-use shard::sessions::{REGISTER, SESSION_OF};
 use shard::shard::orders::CORE;
 use shard::shard::reads::{CANCEL, PROBE};
+
+use crate::service::sessions::{REGISTER, SESSION_OF};
 
 /// The time for which a node that has failed is tried only after all others.
 const SHUNNED_NS: u64 = 30_000_000_000;

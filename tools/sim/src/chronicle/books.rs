@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use engine::sessions::Sessions;
 use ledger::audit::Audit;
 use ledger::instruction::operation::CLOSE_TIME;
 use ledger::ledger::Ledger;
 use machine::ids::Index;
 use machine::state_machine::{Command, StateMachine};
-use shard::sessions::Sessions;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zerocopy::IntoBytes;
 

@@ -7,6 +7,7 @@
 
 use std::fmt;
 
+use engine::sessions::Sessions;
 use ledger::instruction::operation::{
     CLOSE_TIME, GET_DIRECTORY, GET_LOST_ROWS, GET_MARKS, LOOKUP_LOCAL_TRANSFERS, REASSIGN,
 };
@@ -15,7 +16,6 @@ use ledger::transfer::Transfer;
 use machine::ids::Index;
 use machine::levels::BACKUP_LEVEL;
 use machine::state_machine::{Asker, Command};
-use shard::sessions::Sessions;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Chronicle, Hashes};

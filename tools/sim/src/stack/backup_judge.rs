@@ -18,12 +18,12 @@ use std::fmt::Display;
 
 use backup::catalog::{self, Period};
 use backup::moment::StoredMoment;
+use engine::sessions::Sessions;
 use ledger::change::ChangesFilter;
 use ledger::instruction::operation::GET_CHANGES;
 use ledger::ledger::Ledger;
 use machine::state_machine::StateMachine;
 use net::placement;
-use shard::sessions::Sessions;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::restored_reads;

@@ -9,12 +9,12 @@ use backup::catalog::{self, Route};
 use backup::replay::{ReplayError, RestoredGroup, replay};
 use backup::runner::Store;
 use engine::restore::Ledgers;
+use engine::sessions::Sessions;
 use ledger::ledger::Ledger;
 use machine::ids::NodeId;
 use machine::state_machine::StateMachine;
 use net::placement;
 use raft::membership::Membership;
-use shard::sessions::Sessions;
 use shard::snapshot::restoring::restore_one;
 use wal::archive::memory::MemoryStore;
 

@@ -3,9 +3,9 @@
 
 use backup::founding::found;
 use backup::replay::FIRST_ENTRY;
+use engine::sessions::Sessions;
 use ledger::ledger::Ledger;
 use net::placement;
-use shard::sessions::Sessions;
 use wal::device::memory::MemoryDisk;
 
 use crate::faults::Undo;

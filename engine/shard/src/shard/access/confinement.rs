@@ -16,6 +16,7 @@
 use bytes::Bytes;
 use machine::ids::Time;
 use machine::sender::Sender;
+use machine::sessions::{Outcome, Verdict};
 use machine::state_machine::{Admission, Refusal};
 use net::frame::Kind;
 use net::request::{RequestHead, Status};
@@ -28,7 +29,6 @@ use crate::group::replica::Stamps;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::operations::{REGISTER, RESERVED, SESSION_OF};
 use crate::peers::clock_exchange::APART_NS;
-use crate::sessions::{Outcome, Verdict, origins};
 use crate::shard::access::Access;
 use crate::shard::access::allowances::Rate;
 use crate::shard::shared_state::SharedState;
@@ -139,7 +139,7 @@ impl Access {
             fastest
         };
         let latest_time = if only_reads { own } else { own.max(fastest) };
-        let sender = Sender::new(origins::hash(&holder), only_reads, latest_time);
+        let sender = Sender::new(machine::sender::hash_name(&holder), only_reads, latest_time);
         if replica
             .machine
             .hooks()

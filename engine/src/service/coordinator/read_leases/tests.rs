@@ -8,13 +8,13 @@ use net::request::Status;
 use net::tigerbeetle::message::{Envelope, Request};
 use net::tigerbeetle::{Release, batches};
 use net::transport::ConnectionId;
-use shard::sessions::SESSION_OF;
 use shard::shard::reads::claims::Claims;
 use shard::shard::reads::{CANCEL, IN_PROGRESS, PROBE};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::*;
 use crate::service::coordinator::Coordinator;
+use crate::service::sessions::SESSION_OF;
 use node::config::{Layout, NodeAddress};
 
 const SESSION: u32 = 5;

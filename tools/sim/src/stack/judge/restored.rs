@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::sessions::Sessions;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::partners::PartnerPayment;
@@ -17,7 +18,6 @@ use ledger::payment::PaymentPart;
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{OpenTransaction, State, reservation_id};
 use ledger::transfer::Transfer;
-use shard::sessions::Sessions;
 use transaction::address;
 use transaction::reconcile::{Case, Outcome};
 

@@ -10,9 +10,9 @@ use machine::sessions::table::Table;
 use machine::state_machine::RestoreError;
 use net::tigerbeetle::batches::Batches;
 
-use crate::sessions::{Once, find_once};
+use crate::service::sessions::{Once, find_once};
 
-/// The redactor for the entries and snapshots of [`Sessions`](crate::sessions::Sessions).
+/// The redactor for the entries and snapshots of [`Sessions`](crate::service::sessions::Sessions).
 pub struct SessionRedactor {
     inner: Arc<dyn Redactor>,
     once: &'static [Once],

@@ -16,7 +16,7 @@ use net::tigerbeetle::batches::Batches;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 
-use crate::sessions::{MOVED, Once, Outcome, Sessions, Verdict, judge, write_verdict};
+use crate::service::sessions::{MOVED, Once, Outcome, Sessions, Verdict, judge, write_verdict};
 
 /// The reply to a check that has met a claim. Every other reply has whole ids.
 pub(super) const IS_CLAIMED: &[u8] = &[1];

@@ -11,26 +11,12 @@
 //! The hashed identities cannot collide with a client's IPv4 address, because addresses that begin with
 //! `0xE` or `0xF` are multicast or reserved.
 
-use std::fmt::Display;
-use std::io::{Cursor, Write};
-
 use machine::caller::Caller;
-use xxhash_rust::xxh3::xxh3_64;
+use machine::sender::hash_name;
 
-/// The maximum bytes of a name that are hashed. No certificate's holder has a name this long.
-const NAME_BYTES_MAX: usize = 128;
 const HASH: u32 = (1 << 28) - 1;
 const OF_LEDGER_CLIENT: u32 = 0xE << 28;
 const OF_GATEWAY_CLIENT: u32 = 0xF << 28;
-
-/// Returns the hash of the name of a certificate's holder or of a local user.
-#[must_use]
-pub fn hash(name: &impl Display) -> u32 {
-    let mut text = Cursor::new([0; NAME_BYTES_MAX]);
-    // A name that does not fit is truncated, so the error is ignored.
-    let _ = write!(text, "{name}");
-    xxh3_64(&text.get_ref()[..text.position() as usize]) as u32
-}
 
 /// Returns the identity of a gateway's client whose name has this hash.
 #[must_use]
@@ -52,5 +38,5 @@ pub(crate) const fn is_of_ledger_client(origin: u32) -> bool {
 pub(crate) fn is_anothers(origin: u32, caller: &Caller) -> bool {
     let is_named = is_of_ledger_client(origin)
         || origin & !HASH == OF_GATEWAY_CLIENT && *caller != Caller::LOCAL;
-    is_named && origin & HASH != hash(caller) & HASH
+    is_named && origin & HASH != hash_name(caller) & HASH
 }

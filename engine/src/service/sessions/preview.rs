@@ -5,7 +5,7 @@ use machine::sessions::table::Asked;
 use machine::state_machine::{Asker, Command, StateMachine};
 use net::tigerbeetle::batches::Batches;
 
-use crate::sessions::{REGISTER, Sessions};
+use crate::service::sessions::{REGISTER, Sessions};
 
 impl<M: StateMachine> Sessions<M> {
     /// Calls `each` with the operation and payload of every command that the inner state machine

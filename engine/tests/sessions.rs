@@ -1,13 +1,14 @@
 //! Tests that a request is executed at most once, even if it is repeated, arrives late, or belongs
 //! to an evicted session.
 
+use engine::sessions::{Once, Outcome, REGISTER, SESSION_OF, Sessions, number, verdict};
 use machine::ids::Index;
 use machine::sessions::SESSIONS_MAX;
 use machine::state_machine::{Admission, Asker, Command, Refusal, RestoreError, StateMachine};
 use net::tigerbeetle::batches;
-use shard::sessions::{Once, Outcome, REGISTER, SESSION_OF, Sessions, number, verdict};
 
-use crate::tally::{ADD, LOOK, Tally};
+const ADD: u8 = 1;
+const LOOK: u8 = 2;
 
 const ONCE: &[Once] = &[Once {
     operation: 250,
@@ -19,14 +20,14 @@ const ONCE: &[Once] = &[Once {
 
 /// A stand-in for a group, consisting of its state machine and the length of its log.
 struct Group {
-    machine: Sessions<Tally>,
+    machine: Sessions<Kept>,
     index: u64,
 }
 
 impl Group {
     fn new(registers: bool) -> Self {
         Self {
-            machine: Sessions::new(Tally::default(), ONCE, registers),
+            machine: Sessions::new(Kept::default(), ONCE, registers),
             index: 0,
         }
     }
@@ -341,7 +342,7 @@ fn a_session_is_found_by_its_client() {
 fn the_digest_tells_sessions_apart_and_an_empty_table_is_invisible() {
     let mut one = Group::new(true);
     let mut other = Group::new(true);
-    assert_eq!(one.machine.digest(), Tally::default().digest());
+    assert_eq!(one.machine.digest(), Kept::default().digest());
     for group in [&mut one, &mut other] {
         group.register(1);
         group.register(2);
@@ -361,8 +362,13 @@ struct Kept {
 }
 
 impl StateMachine for Kept {
-    fn admit(&self, _operation: u8, _payload: &[u8]) -> Result<Admission, Refusal> {
-        Ok(Admission::Write)
+    fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        match operation {
+            ADD if payload.is_empty() => Err(Refusal::MalformedBody),
+            ADD => Ok(Admission::Write),
+            LOOK => Ok(Admission::Read),
+            _ => Err(Refusal::UnknownOperation),
+        }
     }
 
     fn apply(&mut self, _command: Command<'_>, reply: &mut Vec<u8>) {

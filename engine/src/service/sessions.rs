@@ -1,9 +1,7 @@
-//! Client sessions, which remember the last reply to each client so that a retried request is
-//! executed at most once.
+//! The sessions of the ledger's clients, whose requests are lists of batches as in TigerBeetle's protocol.
 //!
-//! [`Sessions`] is a state machine that wraps another one. The remembered replies are part of the
-//! group's replicated state, and are included in its digest and its snapshots. So a new leader has
-//! them too (Raft dissertation, 6.3).
+//! [`Sessions`] is a state machine that wraps the ledger. It keeps the last reply to each client in the
+//! [table](machine::sessions) that every state machine has, so that a retried request is executed at most once.
 //!
 //! | operation | purpose | body | reply |
 //! |---:|---|---|---|
@@ -59,9 +57,9 @@ use net::tigerbeetle::batches::{self, Batches};
 use zerocopy::little_endian::{U32, U128};
 use zerocopy::{FromBytes, IntoBytes};
 
-pub use crate::operations::{REGISTER, SESSION_OF};
-use crate::sessions::claims::Claims;
-use crate::sessions::redaction::SessionRedactor;
+use crate::service::sessions::claims::Claims;
+use crate::service::sessions::redaction::SessionRedactor;
+pub use shard::operations::{REGISTER, SESSION_OF};
 
 /// The description of an operation that is executed at most once per request number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
