@@ -12,7 +12,7 @@ use admin::service::Profile;
 use engine::node::application::ApplicationCounters;
 use engine::node::{
     Admission, Application, Command, EngineError, GroupId, Io, Layout, Node, NodeBuilder, Refusal,
-    StateMachine, Supervisor, SupervisorBuilder, Workload,
+    RestoreError, StateMachine, Supervisor, SupervisorBuilder, Workload,
 };
 
 use crate::ports::{free_address, free_nodes};
@@ -222,4 +222,69 @@ fn a_member_joins_an_application_by_the_commands_of_the_ledger() {
     shell.status_when(|status| {
         status["nodes"][1]["beside"]["application"]["counters"]["applied"] == 3
     });
+}
+
+/// A state machine that has snapshots, but no state.
+struct Blank;
+
+impl StateMachine for Blank {
+    fn name() -> &'static str {
+        "blank"
+    }
+
+    fn admit(&self, _: u8, _: &[u8]) -> Result<Admission, Refusal> {
+        Err(Refusal::UnknownOperation)
+    }
+
+    fn apply(&mut self, _: Command<'_>, _: &mut Vec<u8>) {}
+
+    fn query(&self, _: u8, _: &[u8], _: &mut Vec<u8>) {}
+
+    fn digest(&self) -> u128 {
+        0
+    }
+
+    fn begin_snapshot(&mut self) -> bool {
+        true
+    }
+
+    fn next_snapshot_piece(&mut self, _: usize, _: &mut Vec<u8>) -> bool {
+        true
+    }
+
+    fn end_restore(&mut self) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
+impl Workload for Blank {
+    fn start_node(&mut self, builder: NodeBuilder) -> Result<Node, EngineError> {
+        builder.start(|_, _| Self)
+    }
+}
+
+#[test]
+fn the_backup_of_an_application_is_listed_but_not_restored() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut layout = Layout::new(CLUSTER, free_nodes(1, 1), 1, 1);
+    layout.segment_bytes = 4 << 20;
+    let builder = builder(folder.path().join("node-1"), &Arc::default()).format_if_new(layout, 1);
+    let builder = builder.cold(format!("file://{}", folder.path().join("store").display()));
+    let _node = builder.start(|_, _| Blank).unwrap();
+    let (shell, maker) = (
+        Shell::new(folder.path()),
+        "made by the application \"blank\"",
+    );
+    eventually(|| {
+        let (_, listed) = shell.run("backup ls --cold @store");
+        listed.contains(maker).then_some(()).ok_or(listed)
+    });
+
+    let restore = format!(
+        "backup restore --store @store --data-dir new --cluster {} --node 1 --nodes 1={}",
+        CLUSTER + 1,
+        free_address(1)
+    );
+    shell.refused(&restore, &["E6212", maker, "Host::restore"]);
+    assert!(!folder.path().join("new").exists());
 }
