@@ -572,16 +572,22 @@ fn a_snapshot_that_knew_one_floor_is_read() {
     );
 }
 
+/// The stored bytes of a table with one session, which must never change.
+const ONE_SESSION: &str = "\
+    515345530300000001000000000000000100000000000000\
+    050000000000000000000000000000000100000000000000\
+    0100000000000000180000000100007f0100000000000000\
+    01000000000000000100000000000000";
+
 #[test]
 fn a_damaged_snapshot_is_refused() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
     apply_at(&mut machine, 1, 5, 0, REGISTER, &[1, 0, 0, 127]);
     let whole = snapshot(&mut machine, 1 << 20);
-    assert_eq!(
-        whole[..whole.len() - 8],
-        crate::formats::example("## Sessions"),
-        "docs/internals/formats-shard.md"
-    );
+    let digits = whole[..whole.len() - 8]
+        .iter()
+        .map(|byte| format!("{byte:02x}"));
+    assert_eq!(String::from_iter(digits), ONE_SESSION);
     let refused = |at: usize, byte: u8| {
         let mut bytes = whole.clone();
         bytes[at] = byte;

@@ -24,6 +24,9 @@ const RUN_BYTES: usize = 512;
 /// The place of a run's replies.
 pub(super) type RunSlot = Arc<Slot<Option<Replies>>>;
 
+/// The place that is filled when the queue may have room.
+pub(super) type RoomSlot = Arc<Slot<bool>>;
+
 /// What a caller asks for.
 #[derive(Debug)]
 pub(super) enum Call<'a> {
@@ -144,7 +147,7 @@ impl Drop for Run {
 
 /// The signal that the queue may have room. Dropping it wakes those who wait for that.
 #[derive(Debug, Default)]
-pub(super) struct Room(Arc<Slot<bool>>);
+pub(super) struct Room(RoomSlot);
 
 impl Drop for Room {
     fn drop(&mut self) {
@@ -193,7 +196,7 @@ pub(super) fn enqueue<'a>(
     handle: &Handle<Calls>,
     group: GroupId,
     call: Call<'a>,
-) -> Result<(RunSlot, usize), (Call<'a>, Arc<Slot<bool>>)> {
+) -> Result<(RunSlot, usize), (Call<'a>, RoomSlot)> {
     let mut waiting = handle.queue.lock();
     if handle.queue.room() == 0 && !waiting.is_closed {
         let room = waiting.calls.room.get_or_insert_default();
