@@ -1,8 +1,6 @@
 //! A ledger of another design: entries with several legs, accounts by name, and a journal.
 
-use std::collections::BTreeMap;
-
-use quorate_app::{App, Context, Host, Layout, Order, Stored, Unavailable, View};
+use quorate_app::{App, Context, Host, Layout, Map, Order, Stored, Unavailable, View};
 use rkyv::{Archive, Archived, Deserialize, Serialize};
 
 /// Each leg adds an amount to an account.
@@ -20,7 +18,7 @@ pub(crate) enum Reply {
 
 #[derive(Archive, Serialize, Deserialize, Default, Hash)]
 pub(crate) struct Books {
-    balances: BTreeMap<String, i128>,
+    balances: Map<String, i128>,
 }
 
 impl Books {
@@ -65,7 +63,7 @@ impl App for Books {
         };
         for leg in entry.legs.iter() {
             if self.add(&leg.0, -i128::from(leg.1.to_native())) == 0 {
-                self.balances.remove(leg.0.as_str());
+                self.balances.swap_remove(leg.0.as_str());
             }
         }
         refusal

@@ -20,7 +20,7 @@ use crate::codec::{Archivable, decode, encode};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the state of an application",
     note = "derive `Hash` and rkyv's `Archive`, `Serialize` and `Deserialize`, or implement `State`",
-    note = "replicas must be equal, so use `BTreeMap` for `HashMap`, and integers for floating-point numbers"
+    note = "replicas must be equal, so use `quorate_app::Map` for `HashMap`, and integers for floating-point numbers"
 )]
 pub trait State: Sized + Send + 'static {
     /// A number that changes with the layout of the snapshot, as far as that is known.
