@@ -18,6 +18,8 @@ mod codec;
 mod context;
 mod counters;
 mod error;
+#[cfg(feature = "testing")]
+mod fuzz;
 mod host;
 mod key;
 mod kit;
@@ -55,6 +57,8 @@ pub use crate::client::Client;
 pub use crate::codec::Archivable;
 pub use crate::context::Context;
 pub use crate::error::Error;
+#[cfg(feature = "testing")]
+pub use crate::fuzz::fuzz;
 pub use crate::host::{Host, HostBuilder};
 pub use crate::key::Key;
 pub use crate::kit::{Finding, TestKit};

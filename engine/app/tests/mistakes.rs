@@ -198,3 +198,15 @@ fn another_application_opens_neither_the_folder_nor_a_group() {
         "{refusal}"
     );
 }
+
+#[test]
+fn a_node_of_another_application_stops_and_its_cluster_goes_on() {
+    let cluster = Cluster::new(3, 1);
+    let hosts = [1, 2].map(|node| cluster.start::<Books>(node));
+    let stranger = cluster.start::<Echo>(3);
+    pay(&hosts[0].client(), 0..5);
+    let error = stranger.wait().expect_err("it cannot apply the log");
+    assert!(error.to_string().contains("another NAME"), "{error}");
+    pay(&hosts[1].client(), 5..10);
+    audit(&hosts[1].client(), 10);
+}
