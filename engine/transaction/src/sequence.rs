@@ -512,7 +512,7 @@ impl IntentCoordinator {
         {
             return Ok(());
         }
-        let is_check = !self.checking.is_empty();
+        let (is_check, had_waited) = (!self.checking.is_empty(), self.has_waited());
         let mut ended = match is_check {
             true => self.ids_checked(answers)?,
             false => self.round.answered(&mut self.chains, answers)?,
@@ -546,6 +546,9 @@ impl IntentCoordinator {
             }
         }
         self.pass_ended_chains();
+        if !had_waited && self.has_waited() {
+            self.give_way();
+        }
         self.rest_if_due();
         self.renew();
         Ok(())

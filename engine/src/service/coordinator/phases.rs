@@ -82,12 +82,12 @@ impl Coordinator {
     fn enter(
         &mut self,
         id: u64,
-        phase: Phase,
+        mut phase: Phase,
         planned_requests: Vec<PlannedRequest>,
         now: Time,
         out: &mut Vec<Effect>,
     ) {
-        let (pause_ns, shows_session) = (self.pause_before(id, &phase, now), phase.shows_session());
+        let pause_ns = self.pause_before(id, &mut phase, now);
         let (request, sub_requests) = (self.requests.get_mut(id), &mut self.sub_requests);
         request.stages.begin(phase.stage(), now);
         // A query must see every write up to the timestamp that the groups have declared final
@@ -119,7 +119,7 @@ impl Coordinator {
             if id_check::is_check(planned.operation) || planned.operation == CHECK_ACCOUNT_IDS {
                 check_bytes += planned.body.len();
             }
-            if shows_session {
+            if request.phase.shows_session() {
                 self.sessions.presence.writes(client, planned.group);
             }
             let part_id = sub_requests.next_id();

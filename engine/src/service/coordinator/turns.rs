@@ -52,11 +52,13 @@ impl Turns {
 
 impl Coordinator {
     /// Notes that a request enters this phase, and returns the pause in nanoseconds before its sub-requests.
-    pub(super) fn pause_before(&mut self, id: u64, phase: &Phase, now: Time) -> u64 {
+    pub(super) fn pause_before(&mut self, id: u64, phase: &mut Phase, now: Time) -> u64 {
         let (pause_ns, turns) = (phase.pause_ns(), &mut self.turns);
         let Phase::Cross(crossings) = phase else {
             return pause_ns;
         };
+        let is_outranked = turns.running.first().is_some_and(|oldest| *oldest < id);
+        crossings.coordinator.set_outranked(is_outranked);
         if crossings.coordinator.is_resting() {
             return if turns.rest(id) { STALL_NS } else { pause_ns };
         }

@@ -217,6 +217,15 @@ impl CommitAttempt {
         self.intents.contended.is_some()
     }
 
+    /// Returns whether a group has made the chain wait for another request.
+    pub(crate) const fn has_waited(&self) -> bool {
+        self.intents.waits_since.is_some()
+    }
+
+    pub(crate) const fn forget_wait(&mut self) {
+        self.intents.waits_since = None;
+    }
+
     pub(crate) const fn step(&self) -> CommitStep {
         self.step
     }

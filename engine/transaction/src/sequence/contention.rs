@@ -4,6 +4,10 @@
 //! slower than in turn. A request that waits for another one twice within a few chains therefore releases its
 //! intents, ends its current chain, and *rests*. The rests grow exponentially, as after collisions on a network. A
 //! request that has been advancing freely does not rest at its first wait, so it keeps its turn.
+//!
+//! When many such requests collide, their waiting chains end one at a time, each after a pause, and no request
+//! advances meanwhile. A request whose caller knows of an older competitor therefore rests at its first wait, before it
+//! joins a queue.
 
 use crate::attempt::CommitAttempt;
 use crate::sequence::IntentCoordinator;
@@ -31,6 +35,10 @@ pub(super) struct Contention {
     rests: u32,
     /// True if the request rests as soon as it holds no intent.
     owes_rest: bool,
+    /// True if the caller runs an older long request.
+    is_outranked: bool,
+    /// True if the owed rest need not wait for the end of the first chain.
+    rests_at_once: bool,
     /// The pause before the next round if the request is resting, and otherwise 0.
     pub(super) pause_ns: u64,
 }
@@ -53,8 +61,9 @@ impl Contention {
 impl IntentCoordinator {
     /// Returns whether the request runs chain by chain within one cluster, and has many chains left.
     #[must_use]
-    pub const fn is_long(&self) -> bool {
-        let left = self.chains.len() - self.first;
+    pub fn is_long(&self) -> bool {
+        let postponed: usize = self.postponed.iter().map(Vec::len).sum();
+        let left = self.chains.len() - self.first + postponed;
         !self.is_combined && self.local_cluster == 0 && left >= LONG_CHAINS
     }
 
@@ -63,6 +72,33 @@ impl IntentCoordinator {
     #[must_use]
     pub const fn is_resting(&self) -> bool {
         self.contention.pause_ns > 0
+    }
+
+    /// Tells the coordinator whether its caller runs an older long request, which is the likely cause of a wait.
+    pub const fn set_outranked(&mut self, is_outranked: bool) {
+        self.contention.is_outranked = is_outranked;
+    }
+
+    /// Returns whether the first chain that has not ended has had to wait for another request.
+    pub(super) fn has_waited(&self) -> bool {
+        (self.chains.get(self.first)).is_some_and(CommitAttempt::has_waited)
+    }
+
+    /// Releases all intents and owes a rest, if the request is outranked. The first chain has just begun to wait, and so
+    /// has no place in a queue, where it would bar others during the rest.
+    pub(super) fn give_way(&mut self) {
+        let (first, is_long, contention) = (self.first, self.is_long(), &mut self.contention);
+        let is_due = contention.is_outranked && is_long && contention.rests < RESTS_MAX;
+        if !is_due || !self.yielding.is_empty() {
+            return;
+        }
+        (contention.owes_rest, contention.rests_at_once) = (true, true);
+        (contention.waited_at, contention.rest_ns) = (Some(first), REST_NS_MIN);
+        self.chains[first].forget_wait();
+        for chain in &mut self.chains[first..self.begun] {
+            chain.unblock(false);
+        }
+        self.yield_from(first);
     }
 
     /// Records that the first chain has to wait for another request.
@@ -85,8 +121,9 @@ impl IntentCoordinator {
 
     /// Begins the rest that the request owes, once the chain that waited has ended and nothing is held.
     pub(super) fn rest_if_due(&mut self) {
+        let at_once = self.contention.rests_at_once && !self.has_waited();
         let contention = &mut self.contention;
-        if !contention.owes_rest || contention.waited_at == Some(self.first) {
+        if !contention.owes_rest || contention.waited_at == Some(self.first) && !at_once {
             return;
         }
         let open = &self.chains[self.first..];
@@ -94,6 +131,10 @@ impl IntentCoordinator {
         if let Some(next) = open.first().filter(|_| is_free) {
             (contention.owes_rest, contention.rests) = (false, contention.rests + 1);
             contention.pause_ns = contention.rest_ns - next.jitter_ns(contention.rest_ns / 2);
+            // The caller wakes such a request when its turn has come, so it begins afresh.
+            if std::mem::take(&mut contention.rests_at_once) {
+                (contention.waited_at, contention.rest_ns) = (None, 0);
+            }
         }
     }
 }

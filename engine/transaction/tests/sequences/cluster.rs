@@ -127,7 +127,7 @@ pub(crate) fn chains(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
 
 /// A coordinator with the requests of its current round.
 pub(crate) struct Coordinator {
-    sequence: IntentCoordinator,
+    pub(crate) sequence: IntentCoordinator,
     requests: Vec<Ask>,
     answers: Vec<Vec<u8>>,
     pub(crate) rounds: u32,

@@ -5,7 +5,7 @@ use machine::state_machine::StateMachine;
 
 use super::cluster::Cluster;
 use super::events::Events;
-use super::{bank, pay};
+use super::{bank, pay, statuses};
 
 const REQUESTS: u64 = 12;
 /// The simulated duration of a round.
@@ -71,4 +71,29 @@ fn long_requests_on_hot_accounts_take_turns() {
             .iter()
             .any(|group| group.hooks().waiting.is_unfinished())
     );
+}
+
+#[test]
+fn an_outranked_request_rests_at_its_first_wait_and_then_holds_nothing() {
+    let rival = [
+        pay(1, 1_003, 1_002, 1_000, F::LINKED),
+        pay(2, 2_002, 2_003, 1, F::NONE),
+    ];
+    for request in 2..8 {
+        let (mut bank, mut in_turn) = (funded_bank(), funded_bank());
+        let mut older = bank.coordinator(1, &rival);
+        (0..2).for_each(|_| _ = older.step(&mut bank));
+        let mut younger = bank.checking_coordinator(request, &exchanges(request));
+        // The older request does not advance, so the chain that waits for it cannot end.
+        while !younger.sequence.is_resting() {
+            younger.sequence.set_outranked(true);
+            assert!(younger.step(&mut bank) && younger.rounds < 400, "{request}");
+        }
+        older.finish(&mut bank);
+        let mut groups = bank.groups.iter();
+        assert!(!groups.any(|group| group.hooks().waiting.is_unfinished()));
+        in_turn.coordinator(1, &rival).finish(&mut in_turn);
+        let expected = (in_turn.coordinator(request, &exchanges(request))).finish(&mut in_turn);
+        assert_eq!(statuses(&younger.finish(&mut bank)), statuses(&expected));
+    }
 }
