@@ -8,10 +8,12 @@ mod fixture;
 
 use std::fs;
 
+use engine::GroupId;
 use machine::levels::LEVEL_MIN;
 use serde_json::Value;
 
 use crate::processes::{files_below, until};
+use crate::rules::border::has_bytes;
 use fixture::Fixture;
 
 const RELEASES: [&str; 4] = ["3cd7a42", "28e0af38", "30c56ba7", "7cfc63dd"];
@@ -127,6 +129,54 @@ fn a_backup_without_snapshots_is_replayed_from_level_0_across_every_rise() {
     for snapshot in snapshots {
         fs::remove_file(snapshot).expect("it exists");
     }
+    fixture.check_restore(None, "");
+}
+
+const NAME: [u8; 16] = *b"Erika-Mustermann";
+
+/// Starts a cluster of level 6, gives an account of group 0 a description, raises the level, and erases the description.
+fn erase_after_the_upgrade(name: &str, flags: &str) -> Fixture {
+    let mut fixture = Fixture::unpack("7cfc63dd", name);
+    fixture.start_all(&format!("--cold-compression none --take-over {flags}"));
+    let shell = fixture.cluster.remote();
+    shell.await_health();
+    shell.text("account create 4711 --ledger 600 --description Erika-Mustermann");
+    until("the log has the text", || {
+        has_bytes(&fixture.cluster.folder_of(0), &[NAME])
+    });
+    shell.text("cluster upgrade");
+    shell.text("account describe 4711 --erase");
+    fixture
+}
+
+#[test]
+fn a_log_archive_begins_after_an_erased_text_of_level_6() {
+    let fixture = erase_after_the_upgrade("tiers", "--log-archive-max 1GiB");
+    until("no file has the text", || {
+        !has_bytes(&fixture.cluster.folder_of(0), &[NAME])
+    });
+    let history = fixture.cluster.client(2).history(GroupId(0), 1);
+    let entries = history.expect("an answer").entries;
+    assert!(entries.first().is_some_and(|entry| entry.index > 1));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_backup_begins_after_an_erased_text_of_level_6() {
+    let often = "--cold-every 200ms --cold-chores-every 200ms --cold-grace 2s";
+    let flags = format!("--cold @store {often} --cold-retention expire:4s");
+    let mut fixture = erase_after_the_upgrade("store", &flags);
+    let store = fixture.cluster.path("store");
+    until("the backup is redacted", || {
+        store.join("v2/0000000000000000/redactions").exists()
+    });
+    // The release has stored its segments for ever, so no period ends them.
+    let first = format!("{}{:020}-", cold::name::segments_of(0), 1);
+    let is_first = |path: &std::path::PathBuf| path.to_string_lossy().contains(&first);
+    assert!(!files_below(&store).iter().any(is_first) && !has_bytes(&store, &[NAME]));
+    fixture.cluster.remote().await_health();
+    fixture.cluster.kill_all();
+    fixture.verify_store("");
     fixture.check_restore(None, "");
 }
 
