@@ -15,6 +15,7 @@ mod sketch;
 use std::collections::BTreeMap;
 
 use foundation::split_mix::SplitMix64;
+use machine::batch::Batch;
 use machine::ids::Time;
 use serde::{Deserialize, Serialize};
 
@@ -167,6 +168,43 @@ impl Busiest {
         caller: &dyn Fn() -> String,
         now: Time,
     ) {
+        self.count_with(self.find_events, operation, body, calls, caller, now);
+    }
+
+    /// Counts a request to another state machine than the ledger. Each command of a batch is a call with one event.
+    #[inline(never)]
+    pub(crate) fn count_commands(
+        &mut self,
+        operation: u8,
+        body: &[u8],
+        caller: &dyn Fn() -> String,
+        now: Time,
+    ) {
+        let Some(batch) = Batch::of(operation, body) else {
+            return self.count_with(|_, _, _| {}, operation, body, 1, caller, now);
+        };
+        let each_byte: FindEvents = |_, bytes, each| {
+            each(Events {
+                bytes,
+                ..Events::OPAQUE
+            })
+        };
+        let operations = Vec::from_iter(batch.map(|(operation, _)| operation));
+        for run in operations.chunk_by(PartialEq::eq) {
+            self.count_with(each_byte, run[0], run, run.len() as u64, caller, now);
+        }
+    }
+
+    #[inline]
+    fn count_with(
+        &mut self,
+        find_events: FindEvents,
+        operation: u8,
+        body: &[u8],
+        calls: u64,
+        caller: &dyn Fn() -> String,
+        now: Time,
+    ) {
         if now.since(self.sampler.began) >= PERIOD_NS {
             self.sampler.next_period(now);
         }
@@ -183,7 +221,7 @@ impl Busiest {
                 weight += stride;
             });
         };
-        (self.find_events)(operation, body, &mut |events| sample(events, sampler));
+        find_events(operation, body, &mut |events| sample(events, sampler));
         if sampler.events == events_before {
             sample(Events::OPAQUE, sampler);
         }
@@ -263,6 +301,24 @@ mod tests {
 
     fn named(all: &[(&str, u64)]) -> Vec<(String, u64)> {
         Vec::from_iter(all.iter().map(|(name, count)| ((*name).to_owned(), *count)))
+    }
+
+    #[test]
+    fn the_commands_of_an_application_are_counted_one_by_one_and_name_no_account() {
+        let (mut busiest, mut commands) = (counter(), machine::batch::Commands::default());
+        for operation in [16, 16, 17, 16] {
+            commands.push(operation, &[7; 40]);
+        }
+        let (caller, now) = (|| "books".to_owned(), Time(SECOND));
+        busiest.count_commands(machine::batch::BATCH, &commands.payload(0..4), &caller, now);
+        busiest.count_commands(80, &[7; 40], &caller, now);
+        let report = busiest.report(Time(0), now);
+        assert_eq!(
+            report.operations,
+            [(16, [3, 3]), (17, [1, 1]), (80, [1, 1])]
+        );
+        assert_eq!(report.clients, [("books".to_owned(), 5)]);
+        assert!(report.accounts.is_empty() && report.ledgers.is_empty());
     }
 
     #[test]

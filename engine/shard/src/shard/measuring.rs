@@ -43,14 +43,16 @@ pub(super) fn received(
     let claimed = Caller::of_bytes(RequestHead::split_name(&frame.head).1);
     let is_fresh_read = || matches!(Demand::decode(head.group), Some((Demand::Fresh(_), _)));
     // Any other request is sent on to the leader, which counts it.
-    if (replica.raft.role() == Role::Leader
+    if replica.raft.role() == Role::Leader
         || head.consistency == Consistency::Local
-        || is_fresh_read())
-        && replica.machine.hooks().placement.transfer_rows().is_some()
+        || is_fresh_read()
     {
         let caller = || caller_name(transport, connection, claimed, head.client);
         let busiest = &mut shared.metrics.busiest;
-        busiest.count(head.operation, &frame.bulk, waits.calls(), &caller, now);
+        match replica.machine.hooks().placement.transfer_rows() {
+            Some(_) => busiest.count(head.operation, &frame.bulk, waits.calls(), &caller, now),
+            None => busiest.count_commands(head.operation, &frame.bulk, &caller, now),
+        }
     }
     if !waits.is_none()
         || claimed.is_some()
