@@ -201,7 +201,7 @@ fn the_commands_for_operators_work_and_those_for_the_ledger_say_that_there_is_no
     let bundle = fs::read_to_string(shell.base.join("bundle.json")).expect("it is written");
     assert_contains!(bundle, "tally");
 
-    for line in ["balance 1", "changes"] {
+    for line in ["account balance 1", "changes"] {
         shell.refused(line, &["E4046", "the application tally"]);
     }
 }
