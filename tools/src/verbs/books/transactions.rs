@@ -84,7 +84,7 @@ struct Part {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Listing {
     /// List only the transactions with a leg of this account
-    #[arg(long, value_name = "ACCOUNT", value_parser = parse_id)]
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
     account: Option<u128>,
 
     /// List only the transactions with a leg in this ledger
