@@ -98,7 +98,7 @@ pub(crate) fn accept(
     let mut is_full = false;
     let admission = match admit(replica, &head, &frame.bulk, now) {
         Ok(admission) => admission,
-        Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
+        Err(Refusal::Busy) if waiting.for_chapters && awaits_chapter(replica) => Admission::Write,
         // A write whose ids already exist is accepted even if a table of the state machine is full.
         // Only a prefetch can tell whether the ids exist in old history, so do not refuse the write
         // yet.
@@ -207,6 +207,13 @@ fn queue(
         replica.waiting.push_back(request);
     }
     Ok(())
+}
+
+/// Returns whether the state machine's backlog is at its limit. A write that waits for that can be queued, unlike one
+/// for which the state machine is busy for another reason.
+fn awaits_chapter(replica: &Replica) -> bool {
+    let (backlog, limit) = replica.machine.backlog();
+    limit > 0 && backlog >= limit
 }
 
 fn has_horizon(replica: &Replica) -> bool {
