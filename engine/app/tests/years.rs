@@ -3,8 +3,8 @@
 use node::NodeId;
 use quorate_app::{ByteSize, Client, Host, HostBuilder, RestoreOptions};
 
-use crate::books::Books;
-use crate::cluster::{CLUSTER, Cluster, audit, pay, quick, wait_until};
+use crate::books::{Books, Entry, Reply};
+use crate::cluster::{CLUSTER, Cluster, audit, done, pay, quick, wait_until};
 use crate::faults::{change_members, prepare_to_replace_the_first};
 use crate::ports::free_address;
 
@@ -36,6 +36,10 @@ fn pay_until_evicted(cluster: &Cluster, client: &Client<Books>) -> u64 {
         {
             pay(client, paid..paid + 200);
             paid += 200;
+        } else {
+            // A chapter stays on the disk until newer snapshots do without it, and refused entries bring those about.
+            let legs = vec![("x".repeat(8 << 10), -1), ("bank/cash".to_owned(), 1)];
+            assert_eq!(done(client.submit(Entry { legs })), Ok(Reply::Overdrawn));
         }
         places
             .iter()
