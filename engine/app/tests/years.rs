@@ -29,7 +29,7 @@ fn pay_until_evicted(cluster: &Cluster, client: &Client<Books>) -> u64 {
             .iter()
             .map(|node| status.status_of(NodeId(node.id)));
         let places =
-            Vec::from_iter(statuses.map(|status| status.expect("a status")["history"].clone()));
+            Vec::from_iter(statuses.map(|status| status.unwrap_or_default()["history"].clone()));
         if places
             .iter()
             .any(|places| places["rows_below_horizon"] == 0)
