@@ -2,7 +2,6 @@
 
 use node::monitor::{CoreReport, GroupReport, Monitor, PeerReport, TableFill};
 use node::telemetry::application::ApplicationStatus;
-use rustix::time::ClockId;
 
 use super::*;
 use crate::access::Access;
@@ -294,12 +293,10 @@ fn the_largest_node_has_bounded_metrics_and_pages_in_which_text_stays_text() {
     pass(&mut watch, 900, |_, _| {});
     watch.reading = reading(128, 256, 10_240);
     watch.reading.gateway = serde_json::json!({ "connections": 1, "evictions": 1 });
-    let before = metrics::cpu_ns(ClockId::ThreadCPUTime);
     let text = metrics::render(&watch);
-    let took = metrics::cpu_ns(ClockId::ThreadCPUTime) - before;
     let series = text.lines().filter(|line| !line.starts_with('#')).count();
-    println!("{series} series, {} bytes, {} us", text.len(), took / 1_000);
-    assert!((1_388..=1_488).contains(&series) && text.len() < 200_000);
+    assert!((1_388..=1_488).contains(&series), "{series}");
+    assert!(text.len() < 200_000, "{}", text.len());
     assert!(text.contains(r#"location="<script>\"\\\n"} 1"#));
     let peer = |node: u32| {
         let hostile = watch.profile.location.clone();
