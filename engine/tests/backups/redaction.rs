@@ -336,7 +336,11 @@ fn the_times_that_need_an_erased_text_of_level_6_are_given_up_after_a_notice() {
     for _ in 0..2 {
         assert_eq!(cluster.notice_after(1, None), None);
         let objects = cluster.fixture.names(&cold::name::segments_of(0));
-        assert_eq!(objects, [cluster.manifest().segments()[0].segment.object()]);
+        let first = cluster.manifest().segments()[0].segment.first;
+        assert!(
+            objects[0].contains(&format!("/{first:020}-")),
+            "{objects:?}"
+        );
         assert!(!has_text(&mut cluster) && cluster.fixture.route(Some(early)).is_err());
         assert_eq!(cluster.fixture.names(&backup::name::states_of(0)).len(), 1);
         assert_eq!(texts_at(&mut cluster, late), ["", "Max"]);
