@@ -111,14 +111,19 @@ fn the_commands_of_many_threads_share_entries_and_run_once_while_every_node_rest
         }
         taken
     };
+    let await_progress = || {
+        for group in [0, 1].map(GroupId) {
+            let before = count(&client, group, TAKEN);
+            wait_until("it goes on", || count(&client, group, TAKEN) > before);
+        }
+    };
     let taken = thread::scope(|scope| {
         let threads = [0, 1, 0, 1, 0, 1].map(|group| scope.spawn(move || take(group)));
+        // A new cluster begins only when all of its nodes have met.
+        await_progress();
         for node in [1, 2, 3] {
             cluster.stop(node);
-            for group in [0, 1].map(GroupId) {
-                let before = count(&client, group, TAKEN);
-                wait_until("it goes on", || count(&client, group, TAKEN) > before);
-            }
+            await_progress();
             cluster.start(node);
         }
         done.get_or_init(|| ());
