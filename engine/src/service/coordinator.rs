@@ -211,13 +211,6 @@ impl Coordinator {
         self
     }
 
-    /// Tells a ledger client's coordinator whether its reads go to the nearest replicas.
-    #[must_use]
-    pub(crate) fn reading_at_followers(mut self, is_on: bool) -> Self {
-        self.sub_requests.routing.reads_at_followers = is_on;
-        self
-    }
-
     /// Sends keep-alives for the idle sessions that new registrations, at any thread of the
     /// gateway, could otherwise evict.
     pub(crate) fn follow_registrations(&mut self, now: Time, out: &mut Vec<Effect>) {

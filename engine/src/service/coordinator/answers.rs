@@ -18,12 +18,14 @@ use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::sessions::{self, Once};
 use node::telemetry::notices::Severity;
 
-/// Returns true if a retry would be refused in the same way.
-const fn is_permanent(status: Status) -> bool {
-    matches!(
-        status,
-        Status::Malformed | Status::TooLarge | Status::UnknownOperation
-    )
+/// Returns true if a sub-request of this request is not repeated after such a refusal.
+fn is_final(status: Status, request: Option<&ClientRequest>) -> bool {
+    match status {
+        Status::Malformed | Status::TooLarge | Status::UnknownOperation => true,
+        // A read must not wait for space on a disk, so its cut does without the closed time.
+        Status::StorageFull => request.is_some_and(|one| matches!(one.phase, Phase::Cut(_))),
+        _ => false,
+    }
 }
 
 /// Returns the head of an answer with the plain number of its group, and without the log index of another
@@ -99,7 +101,7 @@ impl Coordinator {
         else {
             return;
         };
-        let is_refused = self.is_final_refusal(sub_request, head.status);
+        let is_refused = is_final(head.status, self.requests.all.get(&sub_request.in_flight));
         let is_misrouted = sub_request.names_version && has_other_version(head);
         match sub_request.in_flight {
             0 => return self.sub_requests.end_poll(head.id),
@@ -129,15 +131,6 @@ impl Coordinator {
             Status::Unavailable => self.sub_requests.retry_alone(head.id, now),
             _ => self.wait_or_withdraw(head.id, false, now, out),
         }
-    }
-
-    /// Returns whether a sub-request with this answer is not repeated. A read must not wait for space on a disk, so
-    /// its cut does without the closed time.
-    fn is_final_refusal(&self, sub_request: &SubRequest, status: Status) -> bool {
-        let is_cutting = |request: &ClientRequest| matches!(request.phase, Phase::Cut(_));
-        is_permanent(status)
-            || status == Status::StorageFull
-                && (self.requests.all.get(&sub_request.in_flight)).is_some_and(is_cutting)
     }
 
     /// Returns true if this answer of a core only means that the sub-request has to be repeated

@@ -41,7 +41,7 @@ pub(crate) struct Routing {
     /// The index of the gateway's node in the layout, or `None` in a ledger client.
     pub(super) own: Option<usize>,
     /// True if this is a ledger client whose reads go to the nearest replicas, and should not need the leaders.
-    pub(super) reads_at_followers: bool,
+    pub(crate) reads_at_followers: bool,
     pub(crate) roster: Roster,
     /// The routing state for remote regions, if the cluster is one of several.
     pub(super) remote: Option<RemoteRegions>,

@@ -32,6 +32,7 @@ use node::client::discovery::Discovery;
 use node::client::queue::{Handle, Queue, random_identity, wake_of};
 use node::client::search::{OVERDUE_NS, Search};
 use node::client::upstreams::{Question, Upstreams};
+use node::config::Layout;
 use node::config::clock::SystemClock;
 use node::runtime::driver::wake::Wake;
 use node::telemetry::gateway::Counters;
@@ -61,6 +62,12 @@ pub(super) enum Route {
 impl Route {
     const fn only_reads(&self) -> bool {
         matches!(self, Self::Demanding(demands) if demands.only_reads())
+    }
+
+    fn coordinator(&self, layout: Layout) -> Coordinator {
+        let mut coordinator = Coordinator::of_client(layout, Arc::<Counters>::default());
+        coordinator.routing().reads_at_followers = self.only_reads();
+        coordinator
     }
 
     fn end_request(&mut self, client: u128) {
@@ -193,10 +200,9 @@ impl Work {
         if let Some(tls) = &discovery.tls {
             upstreams.secure(tls.reception());
         }
-        let coordinator = Coordinator::of_client(layout.clone(), Arc::<Counters>::default());
         Ok(Self {
             upstreams,
-            coordinator: coordinator.reading_at_followers(route.only_reads()),
+            coordinator: route.coordinator(layout.clone()),
             route,
             cluster: layout.cluster.into(),
             layout_check: (discovery.is_assumed).then(|| LayoutCheck::new(layout)),
@@ -281,8 +287,7 @@ impl Work {
             match check.advance(&mut self.search, now) {
                 Ok(None) => {}
                 Ok(Some(layout)) => {
-                    self.coordinator = Coordinator::of_client(layout, Arc::default())
-                        .reading_at_followers(self.route.only_reads());
+                    self.coordinator = self.route.coordinator(layout);
                     self.coordinator.wall_is(SystemClock.wall());
                     self.layout_check = None;
                 }
