@@ -189,6 +189,25 @@ fn many_groups_are_asked_a_few_at_a_time_and_each_of_them_counts() {
 }
 
 #[test]
+fn a_malformed_account_that_repeats_an_id_of_its_request_is_compared_with_the_first() {
+    let accounts = [
+        (1, 1, 1),
+        (1, 0, 1),
+        (5, 1, 1),
+        (5, 2, 0),
+        (7, 2, 0),
+        (7, 1, 1),
+    ]
+    .map(|(id, ledger, code)| Account::new(id, ledger, code));
+    let [one, three] = [1, 3].map(|groups| {
+        let results: Vec<CreateResult> =
+            Cluster::new(groups).call(op::CREATE_ACCOUNTS, &[&accounts]);
+        Vec::from_iter(results.iter().map(|result| result.status.get()))
+    });
+    assert_eq!(one, three);
+}
+
+#[test]
 fn one_group_gets_only_the_write() {
     let mut cluster = with_accounts(Cluster::new(1));
     let before = cluster.messages;

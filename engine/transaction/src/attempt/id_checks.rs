@@ -260,13 +260,15 @@ impl CommitAttempt {
 
     /// Returns the chain's first account, if the chain may fail at once because another group has that id. No attempt
     /// can then have posted the chain, or ever will, so it needs no record. But if a later chain of the request has
-    /// created that account, a retry must find the first answer in the record.
+    /// created that account, a retry must find the first answer in the record. A malformed chain of one group gets no
+    /// record, and so no later check.
     fn screened(&self) -> Option<Place> {
         let first = self.owner_from(0);
         let account: &Account = zerocopy::transmute_ref!(&self.events[first]);
         let is_usual = account.timestamp == 0 && !account.flags().has(AccountFlags::IMPORTED);
         let group = address::group(self.parts[self.home_part].group);
-        let needs_record = self.imports() || self.is_outdated() || self.shares_ids();
+        let gets_record = account.flaw().is_none() || self.parts.len() > 1;
+        let needs_record = self.imports() || self.is_outdated() || self.shares_ids() && gets_record;
         (is_usual && !needs_record).then_some((first, group))
     }
 
