@@ -225,5 +225,10 @@ fn the_key_leaves_the_log_and_a_full_archive_while_the_store_is_away() {
     });
     server.answers(|_| None);
     cluster.remote().await_health();
-    assert_eq!(server.bucket().versions_with(&key[0]), 0);
+    // An upload that began before the erasure stores the key, and the backup's redaction removes it.
+    until("no version has the key", || {
+        let bucket = server.bucket();
+        let is_redacted = (bucket.keys().iter()).any(|name| name.contains("/redactions/"));
+        is_redacted && bucket.versions_with(&key[0]) == 0
+    });
 }
