@@ -11,13 +11,14 @@ import sys
 import time
 import tomllib
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from string import Template
 from typing import Any
 from urllib.parse import quote
 
+import httpx
 from cluster import QUORATE, Cluster, running
 from cost_ledger import DISK_BYTES_PER_TRANSFER, fill, write_files
 from quorate import Client
@@ -27,7 +28,10 @@ CALLS: list[Call] = tomllib.loads(Path(__file__).with_name("costs.toml").read_te
 ROUTE_REPEATS, COMMAND_REPEATS = 30, 3
 # A read is not repeated after this many seconds.
 PATIENCE = 0.5
+# A command is stopped after this many seconds, and its time is then a lower bound.
+COMMAND_SECONDS = 15
 GROWTH_MAX = 3
+TIMED_OUT = 124
 ROWS = itertools.count(10**9)
 
 
@@ -40,6 +44,8 @@ class Cost:
     rows: int = 1
     python: float = 0
     typescript: float = 0
+    is_stopped: bool = False
+    has_failed: bool = False
 
 
 def children_ns() -> int:
@@ -109,21 +115,24 @@ class Timer:
 
     def command(self, call: Call) -> Cost:
         environment = os.environ | {"QUORATE_ADDRESSES": self.cluster.addresses[0], "QUORATE_CLUSTER": "7"}
+        codes: set[int] = set()
 
         def maker(number: int) -> Callable[[], int]:
-            words = [QUORATE, *self.filled(call["command"], number).split()]
+            words = ["timeout", str(COMMAND_SECONDS), QUORATE, *self.filled(call["command"], number).split()]
 
             def make() -> int:
                 ran = subprocess.run(
                     words, cwd=self.cluster.folder, env=environment, capture_output=True, check=False
                 )
-                assert ran.returncode == 0, (call, ran.stdout[-500:], ran.stderr)
+                codes.add(ran.returncode)
+                assert ran.returncode in (0, TIMED_OUT), (call, ran.stdout[-500:], ran.stderr)
                 return int(call.get("rows", 1))
 
             return make
 
         repeats = 1 if call.get("once") else COMMAND_REPEATS
-        return self.repeat([maker(1 + number) for number in range(repeats)], "grows" in call, children_ns)
+        cost = self.repeat([maker(1 + number) for number in range(repeats)], "grows" in call, children_ns)
+        return replace(cost, is_stopped=TIMED_OUT in codes)
 
     def clients(self, call: Call, cost: Cost, typescript: "subprocess.Popen[str]") -> None:
         """Times a route's call in each client. A list that would go on is left after as many rows as a reply has."""
@@ -167,7 +176,12 @@ def measure(accounts: int, transfers: int, with_clients: bool) -> list[Cost]:
         ]
         with subprocess.Popen(script, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as typescript:
             for call in CALLS:
-                costs.append(timer.route(call) if "route" in call else timer.command(call))
+                try:
+                    costs.append(timer.route(call) if "route" in call else timer.command(call))
+                except (AssertionError, httpx.TimeoutException) as error:
+                    print(title(call), "failed:", repr(error), file=sys.stderr)
+                    costs.append(Cost(has_failed=True))
+                    continue
                 if with_clients and "route" in call:
                     timer.clients(call, costs[-1], typescript)
                 print(title(call), costs[-1], file=sys.stderr)
@@ -197,7 +211,9 @@ def print_table(kind: str, heads: list[str], small: list[Cost], large: list[Cost
             ratio = times[1] / max(times[0], 1)
             mark = "**" * (ratio > GROWTH_MAX and not call.get("grows"))
             own = [other.own] if kind == "command" else [one.python, one.typescript]
-            cells = [title(call), f"{other.rows:,}", *map(shown, times), f"{mark}{ratio:.1f}{mark}"]
+            growth = "**failed**" if one.has_failed or other.has_failed else f"{mark}{ratio:.1f}{mark}"
+            over = "over " * other.is_stopped
+            cells = [title(call), f"{other.rows:,}", shown(times[0]), over + shown(times[1]), over + growth]
             print("|", " | ".join([*cells, shown(times[1] / other.rows), *map(shown, own)]), "|")
     print()
 
@@ -210,6 +226,7 @@ def main() -> None:
     small, large = measure(1_000, 10_000, True), measure(sizes.accounts, sizes.transfers, False)
     print_table("route", ["Python", "TypeScript"], small, large)
     print_table("command", ["in the command"], small, large)
+    sys.exit(any(cost.has_failed for cost in small + large))
 
 
 if __name__ == "__main__":
