@@ -59,7 +59,7 @@ impl<A: App> Host<A> {
     /// Keeps the folder as a standby, which applies every new restore point until it is [promoted](Standby::promote).
     ///
     /// # Errors
-    /// Fails if its thread cannot be started. [`Standby::status`] shows later errors.
+    /// Fails at once if a restore with these options would. [`Standby::status`] shows later errors.
     pub fn standby(options: RestoreOptions) -> Result<Standby, RestoreFailure> {
         Self::restorer().standby(options)
     }

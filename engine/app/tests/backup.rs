@@ -165,7 +165,14 @@ fn a_standby_follows_an_encrypted_backup_and_takes_over() {
     let [mut options] = cluster.successors("standby");
     let refusal = Host::<Books>::restore(&options, None).unwrap_err();
     assert!(refusal.to_string().contains("key"), "{refusal}");
+    assert!(Host::<Books>::standby(options.clone()).is_err());
     options.keys = Some(keys());
+    let (mut same_number, mut no_store) = (options.clone(), options.clone());
+    same_number.cluster = CLUSTER;
+    no_store.from.push_str("-missing");
+    for wrong in [same_number, no_store] {
+        assert!(Host::<Books>::standby(wrong).is_err());
+    }
     let standby = Host::<Books>::standby(options.clone()).unwrap();
     for payments in [100..400, 400..800] {
         pay(&host.client(), payments.clone());

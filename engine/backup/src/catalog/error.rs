@@ -8,7 +8,7 @@ use crate::error::ObjectError;
 #[non_exhaustive]
 pub enum RouteError {
     /// The store has neither restore points nor log.
-    #[error("the store is empty")]
+    #[error("the store is empty, or has no restore point yet")]
     Empty,
     /// The store has log entries but no restore point, like every store of a cluster below format
     /// level 5.

@@ -147,7 +147,7 @@ fn name_of(label: Option<&Label>) -> String {
 const fn how_to_restore(label: Option<&Label>) -> &'static str {
     match label {
         Some(_) => {
-            "use a program with that application, through `Host::restore` or `Restorer::restore`"
+            "use a program with that application, through `Host::restore`, `Host::verify` or a `Restorer`"
         }
         None => "use `quorate backup restore`",
     }

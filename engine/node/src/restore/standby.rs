@@ -2,6 +2,7 @@
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -44,9 +45,19 @@ impl Shared {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn follow(&self, restorer: &Restorer, options: &RestoreOptions) -> Result<(), RestoreFailure> {
+    /// Follows the backup. `begun` gets a message as soon as the options have proved usable.
+    fn follow(
+        &self,
+        restorer: &Restorer,
+        options: &RestoreOptions,
+        begun: &Sender<()>,
+    ) -> Result<(), RestoreFailure> {
         let is_stopped = || self.is_stopped.load(Ordering::Acquire);
-        let result = restorer.follow(options, &is_stopped, &|progress| self.note(&progress));
+        let result = restorer.follow(options, &is_stopped, &|progress| {
+            self.note(&progress);
+            // Only the first message has a receiver.
+            let _ = begun.send(());
+        });
         let mut status = self.status();
         status.has_ended = true;
         if let Err(error) = &result {
@@ -73,22 +84,28 @@ impl Shared {
 }
 
 impl Restorer {
-    /// Starts a thread that [follows](Self::follow) the backup. The backup must have a restore point, unless
-    /// the folder is a standby already.
+    /// Starts a thread that [follows](Self::follow) the backup, and returns when that has begun to fetch it. The
+    /// backup must have a restore point, unless the folder is a standby already.
     ///
     /// # Errors
-    /// Fails if the thread cannot be started. Later errors are logged, and shown by [`Standby::status`].
+    /// Fails if the options, the folder, the keys or the backup cannot be used. A folder that is a standby already
+    /// waits for a store that is away. Later errors are logged, and shown by [`Standby::status`].
     pub fn standby(&self, options: RestoreOptions) -> Result<Standby, RestoreFailure> {
         let shared = Arc::<Shared>::default();
         let (own, restorer, followed) = (Arc::clone(&shared), self.clone(), options.clone());
         let thread = thread::Builder::new().name("standby".to_owned());
-        let thread = thread.spawn(move || own.follow(&restorer, &followed));
-        Ok(Standby {
+        let (begun, beginning) = mpsc::channel();
+        let thread = thread.spawn(move || own.follow(&restorer, &followed, &begun));
+        let mut standby = Standby {
             restorer: self.clone(),
             options,
             shared,
             thread: Some(thread.map_err(|source| EngineError::Start { core: 0, source })?),
-        })
+        };
+        if beginning.recv().is_err() {
+            standby.end()?;
+        }
+        Ok(standby)
     }
 }
 
