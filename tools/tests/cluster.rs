@@ -304,6 +304,8 @@ impl Cluster {
             lengthen_log(&mut client, 1_000_000);
             self.group(0)["log_first"].as_u64() > Some(newest + 1)
         });
+        // A start skips the dropped files only if the header of a later file says that they are dropped.
+        (0..5).for_each(|_| lengthen_log(&mut client, 1_000_000));
     }
 
     /// Registers a new session of TigerBeetle's protocol at a node's gateway.

@@ -88,10 +88,6 @@ fn delete_the_first_segment(cluster: &Cluster) {
 #[test]
 fn the_only_replica_fetches_the_damaged_chapters_of_its_snapshot_from_the_store() {
     let mut cluster = with_evicted_history(Cluster::truncate_log);
-    // While the log has the payments, the node rebuilds the chapters by itself and fetches none.
-    cluster.start(0, "");
-    cluster.truncate_log();
-    cluster.kill(0);
     let is_stored = |path: &PathBuf| {
         let number = path.to_string_lossy().rsplit('-').next().map(str::parse);
         let object = |number| name::history_block(0, number, 0, 0);
