@@ -37,12 +37,20 @@ impl<A: App> Client<A> {
     /// Finds a cluster from another process. `addresses` name some of its nodes as `host:port`.
     ///
     /// # Errors
-    /// Fails if an address is malformed, or if no node answers.
+    /// Fails if an address is malformed, or if no node of that cluster answers within ten seconds. The error has each
+    /// address's cause.
     pub fn connect(cluster: u64, addresses: &[&str], tls: Option<Tls>) -> io::Result<Self> {
         let places = addresses.iter().map(|address| address.parse::<Place>());
         let places: Vec<Place> = places.collect::<Result<_, _>>().map_err(io::Error::other)?;
         let discovery = Discovery::new(cluster, &places, tls, CONNECT_TIMEOUT);
-        Self::discovered(discovery.map_err(io::Error::other)?)
+        Self::discovered(discovery.map_err(|error| {
+            let causes = error.causes.iter();
+            let causes = Vec::from_iter(causes.map(|(place, cause)| format!("{place}: {cause}")));
+            io::Error::other(format!(
+                "cluster {cluster} was not found; {}",
+                causes.join("; ")
+            ))
+        })?)
     }
 
     pub(crate) fn discovered(discovery: Discovery) -> io::Result<Self> {

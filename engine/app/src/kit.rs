@@ -33,6 +33,9 @@ const SECOND: u64 = 1_000_000_000;
 /// The time of the kit's clock at first, which is the start of the year 2030, and its step for each command.
 const FIRST_TIME: u64 = 1_893_456_000 * SECOND;
 const STEP: u64 = 1_000;
+/// The least time between two entries that fire timers, and the most entries in a row that may follow so closely.
+const TIMER_STEP: u64 = 1_000_000;
+const HASTY_ENTRIES_MAX: usize = 100;
 const CLIENT: u128 = 1;
 
 /// What the test kit has found. `commands` counts the commands that had been submitted by then.
@@ -59,8 +62,11 @@ pub enum Finding {
         /// The part that differs.
         what: &'static str,
     },
+    /// Timers keep setting timers that are due at once, so a cluster would write log entries without end.
+    #[error("a timer keeps setting a timer that is due within a millisecond; give it a later time")]
+    EndlessTimers,
     /// A node would have stopped with this message, as after a panic in `App::apply`.
-    #[error("the node would stop: {0}")]
+    #[error("a node would stop with the message: {0}")]
     Stopped(String),
     /// A client would have got this error.
     #[error(transparent)]
@@ -109,7 +115,7 @@ impl<A: App> TestKit<A> {
         Ok(result_of(&self.group.query(operation, &payload)?)?)
     }
 
-    /// Moves the clock on, and fires each timer at its time.
+    /// Moves the clock on, and fires each timer within a millisecond of its time.
     ///
     /// # Errors
     /// Returns what the kit has found.
@@ -294,11 +300,16 @@ impl Group {
     }
 
     fn advance(&mut self, time: u64) -> Result<(), Finding> {
-        let end = self.time.saturating_add(time);
+        let (end, mut hasty_entries) = (self.time.saturating_add(time), 0);
         while let Some((due, operation)) = self.replicas[0].machine.hooks().schedule.due()
             && due <= end
         {
-            self.time = self.time.max(due);
+            let soonest = self.time.saturating_add(TIMER_STEP);
+            hasty_entries = if due < soonest { hasty_entries + 1 } else { 0 };
+            if hasty_entries > HASTY_ENTRIES_MAX {
+                return Err(Finding::EndlessTimers);
+            }
+            self.time = due.max(soonest).min(end);
             self.append(Entry {
                 asker: None,
                 time: self.time,

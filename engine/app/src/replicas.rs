@@ -55,6 +55,9 @@ impl ApplicationCounters for Replicas {
             let sum = sums.entry(name).or_default();
             *sum = sum.saturating_add(count);
         }
+        let versions = self.versions().into_iter().filter_map(|(_, tag)| tag);
+        let lowest = versions.map(|tag| u64::from(tag.version)).min();
+        sums.extend(lowest.map(|version| ("running_version", version)));
         sums.into_iter().collect()
     }
 }

@@ -146,5 +146,8 @@ fn the_console_and_the_metrics_have_the_applications_names() {
     wait_until("the histograms have the operation", || {
         get(address, "/histograms").contains("settle")
     });
+    wait_until("the metrics have the version", || {
+        get(address, "/metrics").contains(r#"counter="running_version"} 1"#)
+    });
     assert!(get(address, "/").contains("holds_released"));
 }

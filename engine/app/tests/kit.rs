@@ -23,6 +23,7 @@ enum Flaw {
     RandomRecord,
     HashOrder,
     SkippedField,
+    EndlessTimer,
     Panic,
 }
 
@@ -54,6 +55,7 @@ impl App for Flawed {
             ArchivedFlaw::RandomRecord => assert_eq!(at.append(["key"], &random), Ok(0)),
             ArchivedFlaw::HashOrder => self.numbers.extend((0..50).collect::<HashSet<u64>>()),
             ArchivedFlaw::SkippedField => self.skipped += 1,
+            ArchivedFlaw::EndlessTimer => at.set_timer("again", at.now(), &Flaw::EndlessTimer),
             ArchivedFlaw::Panic => panic!("the books do not balance"),
         }
     }
@@ -67,6 +69,7 @@ fn run(flaw: Flaw) -> Result<u128, Finding> {
     let mut kit = TestKit::<Flawed>::new(3);
     kit.submit(Flaw::Absent)?;
     kit.submit(flaw)?;
+    kit.advance(Duration::from_secs(3_600))?;
     kit.finish()
 }
 
@@ -96,6 +99,11 @@ fn a_field_that_the_snapshot_leaves_out_is_found_before_anything_reads_it() {
         run(Flaw::SkippedField),
         Err(Finding::LostInSnapshot { commands, what })
     );
+}
+
+#[test]
+fn a_timer_that_is_always_due_is_reported() {
+    assert_eq!(run(Flaw::EndlessTimer), Err(Finding::EndlessTimers));
 }
 
 #[test]

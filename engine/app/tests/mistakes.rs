@@ -188,6 +188,13 @@ fn another_application_opens_neither_the_folder_nor_a_group() {
         done(cluster.connect::<Echo>().query(1)),
         Err(Error::OtherVersion)
     );
+    let address = cluster.layout.nodes[0].address.to_string();
+    let refusal = quorate_app::Client::<Books>::connect(2, &[&address], None);
+    let refusal = refusal.expect_err("another cluster").to_string();
+    assert!(
+        refusal.contains(&address) && refusal.contains("cluster 9"),
+        "{refusal}"
+    );
     host.stop().expect("no error");
     let refusal = cluster
         .builder::<Echo>(1)
