@@ -26,7 +26,7 @@ use crate::processes::{
     CHAPTER_ROWS, CLUSTER, client, copy, create_accounts, create_transfers, credits, files_below,
     transfers, until,
 };
-use crate::shell::Shell;
+use crate::shell::{Shell, trouble};
 
 /// The cluster id that every restored cluster gets.
 const NEW: u64 = 6;
@@ -175,9 +175,13 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     let mut new = client(&Layout::new(NEW, nodes.clone(), 2, 2), 1);
     assert_eq!(credits(&mut new), 10);
     drop(lost);
-    for dir in ["late", "empty"] {
-        start(dir).log.says("not restored to the same time");
-    }
+    let mut other_time = start("late");
+    other_time.log.says("not restored to the same time");
+    let both = format!("--addresses {first},{}", nodes[2].address);
+    let cause = format!("because that was restored from cluster {CLUSTER} at {late}");
+    (site.with(&both)).status_when(|status| trouble(status, "not_connected", &cause).is_some());
+    drop(other_time);
+    start("empty").log.says("not restored to the same time");
     create_transfers(&mut new, &transfers(11, 10));
     assert_eq!(credits(&mut new), 20, "lost ones can be sent again");
 

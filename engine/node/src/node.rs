@@ -230,11 +230,11 @@ fn new_incarnation() -> u64 {
 }
 
 impl Start<'_> {
-    fn report(&self) -> SecurityReport {
+    fn report(&self, folder: &Folder) -> SecurityReport {
         let gateway = self.options.tigerbeetle.as_ref();
         let mut report = SecurityReport::new(&self.security, gateway, &self.counters);
         (report.backup, report.machine) = (self.backup.clone(), self.machine);
-        report.application = self.application.clone();
+        (report.application, report.origin) = (self.application.clone(), folder.origin());
         report
     }
 
@@ -242,10 +242,10 @@ impl Start<'_> {
         self,
         mut build: impl FnMut(&Folder, (&Lookup, &Addresses, &SecurityReport), u16) -> B,
     ) -> Result<Node, EngineError> {
-        let (report, ledger) = (self.report(), self.application.ledger);
+        let folder = Folder::open(self.dir, self.options.cluster)?;
+        let (report, ledger) = (self.report(&folder), self.application.ledger);
         let (dir, options, security) = (self.dir, self.options, self.security);
         let (addresses, counters, writer) = (self.addresses, self.counters, self.writer);
-        let folder = Folder::open(dir, options.cluster)?;
         let (node, notices) = (folder.node(), writer.notices());
         counters.log_to(notices.clone());
         writer.is_of(node);

@@ -266,7 +266,12 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Finding> {
         .filter_map(|(_, answer)| answer.as_ref().ok());
     // While a node starts, its connections are not complete yet.
     let runs = |page: &&Page| page.storage != "starting";
+    let origin_of = |node| {
+        let mut pages = answers.clone().flatten().filter(|page| page.node == node);
+        pages.find_map(|page| page.beside.as_ref()?["restored_from"].as_str())
+    };
     let there: Vec<u32> = answers
+        .clone()
         .flatten()
         .filter(runs)
         .map(|page| page.node)
@@ -276,8 +281,19 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Finding> {
         let is_apart = |peer: &&PeerStatus| !peer.connected && there.contains(&peer.node);
         Some((page, page.peers.iter().find(is_apart)?))
     })?;
-    let text = format!("is not connected to node {}, and both answer", apart.node);
-    let fix = "look for refused connections in both nodes' logs, and for a firewall between them";
+    let other = apart.node;
+    let (text, fix) = match (origin_of(node), origin_of(other)) {
+        (Some(own), Some(theirs)) if own != theirs => (
+            format!(
+                "refuses node {other}, because that was restored from {theirs}, and this one from {own}"
+            ),
+            "choose one of the times, and restore the other nodes to it in empty folders",
+        ),
+        _ => (
+            format!("is not connected to node {other}, and both answer"),
+            "look for refused connections in both nodes' logs, and for a firewall between them",
+        ),
+    };
     let found = Finding::failure(Some(node), kinds::NOT_CONNECTED, text, fix);
     Some(found.lasting([(page, apart.disconnected_ns)]))
 }

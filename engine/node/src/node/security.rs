@@ -26,6 +26,7 @@ use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::gateway::GatewayOptions;
+use crate::config::origin::Origin;
 use crate::network::local_users::LocalUsers;
 use crate::network::revocations::Revocations;
 use crate::network::tls::Tls;
@@ -275,6 +276,7 @@ pub(crate) struct SecurityReport {
     open: Option<SocketAddr>,
     gateway: Option<Arc<Counters>>,
     pub(super) backup: Option<BackupAge>,
+    pub(super) origin: Option<Origin>,
     /// The name of the state machine.
     pub(super) machine: &'static str,
     pub(super) application: Application,
@@ -293,6 +295,7 @@ impl SecurityReport {
             open: (open.map(|gateway| gateway.address)).filter(|open| !open.ip().is_loopback()),
             gateway: gateway.map(|_| Arc::clone(counters)),
             backup: None,
+            origin: None,
             machine: "",
             application: Application::default(),
         }
@@ -315,13 +318,14 @@ impl SecurityReport {
         }
     }
 
-    /// Returns whether this report has any content. A ledger's has none without a gateway, a backup or
+    /// Returns whether this report has any content. A ledger's has none without a gateway, a backup, an origin or
     /// security settings.
     pub(crate) fn has_news(&self) -> bool {
         let has_security = self.security.tls.is_some() || self.security.region.is_some();
         self.application.ledger.is_none()
             || self.gateway.is_some()
             || self.backup.is_some()
+            || self.origin.is_some()
             || has_security
             || self.security.keys.is_some()
     }
@@ -356,6 +360,9 @@ impl SecurityReport {
         }
         if let Some(backup) = &self.backup {
             status["backup"] = backup.to_json(SystemClock.now());
+        }
+        if let Some(origin) = self.origin {
+            status["restored_from"] = json!(origin.to_string());
         }
         if let Some(region) = self.region() {
             region.add_to_status(&mut status);
