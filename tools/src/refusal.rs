@@ -40,7 +40,9 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
         }
         EngineError::ColdAddress { .. } => &cold::COLD_ADDRESS,
         EngineError::ColdKeys { .. } => &cold::COLD_KEY,
-        EngineError::ColdStore { .. } => &cold::COLD_UNREACHABLE,
+        EngineError::ColdStore { .. } | EngineError::BackupIncomplete { .. } => {
+            &cold::COLD_UNREACHABLE
+        }
         EngineError::TlsForgotten { .. } => &cluster::TLS_FORGOTTEN,
         EngineError::CertificateOfAnother { .. } | EngineError::AuthorityOnNode { .. } => {
             &cluster::CERTIFICATE

@@ -2,12 +2,14 @@
 
 #![expect(clippy::result_large_err, reason = "a restore returns once")]
 
+use std::io;
+use std::path::Path;
 use std::time::Duration;
 
-use node::ByteSize;
 use node::config::archive::ColdOptions;
 use node::restore::{Origin, RestoreFailure, RestoreOptions, Restorer, Standby, Verified};
 use node::storage::keys::Provider;
+use node::{ByteSize, EngineError};
 
 use crate::app::App;
 use crate::app_machine::Factory;
@@ -76,6 +78,16 @@ impl<A: App> Host<A> {
     #[must_use]
     pub fn restorer() -> Restorer {
         restorer(Factory::of::<A>())
+    }
+}
+
+/// Fails if the folder holds a standby or an unfinished restore.
+pub(crate) fn check_finished(dir: &Path) -> Result<(), EngineError> {
+    let cause =
+        "it holds a standby or an unfinished restore; promote it, or call `Host::restore` again";
+    match node::restore::is_unfinished(dir) {
+        true => Err(EngineError::file("open", dir)(io::Error::other(cause))),
+        false => Ok(()),
     }
 }
 

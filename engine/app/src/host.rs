@@ -49,6 +49,7 @@ impl<A: App> Host<A> {
             operation_name: wire::name_of::<A>,
             counters: Some(Arc::new(factory.replicas.clone())),
             version: A::VERSION,
+            demands_last_backup: true,
             ..Application::default()
         };
         HostBuilder {
@@ -112,7 +113,8 @@ impl<A: App> Host<A> {
     /// Stops the node, after it has handed its leaderships over and completed its backup.
     ///
     /// # Errors
-    /// Returns the error that had ended the node before.
+    /// Returns the error that had ended the node before, or [`EngineError::BackupIncomplete`] if the store still lacks
+    /// acknowledged commands after five seconds.
     pub fn stop(self) -> Result<(), EngineError> {
         self.supervisor.stop()
     }
@@ -223,6 +225,7 @@ impl<A: App> HostBuilder<A> {
     /// the program lacks.
     pub fn start(self) -> Result<Host<A>, EngineError> {
         let (node, mut factory, cache) = (self.supervisor, self.factory, self.history_cache);
+        crate::backup::check_finished(&node.node.dir)?;
         factory.spawner = Spawner::beside_caller().map_err(failed)?;
         #[cfg(feature = "console")]
         let (node, console) = match self.console {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use node::NodeId;
 use node::config::clock::SystemClock;
 use quorate_app::{
-    App, Client, ColdOptions, Host, HostBuilder, Key, Provider, RestoreFailure, RestoreOptions,
-    Retention,
+    App, Client, ColdOptions, EngineError, Host, HostBuilder, Key, Provider, RestoreFailure,
+    RestoreOptions, Retention,
 };
 use serde_json::Value;
 
@@ -27,6 +27,17 @@ impl Cluster {
 
     fn store(&self) -> String {
         format!("file://{}", self.store_folder().display())
+    }
+
+    /// Puts a file in the place of the store, and returns the store's new place.
+    fn break_store(&self) -> PathBuf {
+        let (store, aside) = (self.store_folder(), self.dir.path().join("aside"));
+        fs::rename(&store, &aside).expect("the store is there");
+        while fs::write(&store, "not a folder").is_err() {
+            // An upload has created the folder again.
+            let _ = fs::remove_dir_all(&store);
+        }
+        aside
     }
 
     /// Returns the builder of the only node, which makes restore points often.
@@ -182,6 +193,8 @@ fn a_standby_follows_an_encrypted_backup_and_takes_over() {
     }
     host.stop().unwrap();
     Host::<Books>::verify(&cluster.store(), Some(keys())).unwrap();
+    let refusal = quick::<Books>(&options.dir).start().unwrap_err();
+    assert!(refusal.to_string().contains("holds a standby"), "{refusal}");
     standby.promote(None).unwrap();
 
     assert!(quick::<Books>(&options.dir).start().is_err());
@@ -284,16 +297,31 @@ fn a_node_whose_store_fails_reports_a_trouble() {
     let trouble = || status(&host)["beside"]["backup"]["trouble"].clone();
     assert_eq!(trouble(), Value::Null);
 
-    let (store, aside) = (cluster.store_folder(), cluster.dir.path().join("aside"));
-    fs::rename(&store, &aside).unwrap();
-    while fs::write(&store, "not a folder").is_err() {
-        // An upload has created the folder again.
-        let _ = fs::remove_dir_all(&store);
-    }
+    let aside = cluster.break_store();
     pay(&host.client(), 0..10);
     wait_until("the status shows it", || {
         (trouble()["text"].as_str()).is_some_and(|text| text.contains("the backup lacks the last"))
     });
-    fs::remove_file(&store).unwrap();
-    fs::rename(&aside, &store).unwrap();
+    fs::remove_file(cluster.store_folder()).unwrap();
+    fs::rename(aside, cluster.store_folder()).unwrap();
+}
+
+#[test]
+fn a_stop_fails_if_the_backup_lacks_commands() {
+    let cluster = Cluster::new(1, 1);
+    let host = cluster.backed_up::<Books>().start().unwrap();
+    await_restore_point(&host);
+    cluster.break_store();
+    pay(&host.client(), 0..10);
+    let error = host.stop().unwrap_err();
+    assert!(
+        matches!(
+            error,
+            EngineError::BackupIncomplete {
+                newest: Some(_),
+                ..
+            }
+        ),
+        "{error}"
+    );
 }

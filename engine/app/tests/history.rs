@@ -84,7 +84,7 @@ impl Site {
             (0..8)
                 .all(|chapter| site.on_disk(chapter).is_none() && site.in_store(chapter).is_some())
         });
-        host.stop().expect("the node stops");
+        drop(host);
         site
     }
 
@@ -148,13 +148,13 @@ fn evicted_records_are_read_from_the_store_and_each_copy_repairs_the_other() {
     let site = Site::evicted();
     let host = site.start(Some(ByteSize(0)));
     read_back(&host);
-    host.stop().expect("the node stops");
+    drop(host);
 
     let host = site.start(None);
     wait_until("a disk without a limit has the chapters again", || {
         (0..8).all(|chapter| site.on_disk(chapter).is_some())
     });
-    host.stop().expect("the node stops");
+    drop(host);
     let damaged = site.on_disk(2).expect("it was fetched");
     let intact = fs::read(&damaged).expect("it can be read");
     let mut bytes = intact.clone();

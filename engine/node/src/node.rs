@@ -192,8 +192,7 @@ impl Node {
         }
         // The writer's lines go first, as they have happened first.
         drop((notices, writer));
-        backup.end();
-        result
+        result.and(backup.end())
     }
 
     /// Stops the node and waits until it has ended. A node with an object store first waits up to five seconds

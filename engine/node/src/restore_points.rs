@@ -50,6 +50,7 @@ use crate::client::discovery::Discovery;
 use crate::config::Layout;
 use crate::config::archive::{ColdOptions, Periods};
 use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
 use crate::config::origin::Origin;
 use crate::runtime::core::Stopper;
 use crate::runtime::service_thread::ServiceThread;
@@ -96,6 +97,8 @@ type Answers = Vec<(u64, Option<Bytes>)>;
 pub(crate) struct BackupThreads {
     threads: Vec<ServiceThread>,
     last: Option<FinalRestorePoint>,
+    /// True if the lack of the final restore point is an error.
+    pub(crate) demands_last: bool,
 }
 
 impl BackupThreads {
@@ -108,11 +111,10 @@ impl BackupThreads {
     }
 
     /// Stops the threads of a node that has ended, and warns if the backup lacks its last changes.
-    pub(crate) fn end(self) {
-        if let Some(last) = &self.last {
-            last.report();
-        }
+    pub(crate) fn end(self) -> Result<(), EngineError> {
+        let reported = self.last.as_ref().map_or(Ok(()), FinalRestorePoint::report);
         drop(self.threads);
+        if self.demands_last { reported } else { Ok(()) }
     }
 }
 
@@ -130,8 +132,10 @@ impl RestorePoints {
         if let Err((cause, fix)) = self.check_machine() {
             log::warn!(target: TARGET, "the object store gets no backup: {cause}; {fix}");
             self.age.rule_out(cause, fix);
-            let last = None;
-            return Ok(BackupThreads { threads, last });
+            return Ok(BackupThreads {
+                threads,
+                ..BackupThreads::default()
+            });
         }
         let rebuilding = Rebuilding {
             node: self.clone(),
@@ -144,7 +148,11 @@ impl RestorePoints {
         let last = Some(FinalRestorePoint::start(Arc::clone(&restore_points))?);
         let run = move |stop: &AtomicBool| restore_points.run(stop);
         threads.push(ServiceThread::start("moments", Duration::MAX, run)?);
-        Ok(BackupThreads { threads, last })
+        Ok(BackupThreads {
+            threads,
+            last,
+            demands_last: false,
+        })
     }
 
     /// Fails with the cause and its remedy if the state machine cannot be backed up.

@@ -33,6 +33,9 @@ pub struct Application {
     /// The version of the state machine's rules and formats. A backup records it, and is restored only by a
     /// program with that version or a later one.
     pub version: u32,
+    /// True if a stop ends with [`BackupIncomplete`](crate::EngineError::BackupIncomplete), and not only with a
+    /// warning, when the backup lacks the last changes.
+    pub demands_last_backup: bool,
     /// The parts that only the built-in ledger has.
     pub ledger: Option<LedgerParts>,
 }
@@ -44,6 +47,7 @@ impl Default for Application {
             operation_name: |_| None,
             counters: None,
             version: 0,
+            demands_last_backup: false,
             ledger: None,
         }
     }

@@ -71,6 +71,8 @@ impl NodeBuilder {
         };
         let previous = self.old_history.previous_store.as_deref();
         let threads = restore_points.start(&self.dir, previous, node.folder.origin());
-        threads.map_err(|source| EngineError::Start { core: 0, source })
+        let mut threads = threads.map_err(|source| EngineError::Start { core: 0, source })?;
+        threads.demands_last = self.application.demands_last_backup;
+        Ok(threads)
     }
 }

@@ -21,6 +21,7 @@ use zerocopy::FromBytes;
 use super::{NodeStore, RestorePoints, block_on};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
 use crate::runtime::core::AwaitedAtStop;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
@@ -65,12 +66,12 @@ impl AwaitedAtStop for FinalRestorePoint {
 }
 
 impl FinalRestorePoint {
-    /// Warns if the node has stopped before the backup had everything.
-    pub(super) fn report(&self) {
-        let Some(cause) = self.age.cause_of_lack() else {
-            return;
+    /// Warns and fails if the node has stopped before the backup had everything.
+    pub(super) fn report(&self) -> Result<(), EngineError> {
+        let (Some(cause), newest) = (self.age.cause_of_lack(), self.age.newest()) else {
+            return Ok(());
         };
-        let lack = match self.age.newest().map(|time| Date(time / 1_000_000_000)) {
+        let lack = match newest.map(|time| Date(time / 1_000_000_000)) {
             Some(date) => format!("the backup may lack the transfers since {date}"),
             None => {
                 "no restore point of the backup is known, so it may lack all transfers".to_owned()
@@ -79,6 +80,7 @@ impl FinalRestorePoint {
         log::warn!(target: TARGET,
             "{lack}: {cause}. Keep the nodes' data folders until the cluster runs and `quorate status` shows a small age of the backup"
         );
+        Err(EngineError::BackupIncomplete { newest, cause })
     }
 }
 
