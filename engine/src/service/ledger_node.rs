@@ -26,6 +26,7 @@ pub fn ledger_application() -> Application {
         operation_name: operations::operation_name,
         counters: None,
         version: 0,
+        demands_last_backup: false,
         ledger: Some(LedgerParts {
             find_events: operations::find_events,
             open_gateway: Gateway::open,
