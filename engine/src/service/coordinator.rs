@@ -30,6 +30,7 @@
 
 mod affinity;
 mod answers;
+mod balances;
 pub(crate) mod calls;
 mod client_request;
 mod client_sessions;

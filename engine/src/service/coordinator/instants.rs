@@ -5,7 +5,7 @@
 //!
 //! | the reply has | then |
 //! |---|---|
-//! | accounts of several groups | Their balances are read again at a consistent cut. |
+//! | accounts or present balances of several groups | Their balances are read again at a consistent cut. |
 //! | only some of the ids of a lookup | The lookup is repeated until it finds no more. Ids never vanish, so its reply was true between its last two rounds. |
 //! | the newest transfers of all ledgers | The query is limited to a cut from the start. |
 //! | the oldest transfers of all ledgers | The query is limited to the cut at the closed time. A reader continues after the last row, so the reply must not have a late part. The query is repeated until it has none, which is so at the latest when the page is full. |
@@ -19,8 +19,8 @@ use ledger::cut::{GroupCut, Span};
 use ledger::directory::Directory;
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{
-    FIND_TRANSFERS, GET_CHANGE_EVENTS, GET_CUT, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_ACCOUNTS,
-    QUERY_TRANSFERS,
+    FIND_TRANSFERS, GET_BALANCES_AT, GET_CHANGE_EVENTS, GET_CUT, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS,
+    QUERY_ACCOUNTS, QUERY_TRANSFERS,
 };
 use ledger::limits::TIMESTAMP_MAX;
 use net::tigerbeetle::batches::Batches;
@@ -30,6 +30,7 @@ use transaction::mutants::{Mutant, is_planted};
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
+use crate::service::coordinator::balances::PresentBalances;
 use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::coordinator::plan::{self, Phase, PlannedRequest, ReadPlan};
 use crate::service::coordinator::routing::Routing;
@@ -40,6 +41,8 @@ pub(super) enum Cutting {
     Search(CutSearch, Purpose),
     /// The accounts in this reply are being read at the cut, from these groups.
     Accounts(Bytes, Vec<u64>),
+    /// These balances are being read at this cut.
+    Balances(PresentBalances, Vec<GroupCut>),
 }
 
 /// What a cut is searched for.
@@ -47,6 +50,7 @@ pub(super) enum Cutting {
 pub(super) enum Purpose {
     /// The accounts in this reply are read again.
     Accounts(Bytes),
+    Balances(PresentBalances),
     /// A query begins. If the time is not 0, the groups have closed it, and the query ends there.
     Query(u64),
 }
@@ -64,7 +68,7 @@ impl Cutting {
     pub(super) fn pause_ns(&self) -> u64 {
         match self {
             Self::Search(search, _) => search.pause_ns(),
-            Self::Accounts(..) => 0,
+            Self::Accounts(..) | Self::Balances(..) => 0,
         }
     }
 }
@@ -248,6 +252,13 @@ impl ClientRequest {
             let (phase, planned) = search(cut_search, Purpose::Accounts(reply), directory.groups());
             return RequestStep::Enter(phase, planned);
         }
+        if self.request.operation == GET_BALANCES_AT
+            && let Some(balances) = PresentBalances::of(&reply, answers)
+        {
+            let (cut_search, groups) = (CutSearch::closing(balances.groups()), directory.groups());
+            let (phase, planned) = search(cut_search, Purpose::Balances(balances), groups);
+            return RequestStep::Enter(phase, planned);
+        }
         self.confirm(reply, routing)
     }
 
@@ -277,6 +288,9 @@ impl ClientRequest {
         let directory = self.directory(routing);
         let (mut cut_search, purpose) = match cutting {
             Cutting::Search(cut_search, purpose) => (cut_search, purpose),
+            Cutting::Balances(balances, cut) => {
+                return RequestStep::Reply(balances.at_cut(&cut, answers));
+            }
             Cutting::Accounts(reply, groups) => {
                 return match replaced(&reply, &groups, answers, directory) {
                     Some(reply) => self.confirm(reply, routing),
@@ -295,6 +309,11 @@ impl ClientRequest {
                 return accounts_at(reply, &cut, directory);
             }
             (Err(_), Purpose::Accounts(reply)) => return self.confirm(reply, routing),
+            (Ok(Some(cut)), Purpose::Balances(balances)) => {
+                let planned = balances.requests(&cut);
+                (Phase::Cut(Cutting::Balances(balances, cut)), planned)
+            }
+            (Err(_), Purpose::Balances(balances)) => return RequestStep::Reply(balances.reply),
             (cut, Purpose::Query(closed)) => {
                 let cut = &cut.ok().flatten().unwrap_or_default();
                 self.query_at(QueryInstant { closed, cut }, directory)
