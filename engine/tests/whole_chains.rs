@@ -4,9 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use engine::changes::{Position, Stream};
 use engine::{Io, LedgerClient, LedgerClientError, Pending};
 use ledger::account::Account;
 use ledger::filter::QueryFilter;
+use ledger::period::Moment;
 use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::{FromBytes, FromZeros, Immutable, KnownLayout, Unaligned};
 
@@ -32,7 +34,10 @@ fn exchange(number: u64) -> [Transfer; 2] {
 
 /// Runs `read` many times while exchanges are booked. It gets the number of the exchange that was begun last.
 fn while_exchanging(read: impl Fn(&LedgerClient, u64)) {
-    let bank = Bank::open(Io::Threads, 1, 2, 3);
+    while_exchanging_in(&Bank::open(Io::Threads, 1, 2, 3), read);
+}
+
+fn while_exchanging_in(bank: &Bank, read: impl Fn(&LedgerClient, u64)) {
     let reader = bank.connect();
     let accounts = [account(1, 1), account(2, 1), account(3, 2), account(4, 2)];
     assert_eq!(
@@ -126,5 +131,46 @@ fn a_reader_of_the_oldest_transfers_gets_each_one_once_and_every_short_page_ends
             after.set(leg.timestamp.get());
         }
         assert!(halves.is_empty() || page.len() == 8_000, "{halves:?}");
+    });
+}
+
+#[test]
+fn the_present_balances_show_both_sides_of_every_exchange() {
+    while_exchanging(|client, _| {
+        let moments = [2_u128, 4].map(|id| Moment {
+            account_id: id.into(),
+            ..Moment::new_zeroed()
+        });
+        let earlier = credits(&rows(client.lookup_accounts(&[2])))[0];
+        let balances = rows(client.balances_at(&moments));
+        let [one, other] = [0, 1].map(|at| balances[at].credits_posted.get());
+        assert!(one == other && one >= earlier, "{balances:?}");
+        assert!(
+            balances
+                .iter()
+                .all(|it| it.timestamp == 0 && it.changed != 0)
+        );
+    });
+}
+
+#[test]
+fn a_stream_that_begins_now_has_both_legs_of_every_exchange() {
+    let bank = Bank::open(Io::Threads, 1, 2, 3);
+    let reader = RefCell::new(bank.group_client());
+    while_exchanging_in(&bank, |_, _| {
+        let client = &mut *reader.borrow_mut();
+        let now = Position::now(client).expect("an answer");
+        let mut stream = Stream::new(3, now, 100).expect("it has these groups");
+        let mut halves = BTreeSet::new();
+        for _ in 0..10 {
+            let Some((_, event)) = stream.read(client).expect("an answer") else {
+                break;
+            };
+            let exchange = event.change().expect("a transfer").transfer_id.get() / 2;
+            if !halves.remove(&exchange) {
+                halves.insert(exchange);
+            }
+            assert_eq!(event.ends_chains(), halves.is_empty(), "{halves:?}");
+        }
     });
 }

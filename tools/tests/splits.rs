@@ -167,6 +167,37 @@ fn a_new_ledger_is_assigned_and_an_impossible_order_changes_nothing() {
 }
 
 #[test]
+fn a_chain_stays_whole_in_the_changes_after_its_ledgers_have_moved() {
+    let cluster = Cluster::of(1).groups(2).started();
+    let (shell, ledger) = (cluster.remote(), client_of(&cluster));
+    let accounts = [(1, 3), (2, 3), (3, 4), (4, 4)].map(|(id, own)| Account::new(id, own, 1));
+    results_of(ledger.create_accounts(&accounts));
+    let linked = engine::TransferFlags::LINKED;
+    let legs = [
+        Transfer::new(1, 3, 1).between(1, 2).with_flags(linked),
+        Transfer::new(2, 4, 1).between(3, 4),
+    ];
+    // The last leg of this chain is posted before the second one.
+    let again = [
+        Transfer::new(3, 4, 1).between(3, 4).with_flags(linked),
+        Transfer::new(4, 3, 1).between(1, 2).with_flags(linked),
+        Transfer::new(5, 4, 1).between(3, 4),
+    ];
+    for chain in [&legs[..], &again] {
+        assert!(results_of(ledger.create_transfers(chain))[0].is_created());
+    }
+    for moving in [3, 4] {
+        shell.text(&format!("cluster split --ledgers {moving}"));
+    }
+    let mut lines = Vec::new();
+    read_on(&shell, "--all", &mut lines);
+    let ends = lines
+        .iter()
+        .filter_map(|line| line["ends_transaction"].as_bool());
+    assert_eq!(Vec::from_iter(ends), [false, true, false, false, true]);
+}
+
+#[test]
 fn an_id_stays_used_when_a_ledger_is_assigned_to_another_group() {
     use CreateTransferStatus as S;
     let cluster = Cluster::of(1).groups(2).started();

@@ -24,6 +24,7 @@ use crate::query::{
     payments, periods, trail, transactions, transfers, trial,
 };
 use crate::records::customers::{MARKED_PAGE_ROWS, Marked, TotalUsage};
+use crate::records::cut::CutStep;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::regime::RulesState;
 use crate::tables::active_rules::Permit;
@@ -119,7 +120,10 @@ impl Ledger {
         let books = &self.books;
         // An item of the change stream stays with the group that made it even if its ledger moves, so
         // that the readers' positions stay valid.
-        let is_of_stream = matches!(read, Read::GetChangeEvents(_) | Read::GetChanges(_));
+        let is_of_stream = matches!(
+            read,
+            Read::GetChangeEvents(_) | Read::GetChanges(_) | Read::GetCut(CutStep::Posted(_))
+        );
         let own = books.ownership.own.clone().filter(|_| !is_of_stream);
         let (has_all, permit) = (own.is_none(), books.rules.permit(caller).within(own));
         let is_shown = |account: U128| {

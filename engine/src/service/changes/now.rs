@@ -11,18 +11,34 @@ use machine::ids::GroupId;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::position::{AccountCursor, InGroup};
-use super::{ChangesError, Cursor, Position, Source};
+use super::{ChangesError, Cursor, Position, Source, Stream};
 use crate::service::client::Client;
 
+/// The number of changes that are read ahead in search of a position between chains.
+const AHEAD: usize = 2_000;
 /// The first step of the backward search for the last change. The search ends when its range is this short.
 const FIRST_STEP_NS: u64 = 1_000_000;
 
 impl Position {
-    /// Returns the position after everything that has happened so far.
+    /// Returns the position after everything that has happened so far. It lies between chains.
     ///
     /// # Errors
     /// Fails if a group cannot be read.
     pub fn now(client: &mut Client) -> Result<Self, ChangesError> {
+        let first = Self::ends(client)?;
+        if first.0.len() == 1 {
+            return Ok(first);
+        }
+        // The first ends may lie within chains. The second ones lie after those, because each group's are read after
+        // its open intents have ended. The stream knows the chains that begin in between.
+        let second = Self::ends(client)?;
+        if first == second {
+            return Ok(first);
+        }
+        Stream::new(client.layout().groups, first, AHEAD)?.skip_beyond(client, &second)
+    }
+
+    fn ends(client: &mut Client) -> Result<Self, ChangesError> {
         client.with_directory(|client, directory| {
             let ends = (0..directory.groups())
                 .map(|group| Ok((group, end_of(client, directory, GroupId(group))?)));
@@ -36,6 +52,14 @@ fn end_of(
     directory: &Directory,
     group: GroupId,
 ) -> Result<InGroup, ChangesError> {
+    let mut newest = newest_one();
+    if directory.version_of(group.0) > 0 {
+        newest.flags |= QueryFilter::CREATED_HERE;
+    }
+    // This query comes first, because it waits for the group's open intents.
+    let account = client
+        .records::<Account>(group, QUERY_ACCOUNTS, newest.as_bytes())?
+        .pop();
     let mut filter = ChangesFilter::new_zeroed();
     (filter.limit, filter.reserved[0]) = (1.into(), ChangesFilter::LAST_BOOKMARK);
     let bookmark = client
@@ -45,13 +69,6 @@ fn end_of(
         Some(bookmark) => (Some(Cursor::of(&bookmark, &bookmark)), 0),
         None => late_change(client, directory, group)?,
     };
-    let mut newest = newest_one();
-    if directory.version_of(group.0) > 0 {
-        newest.flags |= QueryFilter::CREATED_HERE;
-    }
-    let account = client
-        .records::<Account>(group, QUERY_ACCOUNTS, newest.as_bytes())?
-        .pop();
     Ok(InGroup {
         change: last_change(client, group, cursor, until)?,
         account: account.as_ref().map(AccountCursor::of),

@@ -33,6 +33,8 @@ use node::client::ClientError;
 
 /// The fewest changes that a read of one group requests.
 const PAGE_MIN: usize = 16;
+/// The most events that are skipped in search of a position between chains.
+const OVERLAPPING_MAX: usize = 100_000;
 /// The nanoseconds by which the rest of a chain may overtake other groups' events, which must not starve.
 const OVERTAKING_NS_MAX: u64 = 1_000_000_000;
 
@@ -127,6 +129,22 @@ struct Page {
 }
 
 impl Page {
+    /// Adds the changes up to a time and the accounts, in the order of their timestamps.
+    fn merge(&mut self, changes: Vec<(Change, Cursor)>, accounts: &[Account], until: u64) {
+        let mut accounts = accounts.iter().map(Event::of_account).peekable();
+        for (change, cursor) in changes {
+            let event = Event(Happened::Change(change, cursor), false);
+            if event.timestamp() > until {
+                self.bookmark = None;
+                break;
+            }
+            let is_earlier = |account: &Event| account.timestamp() <= event.timestamp();
+            (self.events).extend(std::iter::from_fn(|| accounts.next_if(is_earlier)));
+            self.events.push_back(event);
+        }
+        self.events.extend(accounts);
+    }
+
     /// Returns the timestamp of the group's next event, 0 if that is unknown, or `None` if it had no further one.
     fn next_timestamp(&self) -> Option<u64> {
         let next = self.events.front().map(Event::timestamp);
@@ -389,6 +407,29 @@ impl Stream {
         Ok(Some((GroupId(group as u64), event)))
     }
 
+    /// Skips the events up to `end`, and then up to the next position between chains.
+    pub(super) fn skip_beyond(
+        mut self,
+        source: &mut impl Source,
+        end: &Position,
+    ) -> Result<Position, ChangesError> {
+        let next = |seen: &InGroup| seen.change.map_or(0, Cursor::next);
+        let mut behind = Vec::from_iter(&end.0);
+        let mut overlapping = 0;
+        while overlapping < OVERLAPPING_MAX && self.read(source)?.is_some() {
+            // A group that has no further event can be before a bookmark in `end`.
+            behind.retain(|&(group, end)| {
+                !self.idle.contains(&(*group as usize))
+                    && self.position.0.get(group).map_or(0, next) < next(end)
+            });
+            if behind.is_empty() && self.is_between_chains() {
+                break;
+            }
+            overlapping += usize::from(behind.is_empty());
+        }
+        Ok(self.position)
+    }
+
     fn fill_pages(&mut self, source: &mut impl Source) -> Result<(), ChangesError> {
         if self.due.is_empty() && !self.parts.has_listed() {
             return Ok(());
@@ -569,9 +610,20 @@ fn read_page(
     if seen.account.is_some() && accounts.split_off_first().map(AccountCursor::of) != seen.account {
         return Err(unknown);
     }
+    let is_full = changes.len() == rows || accounts.len() == rows;
+    let after = bookmark.or(changes.last().map(|(_, cursor)| *cursor));
+    let times = changes.iter().map(|(change, _)| change.event.timestamp);
+    let newest = times.map(|time| time.get()).fold(0, u64::max);
+    let older = accounts.partition_point(|one| one.timestamp <= newest);
+    // An account that follows the last change may also follow one that was made between the two reads.
+    let has_gap = older < accounts.len()
+        && changes.len() < rows
+        && id.is_none()
+        && has_change_before(source, group, after.or(seen.change), accounts)?;
+    let known = if has_gap { older } else { accounts.len() };
     let mut page = Page {
         events: VecDeque::with_capacity(changes.len() + accounts.len()),
-        is_full: changes.len() == rows || accounts.len() == rows,
+        is_full: is_full || has_gap,
         bookmark,
         change_details: source
             .details_of_changes(group, if reads_details { &changes } else { &[] })?,
@@ -579,23 +631,25 @@ fn read_page(
     };
     // If the page of accounts is full, stop at its last timestamp, because a later change may name an
     // account that has not been read.
-    let known_until = accounts
-        .get(rows - 1)
-        .map_or(u64::MAX, |last| last.timestamp.get());
-    let mut accounts = accounts.iter().map(Event::of_account).peekable();
-    for (change, cursor) in changes {
-        let event = Event(Happened::Change(change, cursor), false);
-        if event.timestamp() > known_until {
-            page.bookmark = None;
-            break;
-        }
-        let is_earlier = |account: &Event| account.timestamp() <= event.timestamp();
-        page.events
-            .extend(std::iter::from_fn(|| accounts.next_if(is_earlier)));
-        page.events.push_back(event);
-    }
-    page.events.extend(accounts);
+    let last = accounts.get(rows - 1);
+    let known_until = last.map_or(u64::MAX, |last| last.timestamp.get());
+    page.merge(changes, &accounts[..known], known_until);
     Ok(page)
+}
+
+/// Returns whether the group's first change after a cursor may be older than the last of these accounts.
+fn has_change_before(
+    source: &mut impl Source,
+    group: GroupId,
+    after: Option<Cursor>,
+    accounts: &[Account],
+) -> Result<bool, ChangesError> {
+    let (next, _) = match read_changes(source, group, after, 1, None) {
+        Err(ChangesError::UnknownCursor(_)) => return Err(ChangesError::UnknownPosition(group)),
+        changes => changes?,
+    };
+    let pair = next.first().zip(accounts.last());
+    Ok(pair.is_some_and(|((change, _), last)| change.event.timestamp < last.timestamp))
 }
 
 /// Returns the account at the filter's lower bound if it has one, and then the stream's account if the group has created it later

@@ -341,3 +341,26 @@ fn a_stream_is_between_chains_exactly_when_it_has_both_legs_of_every_begun_excha
         assert!(legs == 2 * exchanges && ends > exchanges / 3, "seed {seed}");
     }
 }
+
+/// A bank whose group 0 gets a transfer and then an account just before its accounts are first read.
+struct Racing(Bank, bool);
+
+impl Source for Racing {
+    fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError> {
+        if (group.0, operation) == (0, QUERY_ACCOUNTS) && std::mem::take(&mut self.1) {
+            self.0.add(0, false);
+            self.0.add(0, true);
+        }
+        self.0.query(group, operation, body)
+    }
+}
+
+#[test]
+fn an_account_does_not_overtake_a_change_that_is_made_while_its_page_is_read() {
+    let mut bank = Racing(Bank::new(), true);
+    (0..2).for_each(|_| bank.0.add(0, true));
+    let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("the start");
+    let events = std::iter::from_fn(|| stream.read(&mut bank).expect("it can be read"));
+    let ids = Vec::from_iter(events.map(|(_, event)| id_of(&event)));
+    assert_eq!(ids, [1, 2, 3, 4]);
+}
