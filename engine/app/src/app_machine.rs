@@ -34,7 +34,7 @@ use crate::wire::{COMMANDS, FIRE_TIMERS, GET_TAGS, Outcome, QUERIES, Tag, Tags, 
 
 /// The most bytes of the reply to a query.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The most timers that fire before one command, so that a long backlog does not stall the core.
+/// The most timers that fire in an entry of their own, so that the core serves its other groups in between.
 const TIMERS_AT_ONCE: usize = 1_024;
 /// The memory in which a machine that belongs to no node caches old records.
 const OFFLINE_CACHE_BYTES: usize = 16 << 20;
@@ -151,10 +151,12 @@ impl AppMachine {
 
     fn execute(&mut self, command: Command<'_>, reply: &mut Vec<u8>) -> Result<Outcome, String> {
         self.resources.now = self.resources.now.max(command.time);
-        self.fire_timers(reply);
         if command.operation == FIRE_TIMERS {
+            self.fire_timers(TIMERS_AT_ONCE, reply);
             return Ok(Outcome::Done);
         }
+        // A command must not overtake any timer, or it could spend what has expired.
+        self.fire_timers(usize::MAX, reply);
         let is_known = command.operation == UPGRADE || COMMANDS.contains(&command.operation);
         let Some((archive, tag)) = Tag::split(command.payload).filter(|_| is_known) else {
             return Ok(Outcome::Malformed);
@@ -178,10 +180,10 @@ impl AppMachine {
         })
     }
 
-    /// Applies the commands of the timers that are due, and drops their replies from `scratch` again.
-    fn fire_timers(&mut self, scratch: &mut Vec<u8>) {
+    /// Applies the commands of up to `most` timers that are due, and drops their replies from `scratch` again.
+    fn fire_timers(&mut self, most: usize, scratch: &mut Vec<u8>) {
         let start = scratch.len();
-        for _ in 0..TIMERS_AT_ONCE {
+        for _ in 0..most {
             let Some(timer) = self.resources.timers.pop_due(self.resources.now) else {
                 return;
             };

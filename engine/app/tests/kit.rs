@@ -200,6 +200,41 @@ fn timers_fire_once_at_their_time_through_crashes_and_restores() {
     kit.finish().expect("no finding");
 }
 
+/// A command sets so many timers, and replies with the number of those that have fired.
+#[derive(Archive, Serialize, Deserialize, Default, Hash)]
+struct Alarms(u32);
+
+impl App for Alarms {
+    const NAME: &'static str = "alarms";
+    const VERSION: u32 = 1;
+    type Command = u32;
+    type Reply = u32;
+    type Query = ();
+    type Answer = ();
+    type Record = ();
+
+    fn apply(&mut self, at: &mut Context<'_, Self>, timers: &Archived<u32>) -> u32 {
+        self.0 += u32::from(timers.to_native() == 0);
+        for name in 0..timers.to_native() {
+            at.set_timer(name, at.now(), &0);
+        }
+        self.0
+    }
+
+    fn query(&self, _: &View<'_, Self>, _: &()) -> Result<(), Unavailable> {
+        Ok(())
+    }
+}
+
+#[test]
+fn no_command_overtakes_a_timer_however_many_are_due() {
+    let mut kit = TestKit::<Alarms>::new(1);
+    assert_eq!(kit.submit(3_000), Ok(0));
+    assert_eq!(kit.submit(3_000), Ok(3_000));
+    assert_eq!(kit.advance(Duration::from_secs(1)), Ok(()));
+    assert_eq!(kit.submit(1), Ok(6_000));
+}
+
 #[test]
 fn the_examples_pass_their_own_tests() {
     assert_eq!(crate::wallets::main(), Ok(()));
