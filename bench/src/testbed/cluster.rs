@@ -5,7 +5,7 @@
 //!   removes its temporary folder.
 
 use super::ports::{free_address, free_ports, loopback};
-use super::process::{Process, failed, prepare, report_of};
+use super::process::{Process, Processes, failed, prepare, report_of};
 use super::wait::{PERIOD, poll};
 use crate::basics::clock::Clock;
 use crate::basics::error::BenchError;
@@ -55,7 +55,7 @@ pub struct Ports {
 #[derive(Debug)]
 pub struct Cluster {
     // The processes come first, so that they are killed before their links and folder are dropped.
-    processes: Vec<Option<Process>>,
+    processes: Processes,
     /// The relays between the nodes. There are none unless `link` was called.
     pub(crate) links: Links,
     folder: TempDir,
@@ -81,7 +81,7 @@ impl Cluster {
         let program = options.program.clone();
         let program = program.map_or_else(std::env::current_exe, Ok);
         let mut nodes = Self {
-            processes: Vec::new(),
+            processes: Processes(Vec::new()),
             links: Links::default(),
             folder: make_folder(options.data_dir.as_deref())?,
             target: Target {
@@ -115,7 +115,7 @@ impl Cluster {
             peering: free_address()?,
             http: free_address()?,
         });
-        self.processes.push(None);
+        self.processes.0.push(None);
         Ok(base)
     }
 
@@ -135,12 +135,12 @@ impl Cluster {
 
     /// Returns the number of nodes, running or not.
     pub fn count(&self) -> usize {
-        self.processes.len()
+        self.processes.0.len()
     }
 
     /// Lists the indexes of the running nodes.
     pub fn running(&self) -> impl Iterator<Item = usize> {
-        (0..self.count()).filter(|&node| self.processes[node].is_some())
+        (0..self.count()).filter(|&node| self.processes.0[node].is_some())
     }
 
     /// Returns the id of the node with this index.
@@ -296,7 +296,7 @@ impl Cluster {
         node: usize,
         flags: &[impl AsRef<OsStr>],
     ) -> Result<(), BenchError> {
-        self.processes[node] = None;
+        self.processes.0[node] = None;
         let reserve = self.options.reserve.unwrap_or(0).to_string();
         let usual = [
             "--io",
@@ -309,13 +309,13 @@ impl Cluster {
         all.extend(flags.iter().map(AsRef::<OsStr>::as_ref));
         let process = Process::start_node(command, &self.folder_of(node), &all, self.log_of(node))?;
         self.target.nodes[node].pid = Some(process.child.id());
-        self.processes[node] = Some(process);
+        self.processes.0[node] = Some(process);
         Ok(())
     }
 
     /// Returns the process id of a node, which must be running.
     pub fn pid(&self, node: usize) -> Pid {
-        Pid::from_child(&self.processes[node].as_ref().expect("it runs").child)
+        Pid::from_child(&self.processes.0[node].as_ref().expect("it runs").child)
     }
 
     /// Sends a signal to a node, which must be running.
@@ -345,14 +345,14 @@ impl Cluster {
                 rustix::event::poll(&mut [PollFd::new(&exit, PollFlags::IN)], Some(&timeout))
                     .map_err(|errno| BenchError::io("stopping a node")(errno.into()))?;
             }
-            self.processes[node] = None;
+            self.processes.0[node] = None;
         }
         Ok(())
     }
 
     /// Waits without a timeout until a running node has exited, and returns its exit status.
     pub fn wait(&mut self, node: usize) -> Result<ExitStatus, BenchError> {
-        let mut process = self.processes[node].take().expect("it runs");
+        let mut process = self.processes.0[node].take().expect("it runs");
         let status = process.child.wait();
         status.map_err(BenchError::io("waiting for a node"))
     }
@@ -367,12 +367,12 @@ impl Cluster {
     /// Returns true if a node has exited by itself. From then on it counts as stopped.
     pub(crate) fn has_ended(&mut self, node: usize) -> bool {
         let has_ended = |process: &mut Process| !matches!(process.child.try_wait(), Ok(None));
-        self.processes[node].take_if(has_ended).is_some()
+        self.processes.0[node].take_if(has_ended).is_some()
     }
 
     /// Returns an error if a node that should be running has exited.
     pub fn check(&mut self, during: Phase) -> Result<(), BenchError> {
-        for (node, process) in (1..).zip(&mut self.processes) {
+        for (node, process) in (1..).zip(&mut self.processes.0) {
             let Some(process) = process else { continue };
             let exited = process.child.try_wait();
             if let Some(status) = exited.map_err(BenchError::io("checking a node's process"))? {
@@ -404,7 +404,7 @@ impl Cluster {
     /// Returns the end of the stderr of every running node that has written something.
     pub fn stderr(&self) -> String {
         let texts = (0..self.count()).filter_map(|node| {
-            let (id, text) = (self.id(node), self.processes[node].as_ref()?.stderr());
+            let (id, text) = (self.id(node), self.processes.0[node].as_ref()?.stderr());
             (!text.is_empty()).then(|| format!("node {id}:\n{text}\n"))
         });
         texts.collect()

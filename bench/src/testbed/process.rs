@@ -65,6 +65,20 @@ impl Drop for Process {
     }
 }
 
+/// The processes of a cluster's nodes, with `None` for a node that is down.
+#[derive(Debug)]
+pub(super) struct Processes(pub(super) Vec<Option<Process>>);
+
+impl Drop for Processes {
+    /// Kills all before any is awaited. A thread of idle priority needs a processor even to exit, and on a busy
+    /// machine it may get none for a minute while the other nodes run.
+    fn drop(&mut self) {
+        for process in self.0.iter_mut().flatten() {
+            let _ = process.child.kill();
+        }
+    }
+}
+
 /// Runs a command to its end, and returns its output.
 pub(crate) fn output(command: &mut Command) -> Result<Output, BenchError> {
     let output = command.stdin(Stdio::null()).output();
