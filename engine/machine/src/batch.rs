@@ -24,6 +24,9 @@ pub const COMMAND_BYTES_MAX: usize = 512 << 10;
 /// The maximum size in bytes of one command's reply.
 pub const REPLY_BYTES_MAX: usize = 64 << 10;
 
+/// The most bytes of commands in one batch. A request has 1 MiB, of which the rest is for the batch's head and the
+/// caller's name.
+const BATCH_BYTES_MAX: usize = 1_020 << 10;
 const MAGIC: &[u8; 8] = b"\xffQBATCH\x01";
 const LENGTH_BYTES: usize = size_of::<u32>();
 const COMMAND_HEAD_BYTES: usize = 1 + LENGTH_BYTES;
@@ -89,8 +92,11 @@ impl Commands {
     /// is longer than [`COMMAND_BYTES_MAX`].
     #[must_use]
     pub fn fitting(&self, first: usize) -> usize {
-        let limit = self.start(first) + COMMAND_HEAD_BYTES + COMMAND_BYTES_MAX;
-        self.ends[first..].partition_point(|end| *end <= limit)
+        let limit = self.start(first) + BATCH_BYTES_MAX;
+        let fits = |index: &usize| {
+            self.ends[*index] <= limit && self.get(*index).1.len() <= COMMAND_BYTES_MAX
+        };
+        (first..self.len()).take_while(fits).count()
     }
 
     /// Returns the payload of the request that has these commands.
@@ -222,7 +228,10 @@ mod tests {
         commands.push(3, &vec![0; COMMAND_BYTES_MAX]);
         commands.push(3, &vec![0; COMMAND_BYTES_MAX + 1]);
         let fitting = [0, 3, 4].map(|first| commands.fitting(first));
-        assert_eq!(fitting, [3, 1, 0]);
+        assert_eq!(fitting, [4, 1, 0]);
+        commands.push(3, &vec![0; COMMAND_BYTES_MAX]);
+        commands.push(3, &vec![0; COMMAND_BYTES_MAX]);
+        assert_eq!(commands.fitting(5), 1);
     }
 
     #[test]
