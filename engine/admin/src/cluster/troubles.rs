@@ -291,7 +291,7 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Finding> {
         ),
         _ => (
             format!("is not connected to node {other}, and both answer"),
-            "look for refused connections in both nodes' logs, and for a firewall between them",
+            "look for refused connections in both nodes' logs, as of nodes that were formatted with different layouts, and for a firewall between them",
         ),
     };
     let found = Finding::failure(Some(node), kinds::NOT_CONNECTED, text, fix);
