@@ -155,9 +155,11 @@ fn a_log_archive_begins_after_an_erased_text_of_level_6() {
     until("no file has the text", || {
         !has_bytes(&fixture.cluster.folder_of(0), &[NAME])
     });
-    let history = fixture.cluster.client(2).history(GroupId(0), 1);
-    let entries = history.expect("an answer").entries;
-    assert!(entries.first().is_some_and(|entry| entry.index > 1));
+    let mut client = fixture.cluster.client(2);
+    let gap = client.history(GroupId(0), 1).expect("an answer");
+    assert!(gap.entries.is_empty() && gap.next > 1, "{gap:?}");
+    let rest = client.history(GroupId(0), gap.next).expect("an answer");
+    assert!(!rest.entries.is_empty(), "{rest:?}");
 }
 
 #[test]
