@@ -136,6 +136,14 @@ fn timestamp(client: &mut Client, id: u128) -> u64 {
         .get()
 }
 
+/// Checks that the third node's log and the status name the cause, which is that it was restored to `time`.
+fn is_refused_for_its_time(site: &Site, mut third: Node, nodes: &[NodeAddress], time: &str) {
+    third.log.says("not restored to the same time");
+    let both = format!("--addresses {},{}", nodes[0].address, nodes[2].address);
+    let cause = format!("because that was restored from cluster {CLUSTER} at {time}");
+    (site.with(&both)).status_when(|status| trouble(status, "not_connected", &cause).is_some());
+}
+
 #[test]
 fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disks() {
     let mut site = Site::new(false);
@@ -175,12 +183,7 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     let mut new = client(&Layout::new(NEW, nodes.clone(), 2, 2), 1);
     assert_eq!(credits(&mut new), 10);
     drop(lost);
-    let mut other_time = start("late");
-    other_time.log.says("not restored to the same time");
-    let both = format!("--addresses {first},{}", nodes[2].address);
-    let cause = format!("because that was restored from cluster {CLUSTER} at {late}");
-    (site.with(&both)).status_when(|status| trouble(status, "not_connected", &cause).is_some());
-    drop(other_time);
+    is_refused_for_its_time(&site, start("late"), &nodes, &late);
     start("empty").log.says("not restored to the same time");
     create_transfers(&mut new, &transfers(11, 10));
     assert_eq!(credits(&mut new), 20, "lost ones can be sent again");
