@@ -157,9 +157,6 @@ pub(crate) const GROUPS: &[Group] = groups! {
     [SMALL, STORM, "--with cores --faults empty-disk,empty-disk,isolate,mute --rate 60"] {
         "cores-of-earlier-times-are-forgotten": Turn(T::OtherCoresForgotten), 1;
     }
-    [SMALL, CLOCKS, "--workload chains"] {
-        "cuts-are-not-closed": Chains(X::CutNotClosed), 0;
-    }
     [SMALL, CLOCKS] {
         "turn-believes-its-own-clock": Turn(T::OwnClockBelieved), 45;
     }

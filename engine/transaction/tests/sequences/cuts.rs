@@ -15,6 +15,7 @@ use super::cluster::{Cluster, Coordinator, chains};
 use super::events::Events;
 use super::{bank, pay};
 use crate::bank::seeds;
+use crate::carriers;
 
 const GROUPS: u64 = 3;
 
@@ -276,7 +277,8 @@ fn overlapping_cuts_agree_about_the_order_of_two_writes_if_they_close_the_time()
         !slow[0].has(second)
     };
     assert!(agree(|| CutSearch::closing(vec![0, 1])));
-    assert!(!agree(CutSearch::default));
+    carriers::plant(Some(carriers::Mutant::CutNotClosed));
+    assert!(!agree(|| CutSearch::closing(vec![0, 1])));
 }
 
 #[test]
