@@ -60,6 +60,17 @@ impl Pair {
         }
     }
 
+    /// Compares statuses, and shows the event of the first that differs.
+    fn same_results<T: Debug>(&self, what: &str, events: &[T], one: &[u32], several: &[u32]) {
+        if one != several {
+            let text = |statuses: &[u32]| {
+                Vec::from_iter(events.iter().zip(statuses).map(|one| format!("{one:?}")))
+            };
+            self.same(what, &text(one), &text(several));
+            self.same(what, one, several);
+        }
+    }
+
     /// Sends events in one or two batches, sometimes retries the request, and returns its statuses.
     fn create<T: IntoBytes + Immutable + Debug>(&mut self, operation: u8, all: &[T]) -> Vec<u32> {
         let cut = self.random.below(4 * all.len() as u64 + 1) as usize;
@@ -71,16 +82,10 @@ impl Pair {
             |all: Vec<CreateResult>| Vec::from_iter(all.iter().map(|one| one.status.get()));
         let one = statuses(self.one.call(operation, &batches));
         let several = statuses(self.several.call(operation, &batches));
-        let with_events = |statuses: &[u32]| Vec::from_iter(all.iter().zip(statuses.to_vec()));
-        if one != several {
-            let text = |statuses| {
-                Vec::from_iter(with_events(statuses).iter().map(|one| format!("{one:?}")))
-            };
-            self.same("result", &text(&one), &text(&several));
-        }
+        self.same_results("result", all, &one, &several);
         if self.random.below(4) == 0 {
             let again = self.several.repeat(operation, &batches).expect("a reply");
-            self.same("result of a retry", &one, &statuses(again));
+            self.same_results("result of a retry", all, &one, &statuses(again));
         }
         one
     }
@@ -269,6 +274,14 @@ fn a_group_that_is_split_at_random_moments_answers_as_one_does() {
         cluster
     });
     assert!(mean_groups >= 3);
+}
+
+#[test]
+#[ignore = "fails: the retry answers id_already_failed"]
+fn a_retry_repeats_the_answer_that_a_pending_transfer_was_not_found() {
+    for seed in [1_000_134, 2_000_443] {
+        Pair::run(seed, Cluster::new(4), BTreeMap::new());
+    }
 }
 
 fn events_wanted() -> usize {
