@@ -21,7 +21,7 @@ from typing import Any
 import yaml
 
 ROOT, SYSTEM = Path(__file__).resolve().parents[1], Path(sys.argv[1]).resolve()
-CHART, MANUAL = ROOT / "tools/packaging/chart", (ROOT / "docs/kubernetes.md").read_text()
+CHART, MANUAL = ROOT / "tools/packaging/chart", (ROOT / "docs/reference/kubernetes.md").read_text()
 USER = 9640
 NETWORK, MASK = {"ipv4": ("10.9.0.", "/24"), "ipv6": ("fd09::", "/64 nodad")}[sys.argv[2]]
 # This takes the place of `kubectl create secret generic`, so that the manual's commands make a folder for each secret.

@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 from cluster import TIMEOUT_SECONDS, Cluster, free_addresses, quorate, running
 
-MANUAL = Path(__file__).parents[2] / "docs" / "http.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "http.md"
 EVENTS = {"accept": "text/event-stream"}
 PAYERS = 4
 

@@ -1,4 +1,4 @@
-//! Generates `docs/report.md` from the doc comments of the report, and checks that the file is
+//! Generates `docs/reference/report.md` from the doc comments of the report, and checks that the file is
 //! current.
 //!
 //! Running this test with `QUORATE_REWRITE=1` rewrites the file.
@@ -15,7 +15,7 @@ const SOURCES: [&str; 6] = [
     include_str!("../src/measurement/warning.rs"),
 ];
 
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/report.md");
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/report.md");
 
 const OPENING: &str = "\
 # The report as JSON
@@ -184,6 +184,6 @@ fn the_page_of_the_report_is_what_the_code_says() {
     let page = std::fs::read_to_string(PATH).unwrap_or_default();
     assert!(
         page == written,
-        "docs/report.md is out of date; run this test with QUORATE_REWRITE=1"
+        "docs/reference/report.md is out of date; run this test with QUORATE_REWRITE=1"
     );
 }

@@ -1,4 +1,4 @@
-//! Tests that the JSON of a report matches `docs/report.md`.
+//! Tests that the JSON of a report matches `docs/reference/report.md`.
 
 use crate::fake::Fault;
 use crate::life::{run, short};
@@ -11,7 +11,7 @@ type Tables = BTreeMap<String, BTreeMap<String, String>>;
 
 /// Parses the page into its sections, each with the types of its fields.
 fn documented() -> Tables {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/report.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/report.md");
     let text = std::fs::read_to_string(path).expect("the document is there");
     let mut tables = Tables::new();
     let mut current = String::new();

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-const PAGE: &str = include_str!("../../docs/statuses.md");
+const PAGE: &str = include_str!("../../docs/reference/statuses.md");
 
 /// A status of one kind of event.
 #[derive(Clone, Debug, Serialize)]

@@ -22,7 +22,7 @@ fn root() -> PathBuf {
 /// Reads all pages except those in `docs/decisions`, which contain no commands.
 fn pages() -> Vec<Page> {
     let mut names = vec!["README.md".to_owned(), "CONTRIBUTING.md".to_owned()];
-    for folder in ["docs", "docs/internals"] {
+    for folder in ["docs", "docs/reference", "docs/internals"] {
         let docs = fs::read_dir(root().join(folder)).expect("there are pages");
         let docs = docs.map(|entry| entry.expect("readable").file_name());
         let docs = docs.map(|name| name.into_string().expect("a plain name"));

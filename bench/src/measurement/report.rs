@@ -1,6 +1,6 @@
 //! The report of a run, whose types define every field of the JSON output.
 //!
-//! - `docs/report.md` is generated from the comments of these fields. Run this crate's tests with
+//! - `docs/reference/report.md` is generated from the comments of these fields. Run this crate's tests with
 //!   `QUORATE_REWRITE=1` after changing one.
 //! - A value that was not measured is null, never zero. The fields `valid`, `why_not` and
 //!   `warnings` mark numbers that could mislead.

@@ -1,7 +1,7 @@
 //! The details that `quorate bench` adds to a [`Report`]: the processor time of threads, and what is
 //! needed to merge and compare reports.
 //!
-//! `docs/report.md` is generated from the comments of these fields too.
+//! `docs/reference/report.md` is generated from the comments of these fields too.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};

@@ -36,7 +36,7 @@
 // The bits of `flags` in a query.
 #define QUORATE_QUERY_FILTER_FLAG_REVERSED 0x1u
 
-// The values of `status` in the result for an account; see docs/statuses.md.
+// The values of `status` in the result for an account; see docs/reference/statuses.md.
 #define QUORATE_ACCOUNT_CREATED 4294967295u
 #define QUORATE_ACCOUNT_LINKED_EVENT_FAILED 1u
 #define QUORATE_ACCOUNT_LINKED_EVENT_CHAIN_OPEN 2u
@@ -66,7 +66,7 @@
 #define QUORATE_ACCOUNT_CODE_MUST_NOT_BE_ZERO 14u
 #define QUORATE_ACCOUNT_IMPORTED_EVENT_TIMESTAMP_MUST_NOT_REGRESS 26u
 
-// The values of `status` in the result for a transfer; see docs/statuses.md.
+// The values of `status` in the result for a transfer; see docs/reference/statuses.md.
 #define QUORATE_TRANSFER_CREATED 4294967295u
 #define QUORATE_TRANSFER_LINKED_EVENT_FAILED 1u
 #define QUORATE_TRANSFER_LINKED_EVENT_CHAIN_OPEN 2u
@@ -138,7 +138,7 @@
 #define QUORATE_TRANSFER_EXCEEDS_DEBITS 55u
 #define QUORATE_TRANSFER_PENDINGS_FULL 1003u
 
-// The values of `status` in the result for a credit limit; see docs/statuses.md.
+// The values of `status` in the result for a credit limit; see docs/reference/statuses.md.
 #define QUORATE_CREDIT_LIMIT_CREATED 4294967295u
 #define QUORATE_CREDIT_LIMIT_TIMESTAMP_MUST_BE_ZERO 3u
 #define QUORATE_CREDIT_LIMIT_RESERVED_FIELD 4u
@@ -153,7 +153,7 @@
 #define QUORATE_CREDIT_LIMIT_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNT 24u
 #define QUORATE_CREDIT_LIMIT_ACCOUNT_IS_UNLIMITED 1004u
 
-// The values of `status` in the result for an event with details; see docs/statuses.md.
+// The values of `status` in the result for an event with details; see docs/reference/statuses.md.
 #define QUORATE_DETAIL_DETAILS_NEED_UPGRADE 1015u
 #define QUORATE_DETAIL_MALFORMED_DETAILS 1016u
 #define QUORATE_DETAIL_EXISTS_WITH_DIFFERENT_ATTACHMENT 1010u
@@ -163,7 +163,7 @@
 #define QUORATE_DETAIL_ATTACHMENT_MUST_NOT_LEAVE_REGION 1014u
 #define QUORATE_DETAIL_PERIOD_CLOSED 1020u
 
-// The values of `status` in the result for a replaced attachment or a defined ledger; see docs/statuses.md.
+// The values of `status` in the result for a replaced attachment or a defined ledger; see docs/reference/statuses.md.
 #define QUORATE_PUT_CREATED 4294967295u
 #define QUORATE_PUT_MALFORMED_DETAILS 1016u
 #define QUORATE_PUT_FORBIDDEN 1017u
@@ -234,7 +234,7 @@ typedef struct {
 typedef struct {
   // The time at which the record was created or refused, in nanoseconds since the Unix epoch.
   uint64_t timestamp;
-  // The status's number; docs/ledger.md lists them.
+  // The status's number; docs/reference/ledger.md lists them.
   uint32_t status;
   // Always zero.
   uint32_t reserved;

@@ -1,7 +1,7 @@
 //! The ledger client for C programs.
 //!
 //! - Every call blocks until its reply arrives or its timeout passes. Threads may share a client.
-//! - Records have the ledger's byte layout (docs/ledger.md), and the caller owns all memory.
+//! - Records have the ledger's byte layout (docs/reference/ledger.md), and the caller owns all memory.
 //! - A null pointer where none is allowed returns `Invalid`. All other pointers must be valid, as
 //!   each call describes.
 

@@ -27,7 +27,7 @@ pub struct QuorateU128 {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateAccount {
     pub id: QuorateU128,
@@ -50,7 +50,7 @@ pub struct QuorateAccount {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateTransfer {
     pub id: QuorateU128,
@@ -74,7 +74,7 @@ pub struct QuorateTransfer {
 pub struct QuorateResult {
     /// The time at which the record was created or refused, in nanoseconds since the Unix epoch.
     pub timestamp: u64,
-    /// The status's number; docs/ledger.md lists them.
+    /// The status's number; docs/reference/ledger.md lists them.
     pub status: u32,
     /// Always zero.
     pub reserved: u32,
@@ -85,7 +85,7 @@ pub struct QuorateResult {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateBalance {
     pub debits_pending: QuorateU128,
@@ -101,7 +101,7 @@ pub struct QuorateBalance {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateAccountFilter {
     pub account_id: QuorateU128,
@@ -121,7 +121,7 @@ pub struct QuorateAccountFilter {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateQueryFilter {
     pub user_data_128: QuorateU128,
@@ -141,7 +141,7 @@ pub struct QuorateQueryFilter {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateTransferFilter {
     pub query: QuorateQueryFilter,
@@ -154,7 +154,7 @@ pub struct QuorateTransferFilter {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateMoment {
     pub account_id: QuorateU128,
@@ -167,7 +167,7 @@ pub struct QuorateMoment {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateBalanceAt {
     pub account_id: QuorateU128,
@@ -184,7 +184,7 @@ pub struct QuorateBalanceAt {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateSumsFilter {
     pub account_id: QuorateU128,
@@ -201,7 +201,7 @@ pub struct QuorateSumsFilter {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateSums {
     pub timestamp_first: u64,
@@ -223,7 +223,7 @@ pub struct QuorateSums {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateCreditLimit {
     pub id: QuorateU128,
@@ -239,7 +239,7 @@ pub struct QuorateCreditLimit {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
-    reason = "the fields are the ledger's, drawn in docs/ledger.md"
+    reason = "the fields are the ledger's, drawn in docs/reference/ledger.md"
 )]
 pub struct QuorateCreditLimitFilter {
     pub account_id: QuorateU128,

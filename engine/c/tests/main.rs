@@ -53,7 +53,7 @@ fn constants() -> String {
     macro_rules! statuses {
         ($of:literal $prefix:literal $type:ident) => {
             text += &format!(
-                "\n// The values of `status` in the result for {}; see docs/statuses.md.\n",
+                "\n// The values of `status` in the result for {}; see docs/reference/statuses.md.\n",
                 $of
             );
             for status in $type::ALL {

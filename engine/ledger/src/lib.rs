@@ -5,7 +5,7 @@
 //! 128-byte events, which are read without copying. Events are validated in order, by rules with a
 //! documented precedence ([`status`]). A valid transfer is stored as a row and changes the balances
 //! of two accounts. Operations, record layouts and status numbers are those of TigerBeetle 0.17,
-//! and `docs/ledger.md` lists the additions.
+//! and `docs/reference/ledger.md` lists the additions.
 //!
 //! - The ledger uses no clock, disk, network or other group. Its owner may provide the memory in
 //!   which accounts are stored.

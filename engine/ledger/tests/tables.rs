@@ -1,4 +1,4 @@
-//! Tests that the tables in `docs/ledger.md` list every operation, flag and status exactly once.
+//! Tests that the tables in `docs/reference/ledger.md` list every operation, flag and status exactly once.
 
 use ledger::account::AccountFlags;
 use ledger::customers::{MarkedFilter, TotalsFilter};
@@ -11,7 +11,7 @@ use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatu
 use ledger::transfer::TransferFlags;
 use machine::state_machine::{Admission, StateMachine};
 
-const PAGE: &str = include_str!("../../../docs/ledger.md");
+const PAGE: &str = include_str!("../../../docs/reference/ledger.md");
 
 /// Returns the cells of each table row in the section with this heading, without the header row.
 fn table(heading: &str) -> Vec<Vec<&'static str>> {
@@ -150,7 +150,7 @@ fn a_row_decides_whether_an_operation_enters_the_log() {
 
 #[test]
 fn the_page_of_statuses_explains_every_status() {
-    let page = include_str!("../../../docs/statuses.md");
+    let page = include_str!("../../../docs/reference/statuses.md");
     let check = |heading: &str, statuses: Vec<(u32, &str)>| {
         let (_, section) = page
             .split_once(&format!("\n## {heading}\n"))

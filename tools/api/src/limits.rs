@@ -1,4 +1,4 @@
-//! The limits of the API, which `docs/http.md` lists too.
+//! The limits of the API, which `docs/reference/http.md` lists too.
 
 use std::time::Duration;
 

@@ -188,7 +188,7 @@ fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
 }
 
 impl Tokens {
-    /// Reads a file of tokens, which `docs/tokens.md` describes. A running API follows its changes.
+    /// Reads a file of tokens, which `docs/reference/tokens.md` describes. A running API follows its changes.
     ///
     /// # Errors
     /// Fails if that file, or a file of keys that it names, cannot be used.

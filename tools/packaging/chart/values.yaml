@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to make the secrets that these values name.
+# docs/reference/kubernetes.md explains how to make the secrets that these values name.
 
 # The name of the StatefulSet, and the start of all other names. Without it, the release's name is used. Never change
 # it, because the names of the volumes follow from it.

@@ -100,7 +100,7 @@ entries! {
     LIMIT_REFUSED { code: "E4017", title: "the credit limit was not set", exit: Failed,
         fix: ["check the account's id, and give its ledger with --ledger",
             "account_is_unlimited means that the account was created without a flag that limits its balance, so it needs no credit"],
-        explanation: "The ledger rejected the change with the status in the message, which docs/statuses.md explains in its \
+        explanation: "The ledger rejected the change with the status in the message, which docs/reference/statuses.md explains in its \
             section on credit limits. Nothing was changed. Only accounts with the flag debits_must_not_exceed_credits or \
             credits_must_not_exceed_debits have a credit limit, and those flags are set when an account is created." }
     LIMITS_FIXED { code: "E4018", title: "the group cannot report or raise its limits", exit: Failed,

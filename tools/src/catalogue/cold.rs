@@ -9,10 +9,10 @@ entries! {
               "Google or Azure:  --cold gs://bucket/prefix  or  --cold az://account/container/prefix"],
         explanation: "Sealed segments are stored in a local folder, or in a bucket of S3, Google or Azure. The address \
             must not contain credentials, so that they do not appear in shell histories and process lists. Credentials come \
-            from the environment (docs/buckets.md lists the variables) or from the machine's role." }
+            from the environment (docs/reference/buckets.md lists the variables) or from the machine's role." }
     COLD_UNREACHABLE { code: "E6002", title: "the object store does not work", exit: Failed,
         fix: ["check the address, the credentials in the environment, and that the bucket exists",
-            "if access was denied, the cause names the missing permission: docs/buckets.md lists all of them, with a policy to copy",
+            "if access was denied, the cause names the missing permission: docs/reference/buckets.md lists all of them, with a policy to copy",
             "a bucket that replaces existing objects is refused: use one without versioning",
             "try again later; no data is lost in the meantime"],
         explanation: "The store could not be reached, was busy for too long, or refused the request. Segments that are not \

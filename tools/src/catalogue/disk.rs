@@ -102,7 +102,7 @@ entries! {
             the state from the snapshot and the log." }
     KEYS_WRONG { code: "E3050", title: "the keys cannot be used", exit: Usage,
         fix: ["for a key file, create it with quorate keys new, let only its owner read it, and give:  --keys file:<path>",
-            "for a key service, write a program as docs/security.md describes, and give:  --keys command:<program>",
+            "for a key service, write a program as docs/reference/security.md describes, and give:  --keys command:<program>",
             "an encrypted folder needs the key that was the newest at its first start or last rotation"],
         explanation: "The value of --keys is invalid, the key provider's content or output has the wrong format, or the \
             provider lacks the key that wrapped this node's keyring. Nothing was changed. If the key was destroyed on \

@@ -79,7 +79,7 @@ entries! {
         explanation: "Without TLS, anybody who can connect to the API can move money, and anybody on the way can read and \
             change everything. So it then listens only on the loopback." }
     TOKENS { code: "E1103", title: "the tokens or the certificate of the HTTP API cannot be used", exit: Usage,
-        fix: ["correct the file; docs/tokens.md describes it",
+        fix: ["correct the file; docs/reference/tokens.md describes it",
               "a new file of tokens comes from  quorate cert token add client NAME --file tokens.toml"],
         explanation: "The file of tokens names an identity provider, or lists the hashes of the cluster's own tokens. The \
             folder in --http-tls has a server certificate and its key." }

@@ -64,7 +64,7 @@ fn three_packaged_nodes_serve_only_with_tls_after_the_manuals_two_commands() {
     assert_ne!(code, Some(0));
     assert_contains!(printed, "E4010", "quorate cert new");
 
-    let manual = include_str!("../../../docs/install.md");
+    let manual = include_str!("../../../docs/reference/install.md");
     let block = manual
         .split("```")
         .find(|block| block.contains("quorate cert new"));

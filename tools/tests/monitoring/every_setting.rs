@@ -123,7 +123,7 @@ fn write(etc: &Path, settings: &[(&str, String)]) {
 
 /// Returns the settings in one row of the manual's table, `reload` or `restart`.
 fn in_manual(row: &str) -> Vec<&'static str> {
-    let mut lines = include_str!("../../../docs/monitoring.md").lines();
+    let mut lines = include_str!("../../../docs/reference/monitoring.md").lines();
     let line = lines.find(|line| line.starts_with(&format!("| {row} |")));
     line.expect("a row").split('`').skip(1).step_by(2).collect()
 }

@@ -62,7 +62,10 @@ fn tables() -> String {
 
 #[test]
 fn the_manual_lists_every_setting_trouble_event_and_metric() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/monitoring.md"
+    );
     let page = fs::read_to_string(path).expect("the page is there");
     let (written, generated) = page.split_once(MARKER).expect("the mark is there");
     if std::env::var_os("QUORATE_REWRITE").is_some() {
@@ -70,7 +73,7 @@ fn the_manual_lists_every_setting_trouble_event_and_metric() {
     }
     assert!(
         generated == tables(),
-        "docs/monitoring.md is out of date: run this test with QUORATE_REWRITE=1"
+        "docs/reference/monitoring.md is out of date: run this test with QUORATE_REWRITE=1"
     );
 }
 

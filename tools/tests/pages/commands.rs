@@ -32,10 +32,10 @@ const ELSEWHERE: &[(&str, &str)] = &[
 const MEASUREMENTS: [&str; 3] = [
     "docs/benchmarks.md",
     "docs/internals/measurements.md",
-    "docs/performance.md",
+    "docs/reference/performance.md",
 ];
 /// The page whose sections are run one by one, because each begins with another disaster.
-const DISASTERS: &str = "docs/disasters.md";
+const DISASTERS: &str = "docs/reference/disasters.md";
 const ALONE: [&str; 4] = ["unshare", "--user", "--map-root-user", "--net"];
 
 /// The start of every script. Its trap repeats the signal, because a job that has only just been
@@ -228,7 +228,10 @@ fn every_command_for_a_disaster_recovers_from_it() {
         return crate::skipping::skip("QUORATE_PAGES=registry", "it also needs namespaces");
     }
     let read = |path| fs::read_to_string(root().join(path)).expect(path);
-    let (page, functions) = (read(DISASTERS), read("tools/tests/pages/disasters.sh"));
+    let (page, functions) = (
+        read(DISASTERS),
+        read("tools/tests/pages/reference/disasters.sh"),
+    );
     let examples = examples(&page);
     let procedures = examples.iter().flat_map(|example| &example.procedures);
     let rows = page.lines().filter(|line| line.starts_with("| ["));

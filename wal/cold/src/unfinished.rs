@@ -7,7 +7,7 @@
 //!   file is offered later, the file is uploaded from the start.
 //! - Such an upload is forgotten only when the store confirms the abort.
 //! - Uploads that only a dead process knew remain in the store. A lifecycle rule of the bucket
-//!   should remove them, as docs/buckets.md advises.
+//!   should remove them, as docs/reference/buckets.md advises.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The loss of one cluster in the world benchmark, and its recovery as docs/disasters.md describes it.
+//! The loss of one cluster in the world benchmark, and its recovery as docs/reference/disasters.md describes it.
 //!
 //! ```text
 //! kill and erase ... restore under a new number -> change the map everywhere -> reconcile

@@ -42,7 +42,7 @@ const AGREEMENTS_MIN: u32 = 8;
 const PAUSE_LOCKED: Duration = Duration::from_secs(6 * 3_600);
 
 const CHECK_STORE: &str = "check the store and the node's rights there; the node tries again by itself, and at once after a restart";
-const DELETE_PREVIOUS: &str = "keep that store until all nodes run and this is the only failure, because it may have the only copy of old transfers; then restart the nodes without --cold-previous, and delete the store (see \"Keep the old store\" in docs/disasters.md)";
+const DELETE_PREVIOUS: &str = "keep that store until all nodes run and this is the only failure, because it may have the only copy of old transfers; then restart the nodes without --cold-previous, and delete the store (see \"Keep the old store\" in docs/reference/disasters.md)";
 
 /// Starts a thread for each store that may have objects in clear, if the node has keys. `previous` is the address
 /// in `--cold-previous`.

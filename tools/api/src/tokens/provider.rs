@@ -200,7 +200,7 @@ impl KeySet {
     pub(crate) fn verify(&self, token: &str) -> Result<Option<Grant>, Problem> {
         let signed = Signed::parse(token).ok_or_else(|| {
             UNAUTHORIZED.because(
-                "the token is no signed JSON Web Token with an algorithm that docs/tokens.md lists",
+                "the token is no signed JSON Web Token with an algorithm that docs/reference/tokens.md lists",
             )
         })?;
         let Some(claims) = signed.claims(&self.keys) else {

@@ -1,4 +1,4 @@
-//! Tests the tokens of identity providers, with the settings in `docs/tokens.md` and claims in each provider's form.
+//! Tests the tokens of identity providers, with the settings in `docs/reference/tokens.md` and claims in each provider's form.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -47,7 +47,7 @@ fn write(cluster: &Cluster, name: &str, text: &str) {
 
 /// Returns the manual's settings for a provider, with a file in place of the address of its keys.
 fn settings_of(provider: &str) -> String {
-    let page = include_str!("../../../../docs/tokens.md");
+    let page = include_str!("../../../../docs/reference/tokens.md");
     let (_, rest) = (page.split_once(&format!("### {provider}\n"))).expect(provider);
     let (_, rest) = rest.split_once("```toml\n").expect(provider);
     let lines = rest.lines().take_while(|line| *line != "```");

@@ -38,7 +38,7 @@ const SAMPLES: usize = 8;
 const ALL_HIDDEN: &str = "the store's objects were deleted, and the bucket hides their versions behind \
     delete markers. Those that were locked are found with the rights s3:ListBucketVersions, \
     s3:GetObjectVersion, s3:GetObjectRetention and s3:GetBucketObjectLockConfiguration. All come back if \
-    you delete the markers, as docs/buckets.md shows under \"Locks\"";
+    you delete the markers, as docs/reference/buckets.md shows under \"Locks\"";
 
 pub(super) struct Hidden {
     prefix: Prefix,
