@@ -1,5 +1,5 @@
 apiVersion: v2
 name: quorate
 description: A replicated double-entry ledger.
-version: 0.1.3
-appVersion: 0.1.3
+version: 0.2.0
+appVersion: 0.2.0
