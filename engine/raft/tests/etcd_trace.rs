@@ -2,7 +2,7 @@
 //! event per line.
 //!
 //! - The events, their fields and their order are those of `state_trace.go` and
-//!   `tla/Traceetcdraft.tla` in etcd-io/raft, which `etcd_spec.rs` checks. `docs/internals/consensus.md`
+//!   `tla/Traceetcdraft.tla` in etcd-io/raft, which `etcd_spec.rs` checks. `docs/internals/simulation.md`
 //!   explains how to check a trace with TLC.
 //! - The specification has no pre-vote and no slow disks, and its configurations take effect when
 //!   they are applied. The group therefore runs without pre-vote and configuration changes, and

@@ -404,7 +404,7 @@ pub(crate) fn check(name: &str) {
     assert!(shown == text, "{name} shows something else, see above");
 }
 
-/// Each scenario must begin with a comment that states its rule, because `docs/internals/consensus.md` refers
+/// Each scenario must begin with a comment that states its rule, because `docs/internals/architecture.md` refers
 /// to these as the list of rules.
 #[test]
 fn every_scenario_begins_with_its_rule() {

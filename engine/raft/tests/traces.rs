@@ -1,6 +1,6 @@
 //! Records traces of a group and checks them against etcd-raft's TLA+ trace specification.
 //!
-//! - `QUORATE_TRACE=FOLDER` keeps the traces as `FOLDER/*.ndjson`. `docs/internals/consensus.md` explains how
+//! - `QUORATE_TRACE=FOLDER` keeps the traces as `FOLDER/*.ndjson`. `docs/internals/simulation.md` explains how
 //!   to check them with TLC.
 //! - The checker itself is tested too: it must detect altered lines and injected bugs.
 

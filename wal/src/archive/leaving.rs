@@ -7,7 +7,7 @@
 //!
 //! The reason is that some file systems, such as ext4 with `discard`, report freed space to the
 //! device during the truncation. A device that frees twenty megabytes at once stalls for several
-//! milliseconds ([decision 56](../../../docs/decisions/storage.md#56-background-writes)).
+//! milliseconds.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};

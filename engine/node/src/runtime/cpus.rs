@@ -7,8 +7,8 @@
 //!   CPUs reserved by nodes of other clusters are avoided.
 //! - Under a CPU quota, no core is pinned, because other containers may use the same CPUs and the
 //!   node cannot see them.
-//! - A node that is alone on its host pins core 0 to the CPU that handles its disk's interrupts
-//!   (decision 93).
+//! - A node that is alone on its host pins core 0 to the CPU that handles its disk's interrupts,
+//!   which saves one wake-up for each write.
 
 mod interrupts;
 pub(crate) mod reservations;

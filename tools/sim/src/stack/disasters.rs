@@ -190,7 +190,7 @@ impl Stack {
         if let Some(other) = nodes.iter().find(|one| states(one) != states(&nodes[0])) {
             // A restore point that a dead node was still uploading can arrive between two nodes'
             // restores. It may add an entry that a leader with a slow clock dated before the
-            // restored time. In production such nodes refuse each other (decision 185).
+            // restored time. In production such nodes refuse each other.
             return match other.route.moment.time() == nodes[0].route.moment.time() {
                 true => Err(broken("a restore is exact", cluster, "two nodes differ")),
                 false => self.repeat_restore(world, cluster, restore),
