@@ -43,7 +43,7 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     };
     let fix = match link {
         Link::Leaf => format!("quorate cert renew {}", dir.display()),
-        _ => "renew or replace that authority (docs/operating.md, \"Replace an authority\")"
+        _ => "renew or replace that authority (docs/reference/security.md, \"Replace an authority\")"
             .to_owned(),
     };
     let location = certificate_path(dir).display().to_string();

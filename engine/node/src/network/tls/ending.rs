@@ -46,7 +46,7 @@ impl Tls {
         let first_step = match link {
             Link::Leaf => "renew it (quorate cert renew), then copy it and its key",
             _ => {
-                "renew or replace that authority (docs/operating.md, \"Replace an authority\"), then copy the new files"
+                "renew or replace that authority (docs/reference/security.md, \"Replace an authority\"), then copy the new files"
             }
         };
         let ends = if now >= until { "ended" } else { "ends" };
