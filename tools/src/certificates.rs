@@ -43,8 +43,10 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     };
     let fix = match link {
         Link::Leaf => format!("quorate cert renew {}", dir.display()),
-        _ => "renew or replace that authority (docs/reference/security.md, \"Replace an authority\")"
-            .to_owned(),
+        _ => {
+            "renew or replace that authority (docs/reference/security.md, \"Replace an authority\")"
+                .to_owned()
+        }
     };
     let location = certificate_path(dir).display().to_string();
     Err(Failure::new(&cluster::CERTIFICATE, cause, location).with_fix(vec![fix]))
