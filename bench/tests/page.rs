@@ -20,10 +20,10 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/repor
 const OPENING: &str = "\
 # The report as JSON
 
-This page lists the fields that `quorate bench --output json` prints. A type `T?` may be null, `[T]` is a list, and `{T}` is an
-object whose keys are names. Any other type is a section below. `schema_version` increases when a field is removed or changes
-its meaning, but not when a field is added. Beside the fields of `report`, the output has the field `details`. A test generates this page
-from the comments in `bench/src/measurement/report.rs` and `bench/src/throughput/details.rs`.
+`quorate bench --output json` prints the fields of `report`, and the field `details`. A type `T?` may be null, `[T]` is a list, and
+`{T}` is an object whose keys are names. Any other type is a section below. A value that was not measured is null, and never 0.
+Counts and rates cover the measured window, which follows the warm-up. `schema_version` increases when a field is removed or changes
+its meaning, but not when a field is added. A test generates this page from the report's types.
 ";
 
 /// A struct or an enum: its fields or variants with their types and comments.

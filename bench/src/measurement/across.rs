@@ -6,27 +6,25 @@ use serde::Serialize;
 /// The results for cross-group transactions, each a chain of two linked transfers in two groups.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Across {
-    /// The number of requests per thousand that were chains of two linked transfers in two groups.
+    /// The requests per thousand that were chains over two groups.
     pub per_thousand: u32,
-    /// The number of chains that were acknowledged in the measured window.
+    /// The acknowledged chains.
     pub accepted: u64,
-    /// The number of chains that were refused in the measured window.
+    /// The refused chains.
     pub refused: u64,
-    /// The latency of a chain, from its scheduled start to its last reply.
+    /// The time from a chain's scheduled start to its last reply.
     pub latency: Summary,
-    /// The median latency of chains divided by that of ordinary requests (`latency.client_e2e`). It
-    /// is null if either kind did not occur.
+    /// The median latency of chains divided by that of other requests.
     pub p50_ratio: Option<f64>,
-    /// The 99th percentile latency of chains divided by that of ordinary requests.
+    /// The same for the 99th percentile.
     pub p99_ratio: Option<f64>,
-    /// The number of acknowledged chains that were looked up on each replica.
+    /// The chains that were looked up on each replica.
     pub verified: u64,
-    /// The number of chains of which a replica has one transfer without the other, summed over all
-    /// replicas.
+    /// The chains of which a replica has only one transfer.
     pub halves: u64,
-    /// The number of chains whose outcome the client never learned.
+    /// The chains that got no reply.
     pub in_doubt: u64,
-    /// The number of those chains that were committed, according to the first replica.
+    /// Those of them that were committed.
     pub in_doubt_applied: u64,
 }
 

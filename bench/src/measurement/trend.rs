@@ -5,14 +5,13 @@ use serde::Serialize;
 /// The change of the rate during the measured window.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Trend {
-    /// The transfers that were acknowledged per second at the beginning of the window.
+    /// The rate at the start of the window.
     pub first_tx_per_s: f64,
-    /// The transfers that were acknowledged per second at the end of the window.
+    /// The rate at its end.
     pub last_tx_per_s: f64,
-    /// The number of seconds over which each of the two rates is averaged.
+    /// The time over which each rate is averaged.
     pub seconds: u32,
-    /// The decrease of the rate, as a percentage of the first rate. It is negative if the rate
-    /// rose.
+    /// The decrease, which is negative if the rate rose.
     pub falls_pct: f64,
 }
 

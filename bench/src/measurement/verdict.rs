@@ -5,38 +5,33 @@ use serde::Serialize;
 /// The results of the final verification of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Correctness {
-    /// True if on every replica the debits equal the credits, and every balance is the sum of its
-    /// transfers.
+    /// True if debits equal credits, and every balance is the sum of its transfers.
     pub conservation: bool,
-    /// The number of transfers that the replicas count in excess of those that were found by id,
-    /// summed over all replicas.
+    /// The surplus transfers. This and the next three counts are sums over all replicas.
     pub duplicates: Option<u64>,
-    /// The number of acknowledged transfers that are missing, summed over all replicas.
+    /// The acknowledged transfers that are missing.
     pub lost_acks: u64,
-    /// The number of transfers whose stored fields differ from those sent, summed over all
-    /// replicas.
+    /// The transfers whose stored fields differ from those sent.
     pub altered: u64,
-    /// The number of transfers that exist although the ledger refused them, summed over all
-    /// replicas.
+    /// The refused transfers that exist.
     pub refused_but_present: u64,
-    /// The number of unanswered transfers that some replicas have and others lack.
+    /// The unanswered transfers that only some replicas have.
     pub in_doubt_split: Option<u64>,
-    /// True if in every group all replicas reached the same index with the same state digest.
+    /// True if all replicas have the same hash of their state at the same index.
     pub replica_digests_equal: Option<bool>,
-    /// A description of the method of verification.
+    /// The method of verification.
     pub checker: &'static str,
-    /// The number of acknowledged transfers that were looked up on each replica.
+    /// The transfers that were looked up on each replica.
     pub verified: u64,
-    /// The number of transfers that never got a reply.
+    /// The transfers that got no reply.
     pub in_doubt: u64,
-    /// The number of unanswered transfers that were committed, according to the first replica.
+    /// Those of them that were committed.
     pub in_doubt_applied: u64,
-    /// The number of replicas that were verified one by one. It is 0 if the verification asked the cluster
-    /// as a client does, and `duplicates`, `in_doubt_split` and `replica_digests_equal` are null then.
+    /// It is 0 if the verification went through clients, and the comparisons of replicas are then null.
     pub replicas_checked: u32,
-    /// The duration of the verification, in milliseconds.
+    /// The duration of the verification.
     pub took_ms: u64,
-    /// The first errors that were found, each with its location.
+    /// The first errors.
     pub findings: Vec<Finding>,
 }
 

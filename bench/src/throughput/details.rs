@@ -37,35 +37,33 @@ pub struct DetailedReport {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Details {
-    /// The mix of requests, `plain` or `bank`.
+    /// `plain` or `bank`.
     pub workload: String,
-    /// The way of the requests: `direct` to the groups' leaders, `native` through the ledger client, or
-    /// `tigerbeetle` through gateways.
+    /// `direct` (to the groups' leaders), `native`, `tigerbeetle` or `http`.
     pub protocol: String,
-    /// The features that were on, of `TLS`, `keys`, `rules`, `backup`, `random ids` and `attachments`.
+    /// Some of `TLS`, `keys`, `rules`, `backup`, `random ids` and `attachments`.
     #[serde(default)]
     pub features: Vec<String>,
-    /// Every setting that decides what is measured, by name. `compare` and `merge` go by these.
+    /// The settings that `compare` and `merge` check.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
-    /// The start of the measured window, in milliseconds since the Unix epoch.
+    /// The start of the measured window.
     pub window_unix_ms: u64,
-    /// The latency of each kind of read in the workload `bank`.
+    /// The latency of each kind of read.
     #[serde(skip_deserializing)]
     pub reads: BTreeMap<String, Summary>,
-    /// The clients' latencies in nanoseconds, by name, in HdrHistogram's compressed V2 encoding and then in
-    /// base64. They are the sums over all runs of `--repeats`.
+    /// The clients' latencies in nanoseconds over all runs, in HdrHistogram's compressed V2 encoding and
+    /// base64.
     pub histograms: BTreeMap<String, String>,
-    /// The same for each run, in the order of `runs`.
+    /// The same for each run.
     #[serde(default)]
     pub run_histograms: Vec<BTreeMap<String, String>>,
-    /// The threads with at least 0.5 % of their node's processor time, the busiest first. It is empty
-    /// unless the benchmark has started the nodes.
+    /// The threads with at least 0.5 % of their node's processor time, the busiest first.
     pub threads: Vec<ThreadCpu>,
-    /// The rate at which the busiest thread would need a whole processor. It is a projection for a machine
-    /// with a processor for every thread, and ignores disks, networks and the memory's bandwidth.
+    /// The rate at which the busiest thread would need a whole processor. It is not measured, and ignores
+    /// disks and networks.
     pub projected_tx_per_s: Option<f64>,
-    /// The main figures of each run of `--repeats`.
+    /// One entry for each run of `--repeats`.
     pub runs: Vec<RunFigures>,
 }
 
@@ -73,13 +71,13 @@ pub struct Details {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ThreadCpu {
-    /// The id of the node.
+    /// The node's id.
     pub node: u32,
-    /// The name of the thread, which ends with the number of its core if it has one.
+    /// It ends with the number of the thread's core.
     pub name: String,
-    /// The average usage, as a percentage of one processor.
+    /// The usage of one processor.
     pub busy_pct: f64,
-    /// The percentage of the node's processor time.
+    /// The share of the node's processor time.
     pub share_pct: f64,
 }
 
@@ -87,13 +85,13 @@ pub struct ThreadCpu {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunFigures {
-    /// The transfers that were acknowledged per second.
+    /// The acknowledged transfers per second.
     pub tx_per_s: f64,
-    /// The CPU time of all processes per transfer, in nanoseconds.
+    /// The processor time of all processes.
     pub ns_per_transfer: Option<f64>,
-    /// The clients' median latency in nanoseconds. It is null unless the run's latencies are valid.
+    /// The clients' median latency, if it is valid.
     pub p50_ns: Option<u64>,
-    /// The clients' 99th percentile, likewise.
+    /// Their 99th percentile, likewise.
     pub p99_ns: Option<u64>,
 }
 

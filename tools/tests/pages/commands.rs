@@ -29,11 +29,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("runuser", ".ci/packages"),
     ("systemctl enable", ".ci/packages"),
 ];
-const MEASUREMENTS: [&str; 3] = [
-    "docs/benchmarks.md",
-    "docs/internals/measurements.md",
-    "docs/reference/performance.md",
-];
+const MEASUREMENTS: [&str; 2] = ["docs/reference/loads.md", "docs/reference/performance.md"];
 /// The page whose sections are run one by one, because each begins with another disaster.
 const DISASTERS: &str = "docs/reference/disasters.md";
 const ALONE: [&str; 4] = ["unshare", "--user", "--map-root-user", "--net"];

@@ -25,7 +25,7 @@ Examples:
   quorate bench world
   quorate bench world --regions de,us,in --decision-nodes 3 --cut us
 
-docs/benchmarks.md describes the files that --world names.";
+docs/reference/loads.md describes the files that --world names.";
 
 /// Flags of `quorate bench world`.
 #[derive(Clone, Debug, Args)]
