@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -29,17 +30,28 @@ const RULES: &str = "\
 [[rule]]\nname = 'only a token leaves'\nwhen = { outgoing = true }\nempty = ['user_data_64']\n\
 [[rule]]\nname = 'sanctions'\nwhen = { codes = [66] }\nrefuse = true\nanswer = 'debit_account_already_closed'\n";
 
-/// Returns whether a file below a folder contains one of the values.
+/// Returns whether a file below a folder contains one of the values. A running node moves bytes from its log into new
+/// files, and from those into merged ones, so the search goes on until it has read every file that the folder has.
 pub(crate) fn has_bytes(folder: &Path, values: &[[u8; 16]]) -> bool {
     let has = |bytes: Vec<u8>| {
         values
             .iter()
             .any(|value| memchr::memmem::find(&bytes, value).is_some())
     };
-    files_below(folder)
-        .iter()
-        .filter_map(|path| std::fs::read(path).ok())
-        .any(has)
+    let mut seen = BTreeSet::new();
+    loop {
+        let mut paths = files_below(folder);
+        paths.retain(|path| {
+            let inode = path.metadata().ok().map(|file| file.ino());
+            seen.insert((path.clone(), inode))
+        });
+        if paths.is_empty() {
+            return false;
+        }
+        if paths.iter().any(|path| std::fs::read(path).is_ok_and(has)) {
+            return true;
+        }
+    }
 }
 
 /// Returns a value to plant in a region's payment. The value does not compress, so a packed file would
