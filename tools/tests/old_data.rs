@@ -12,7 +12,7 @@ use engine::GroupId;
 use machine::levels::LEVEL_MIN;
 use serde_json::Value;
 
-use crate::processes::{files_below, until};
+use crate::processes::{eventually, files_below, until};
 use crate::rules::border::has_bytes;
 use fixture::Fixture;
 
@@ -149,17 +149,50 @@ fn erase_after_the_upgrade(name: &str, flags: &str) -> Fixture {
     fixture
 }
 
-#[test]
-fn a_log_archive_begins_after_an_erased_text_of_level_6() {
+/// Erases a text of level 6 in a cluster without a store, and checks that its log archive loses nothing but that text.
+fn blank_an_archive() -> Fixture {
     let fixture = erase_after_the_upgrade("tiers", "--log-archive-max 1GiB");
+    let mut client = fixture.cluster.client(2);
+    let has = |payload: &[u8], bytes: &[u8]| memchr::memmem::find(payload, bytes).is_some();
+    let entries = eventually(|| {
+        let (mut entries, mut next, mut applied) = (Vec::new(), 1, 1);
+        while next <= applied {
+            let page = client.history(GroupId(0), next).expect("an answer");
+            (next, applied) = (page.next, page.applied);
+            entries.extend(page.entries);
+        }
+        let is_done = entries[0].index > 1 && !entries.iter().any(|one| has(&one.payload, &NAME));
+        (is_done.then_some(entries)).ok_or_else(|| "the archived log is blanked".to_owned())
+    });
+    assert!(
+        entries
+            .iter()
+            .zip(2..)
+            .all(|(one, index)| one.index == index)
+    );
+    let of_account = |payload: &[u8]| has(payload, &4711_u128.to_le_bytes());
+    let requests = entries.iter().filter(|one| of_account(&one.payload));
+    assert!(requests.count() >= 2, "its creation and its erasure stay");
     until("no file has the text", || {
         !has_bytes(&fixture.cluster.folder_of(0), &[NAME])
     });
-    let mut client = fixture.cluster.client(2);
-    let gap = client.history(GroupId(0), 1).expect("an answer");
-    assert!(gap.entries.is_empty() && gap.next > 1, "{gap:?}");
-    let rest = client.history(GroupId(0), gap.next).expect("an answer");
-    assert!(!rest.entries.is_empty(), "{rest:?}");
+    fixture
+}
+
+#[test]
+fn a_log_archive_keeps_its_entries_without_an_erased_text_of_level_6() {
+    blank_an_archive();
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_backup_in_a_later_store_replays_no_blanked_entry() {
+    let mut fixture = blank_an_archive();
+    fixture.start_all("--cold @store --take-over");
+    let written = fixture.write_on();
+    fixture.check_restore(Some(written), "");
+    fixture.cluster.kill_all();
+    fixture.verify_store("");
 }
 
 #[test]

@@ -421,6 +421,12 @@ fn what_level_6_has_written_is_recognized_and_stays_as_it_is() {
     assert!(redaction.keeps_erased_data());
     let keys = redactor.keys(6, op::RESERVE, &group.log[0].payload);
     assert!(!keys.is_empty() && keys.iter().all(|key| key.is_clear()));
+    let both = [creation(1, NAME, 0), creation(3, b"Max", 0)].concat();
+    let blanked = redactor.blank(0, 6, command(1, 1, op::CREATE_ACCOUNTS, &both));
+    let blanked = blanked.expect("the text of the account 1 is erased");
+    assert!(!contains(&blanked, NAME) && blanked.ends_with(&both[created.len()..]));
+    let again = command(1, 1, op::CREATE_ACCOUNTS, &blanked);
+    assert_eq!(redactor.blank(0, 6, again), None);
 }
 
 #[test]

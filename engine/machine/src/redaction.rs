@@ -3,6 +3,7 @@
 //! - A redaction overwrites keys with zeros, and changes no length.
 //! - Redacted entries and snapshots lead to the same replies to writes and to the same digests as the originals.
 //! - Redacting twice changes nothing more.
+//! - Old formats have data in clear. These can only be *blanked*, after which their entry can no longer be replayed.
 
 use std::ops::Range;
 
@@ -22,7 +23,7 @@ pub struct KeyPlace {
 }
 
 impl KeyPlace {
-    /// Returns whether the entry has the data in clear, so that only the removal of the entry erases them.
+    /// Returns whether the entry has the data in clear, so that only blanking or removing the entry erases them.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.bytes.is_empty()
@@ -43,6 +44,10 @@ pub trait Redactor: Send + Sync {
 
     /// Returns whether an erasure covers a key in the entry at `index` of a group's log.
     fn is_erased(&self, group: u64, index: u64, key: &KeyPlace) -> bool;
+
+    /// Returns an entry's unpacked payload with zeros for the erased data that it has in clear, or `None` if that
+    /// changes nothing.
+    fn blank(&self, group: u64, level: u8, command: Command<'_>) -> Option<Vec<u8>>;
 
     /// Returns the owners that have erased keys in a group's log or snapshots, each with the time of its latest erasure.
     fn erasures(&self, group: u64) -> Vec<(u128, u64)>;

@@ -5,7 +5,7 @@
 //! - It also covers a later entry that creates the account or demands an earlier version, which must fail.
 //! - In a snapshot, it is bounded by the ledger's time, which only rises.
 //! - Below format level 7 nothing is redacted, because applying an entry there needs the texts and the keys. Those of
-//!   an account with any erasure are only reported.
+//!   an account with any erasure are reported, and can be blanked in a log that nobody replays.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use machine::caller;
 use machine::levels::Features;
 use machine::redaction::{KeyPlace, Redactor, SnapshotRedaction};
-use machine::state_machine::RestoreError;
+use machine::state_machine::{Command, RestoreError};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::ledger::encryption::{Attachment, Part};
@@ -22,7 +22,7 @@ use crate::persist::snapshot::{FRAME_BYTES_MAX, FrameHead, Head, Section, frame_
 use crate::records::directory::Directory;
 use crate::records::encryption::{Fingerprint, KEY_AT, Seal};
 use crate::records::erasure::Erasure;
-use crate::records::pieces::is_piece;
+use crate::records::pieces::{self, is_piece};
 use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
 use crate::tables::account_details::AccountEntry;
@@ -131,6 +131,16 @@ impl MovedErasures {
     }
 }
 
+/// Describes the pieces of an attachment from below format level 7, which have no key.
+fn in_clear(at: usize, own: &[Transfer]) -> KeyPlace {
+    KeyPlace {
+        owner: own[0].id.get(),
+        bytes: at..at,
+        version: 0,
+        fingerprint: Fingerprint::default(),
+    }
+}
+
 impl Redactor for Redaction {
     fn keys(&self, level: u8, operation: u8, payload: &[u8]) -> Vec<KeyPlace> {
         let mut keys = Vec::new();
@@ -142,12 +152,7 @@ impl Redactor for Redaction {
         for part in Part::all_of(operation, body) {
             for Attachment { at, own, version } in part.attachments() {
                 if !features.encrypted_attachments {
-                    keys.push(KeyPlace {
-                        owner: own[0].id.get(),
-                        bytes: at..at,
-                        version: 0,
-                        fingerprint: Fingerprint::default(),
-                    });
+                    keys.push(in_clear(at, own));
                     continue;
                 }
                 keys.extend(Seal::of(&own[0]).map(|seal| KeyPlace {
@@ -171,6 +176,25 @@ impl Redactor for Redaction {
                 .indexes
                 .get(&(group, key.owner))
                 .is_some_and(is_covered)
+    }
+
+    fn blank(&self, group: u64, level: u8, command: Command<'_>) -> Option<Vec<u8>> {
+        let features = Features::of(level);
+        (features.details && !features.encrypted_attachments).then_some(())?;
+        let (_, operation, body) = caller::split(command.operation, command.payload);
+        let mut copy = None;
+        for part in Part::all_of(operation, body) {
+            for Attachment { at, own, .. } in part.attachments() {
+                if self.is_erased(group, command.index.0, &in_clear(at, own)) {
+                    let bytes = &mut copy.get_or_insert_with(|| command.payload.to_vec())[at..];
+                    let (own, _) = <[Transfer]>::mut_from_prefix_with_elems(bytes, own.len())
+                        .expect("the original has them");
+                    // The client's secret goes too, because it would let a reader of the history test a guess.
+                    pieces::blank(own);
+                }
+            }
+        }
+        copy.filter(|copy| copy != command.payload)
     }
 
     fn erasures(&self, group: u64) -> Vec<(u128, u64)> {

@@ -181,6 +181,12 @@ pub(crate) fn overwrite(pieces: &mut [Transfer], mut attachment: &[u8]) {
     }
 }
 
+/// Zeroes the contents of these pieces, and keeps their lengths.
+pub(crate) fn blank(pieces: &mut [Transfer]) {
+    let zeros = Content::new(&[]);
+    pieces.iter_mut().for_each(|piece| zeros.copy_to(piece));
+}
+
 /// Returns whether these are valid pieces of `owner` that demand no note.
 #[inline]
 pub(crate) fn are_valid(pieces: &[Transfer], owner: &Transfer) -> bool {

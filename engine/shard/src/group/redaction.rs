@@ -51,6 +51,8 @@ pub struct Owners {
     stamps: Vec<(u32, u32)>,
     /// The index of the last entry that has erased data in clear, or 0.
     pub last_in_clear: u64,
+    /// True if an entry has such data, or has had them before it was blanked.
+    pub(crate) needs_blanks: bool,
 }
 
 impl Owners {
@@ -70,6 +72,7 @@ impl Owners {
             return Ok(false);
         };
         let keys = redactor.keys(head.level, command.operation, command.payload);
+        let mut needs_blanks = false;
         for key in keys
             .iter()
             .filter(|key| key.is_clear() || key.is_in(command.payload))
@@ -77,10 +80,14 @@ impl Owners {
             let hash = hash_of(key.owner);
             self.stamps.push((hash, erased.stamp(hash)));
             match redactor.is_erased(group, entry.index, key) {
-                true if key.is_clear() => self.last_in_clear = entry.index,
+                true if key.is_clear() => needs_blanks = true,
                 is_erased => has_erased_keys |= is_erased,
             }
         }
+        if needs_blanks && redactor.blank(group, head.level, command).is_some() {
+            self.last_in_clear = entry.index;
+        }
+        self.needs_blanks |= needs_blanks;
         Ok(has_erased_keys)
     }
 
@@ -100,11 +107,32 @@ pub fn redact(
     group: u64,
     entry: &mut OwnedEntry,
 ) -> Result<(), EntryHeadError> {
+    rewrite(entry, |level, command| {
+        redactor.redact(group, level, command)
+    })
+}
+
+/// Zeroes the erased data that a group's entry has in clear. The entry must not be replayed afterwards.
+pub(crate) fn blank(
+    redactor: &dyn Redactor,
+    group: u64,
+    entry: &mut OwnedEntry,
+) -> Result<(), EntryHeadError> {
+    rewrite(entry, |level, command| {
+        redactor.blank(group, level, command)
+    })
+}
+
+/// Gives an entry the unpacked payload that `change` returns for its format level and its command.
+fn rewrite(
+    entry: &mut OwnedEntry,
+    change: impl FnOnce(u8, Command<'_>) -> Option<Vec<u8>>,
+) -> Result<(), EntryHeadError> {
     let mut room = Vec::new();
     let Some((head, command)) = command_of(entry, &mut room)? else {
         return Ok(());
     };
-    let Some(mut payload) = redactor.redact(group, head.level, command) else {
+    let Some(mut payload) = change(head.level, command) else {
         return Ok(());
     };
     if head.is_packed() {
@@ -170,6 +198,10 @@ mod tests {
 
         fn is_erased(&self, _: u64, _: u64, _: &KeyPlace) -> bool {
             true
+        }
+
+        fn blank(&self, _: u64, _: u8, _: Command<'_>) -> Option<Vec<u8>> {
+            None
         }
 
         fn erasures(&self, _: u64) -> Vec<(u128, u64)> {

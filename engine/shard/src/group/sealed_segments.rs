@@ -130,8 +130,8 @@ pub struct SealedSegments {
     /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
     /// from peers.
     lost: IndexRanges,
-    /// The index up to which the entries are given up, because the last of them has erased data in clear.
-    given_up: u64,
+    /// True once the log's first entry is given up, so that nobody replays the blanked entries after it.
+    lacks_first_entry: bool,
     /// The index of the snapshot that the replica has last loaded. The replica may have missed upload
     /// receipts in the entries up to that index.
     pub(crate) skipped_upto: u64,
@@ -209,10 +209,12 @@ impl SealedSegments {
         self.lost.remove(first, last);
     }
 
-    /// Gives up all entries to `last`, so that no file is needed for them.
-    pub(crate) fn give_up(&mut self, last: u64) {
-        self.given_up = self.given_up.max(last);
-        self.pass(1, last);
+    /// Gives up the log's first entry. The first call returns the file that has it, which must be rebuilt without it.
+    pub(crate) fn give_up_first_entry(&mut self) -> Option<SealedSegment> {
+        let is_new = !std::mem::replace(&mut self.lacks_first_entry, true);
+        self.pass(1, 1);
+        let file = self.files.first().filter(|file| is_new && file.first == 1);
+        file.cloned()
     }
 
     /// Records that the entry at `index` cannot be read from the log and must be fetched from a
@@ -294,7 +296,8 @@ impl SealedSegments {
     pub(crate) fn unneeded(&self, is_busy: &dyn Fn(u64) -> bool) -> Vec<u64> {
         let mut gone: Vec<u64> = Vec::new();
         for file in self.files.iter().filter(|file| !is_busy(file.first)) {
-            let kept = Some(file.first.max(self.given_up + 1)).filter(|first| *first <= file.last);
+            let first = file.first.max(1 + u64::from(self.lacks_first_entry));
+            let kept = (first <= file.last).then_some(first);
             let rest = kept.and_then(|first| self.stored.rest_of(first, file.last));
             let is_elsewhere = rest.is_none_or(|(first, last)| {
                 self.files.iter().any(|other| {

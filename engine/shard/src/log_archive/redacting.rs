@@ -8,8 +8,9 @@
 //! - A group's erasures are taken when the purge begins. By its end the log has released the entries that they
 //!   cover. If the repair of a log block gets a redacted entry all the same, the block's checksums refuse it.
 //! - A segment is scanned once after a start, and again only if it has a key of a newly erased owner.
-//! - An entry that has erased data in clear cannot be redacted. Without an object store, the archived log then begins
-//!   after it. With a store, the entry is uploaded, and the backup decides how long it stays.
+//! - An entry that has erased data in clear cannot be redacted. With an object store, it is uploaded, and the backup
+//!   decides how long it stays. Without one, those data are blanked. The log's first entry, which has no command, is
+//!   given up before that, so the backup in a later store begins with a snapshot and never replays a blanked entry.
 //! - A damaged segment stays as it is.
 
 use std::collections::BTreeMap;
@@ -97,15 +98,15 @@ impl GroupRedaction {
             return Step::Continues(bytes);
         }
         let (scan, is_intact) = (self.scan.take().expect("just seen"), read.is_none());
+        let may_blank = is_intact && !has_store && scan.owners.needs_blanks;
+        if may_blank && let Some(file) = sealed.give_up_first_entry() {
+            return Step::Rebuild(file, 2);
+        }
+        let must_blank = may_blank && scan.owners.last_in_clear > 0;
         // A segment that was merged or deleted meanwhile is passed over, and a rebuilt one is scanned again.
         match sealed.same_file(&scan.file) {
             None => {}
-            Some(_) if is_intact && !has_store && scan.owners.last_in_clear > 0 => {
-                sealed.give_up(scan.owners.last_in_clear);
-                self.next = scan.file.last + 1;
-                return Step::Rebuild(scan.file, scan.owners.last_in_clear + 1);
-            }
-            Some(_) if is_intact && scan.has_erased_keys => {
+            Some(_) if must_blank || is_intact && scan.has_erased_keys => {
                 let first = scan.file.first;
                 return Step::Rebuild(scan.file, first);
             }
@@ -182,7 +183,9 @@ impl ArchivedLogs {
             Step::Rebuild(file, first) => {
                 let (last, redactor) = (file.last, due.get().redactor.clone());
                 match SegmentBuilder::new(slot, group, first, last, vec![file], options) {
-                    Ok(builder) => self.sealing.builder = Some(builder.redacting(redactor)),
+                    Ok(builder) => {
+                        self.sealing.builder = Some(builder.redacting(redactor, !has_store));
+                    }
                     Err(_) => _ = due.remove(),
                 }
             }

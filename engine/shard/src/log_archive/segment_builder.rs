@@ -19,7 +19,7 @@ use wal::archive::{Archive, Name, Place, Work};
 
 use crate::group::entry::EntryHead;
 use crate::group::group_files::Lent;
-use crate::group::redaction::redact;
+use crate::group::redaction::{blank, redact};
 use crate::group::sealed_segments::{History, SealedSegment, sealed_segment_name};
 use crate::limits;
 use crate::log_archive::compression::{Compression, PendingEntry};
@@ -70,6 +70,8 @@ pub(crate) struct SegmentBuilder {
     may_offer: bool,
     source: Source,
     redactor: Option<Arc<dyn Redactor>>,
+    /// True if the redactor also blanks the erased data in clear.
+    is_blanking: bool,
     /// The index of the next entry to read.
     next: u64,
     /// A piece that the local file archive could not accept yet, and whether it is the file's last
@@ -110,6 +112,7 @@ impl SegmentBuilder {
             may_offer: false,
             source,
             redactor: None,
+            is_blanking: false,
             next: first,
             refused: None,
             has_begun: false,
@@ -129,10 +132,15 @@ impl SegmentBuilder {
         Ok(backfilled)
     }
 
-    /// Makes the builder zero the erased keys in the entries that it reads from files.
-    pub(crate) fn redacting(self, redactor: Arc<dyn Redactor>) -> Self {
+    /// Makes the builder zero the erased keys in the entries that it reads from files, and perhaps the erased
+    /// data in clear.
+    pub(crate) fn redacting(self, redactor: Arc<dyn Redactor>, is_blanking: bool) -> Self {
         let redactor = Some(redactor);
-        Self { redactor, ..self }
+        Self {
+            redactor,
+            is_blanking,
+            ..self
+        }
     }
 
     /// Returns whether the entries come from peers.
@@ -261,8 +269,10 @@ impl SegmentBuilder {
         };
         match walk.as_mut().and_then(Iterator::next) {
             Some(Ok(mut entry)) if entry.index == self.next => {
-                if let Some(redactor) = &self.redactor
-                    && redact(&**redactor, self.name.group, &mut entry).is_err()
+                let group = self.name.group;
+                if let Some(redactor) = self.redactor.as_deref()
+                    && (redact(redactor, group, &mut entry).is_err()
+                        || self.is_blanking && blank(redactor, group, &mut entry).is_err())
                 {
                     return BuildStep::Fails;
                 }

@@ -7,7 +7,7 @@ use machine::redaction::{KeyPlace, Redactor, SnapshotRedaction};
 use machine::sessions::SESSIONS_MAX;
 use machine::sessions::snapshot::Restoring;
 use machine::sessions::table::Table;
-use machine::state_machine::RestoreError;
+use machine::state_machine::{Command, RestoreError};
 use net::tigerbeetle::batches::Batches;
 
 use crate::service::sessions::{Once, find_once};
@@ -48,6 +48,27 @@ impl Redactor for SessionRedactor {
 
     fn is_erased(&self, group: u64, index: u64, key: &KeyPlace) -> bool {
         self.inner.is_erased(group, index, key)
+    }
+
+    fn blank(&self, group: u64, level: u8, command: Command<'_>) -> Option<Vec<u8>> {
+        let (_, unnamed, body) = caller::split(command.operation, command.payload);
+        let Some((once, batches, _)) = find_once(self.once, unnamed, body) else {
+            return self.inner.blank(group, level, command);
+        };
+        let (mut copy, mut start) = (None, 0);
+        for batch in Batches::parse(batches, once.event_bytes).ok()?.iter() {
+            let inner = Command {
+                operation: once.inner,
+                payload: batch,
+                ..command
+            };
+            if let Some(blanked) = self.inner.blank(group, level, inner) {
+                let copy = copy.get_or_insert_with(|| command.payload.to_vec());
+                copy[start..][..batch.len()].copy_from_slice(&blanked);
+            }
+            start += batch.len();
+        }
+        copy
     }
 
     fn erasures(&self, group: u64) -> Vec<(u128, u64)> {
