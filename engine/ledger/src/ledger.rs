@@ -23,6 +23,7 @@ mod old_history;
 mod ownership;
 mod reads;
 pub mod redaction;
+mod remote_scales;
 mod residency;
 mod row_prefetch;
 mod transfer_rows;
@@ -70,6 +71,7 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::credit_limit::CreditLimit;
+use crate::records::details::RemoteScales;
 use crate::records::directory::Step;
 use crate::records::directory::family::Member;
 use crate::records::encryption::next_secret;
@@ -132,6 +134,7 @@ pub struct Ledger {
     /// The secret from which this replica derives keys; see [`Self::encrypt_with`].
     secret: Option<[u8; 16]>,
     moved_erasures: Option<Arc<redaction::MovedErasures>>,
+    remote_scales: Option<RemoteScales>,
 }
 
 impl Ledger {
@@ -188,6 +191,7 @@ impl Ledger {
             expected: Horizon::default(),
             secret: None,
             moved_erasures: None,
+            remote_scales: None,
         }
     }
 
@@ -557,6 +561,7 @@ impl Ledger {
             growth: self.growth,
             secret: self.secret,
             moved_erasures: self.moved_erasures.take(),
+            remote_scales: self.remote_scales.take(),
             node_groups: self.node_groups.take(),
             padded_rows: self.padded_rows,
             ..Self::empty(self.limits, self.hasher)
@@ -1131,7 +1136,11 @@ impl hooks::Secrets for Ledger {
     fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
         let (_, operation, body) = caller::split(operation, payload);
         // The caller's name follows the body, so positions in the body are positions in the payload.
-        self.encrypted(payload, encryption::Part::all_of(operation, body))
+        let mut copy = self.encrypted(payload, encryption::Part::all_of(operation, body));
+        if operation == operation::PUT_ATTACHMENTS {
+            self.stamp_scales(payload, body, &mut copy);
+        }
+        copy
     }
 
     fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {

@@ -239,8 +239,8 @@ pub trait Secrets {
         None
     }
 
-    /// Returns the payload that the log stores for an admitted write, if a part of it must be encrypted. It has the
-    /// same length, and gets the same reply as a well-formed original.
+    /// Returns the payload that the log stores for an admitted write, if a part of it must be encrypted, or depends
+    /// on what only the leader knows. It has the same length.
     ///
     /// The shard asks only for entries from format level 7 on. It uses the result only if the state has applied every
     /// entry of an earlier leader, level or secret, so the same replica has encrypted all entries in between.

@@ -196,6 +196,7 @@ impl ServerBuilder {
             .supervisor
             .start(move |folder, options| LedgerWorkload {
                 new_ledger: memory.clone().ledgers(folder, options),
+                cluster: folder.layout().cluster,
                 limits: folder.layout().limits,
                 memory,
             });

@@ -21,6 +21,7 @@ use crate::service::region::peering_port::PeeringPort;
 pub(super) struct LedgerWorkload<F> {
     /// Creates the empty ledger of a group.
     pub(super) new_ledger: F,
+    pub(super) cluster: u64,
     pub(super) limits: Limits,
     pub(super) memory: Memory,
 }
@@ -30,7 +31,14 @@ impl<F: Fn(GroupId) -> Ledger + Clone + Send + 'static> Workload for LedgerWorkl
         let new_ledger = self.new_ledger.clone();
         let ledgers = Ledgers::within(self.limits, self.memory.accounts.clone());
         let builder = builder.restorable(Arc::new(ledgers));
-        builder.start(move |group, _| with_sessions(group, new_ledger(group)))
+        let scales = Region::of(&builder.security).map(|region| region.remote_scales(self.cluster));
+        builder.start(move |group, _| {
+            let mut ledger = new_ledger(group);
+            if let Some(scales) = &scales {
+                ledger.follow_scales(Arc::clone(scales));
+            }
+            with_sessions(group, ledger)
+        })
     }
 
     fn start_services(

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use engine::LedgerClient;
 use engine::region::{Region, RemoteScale};
-use engine::{LedgerClient, LedgerDefinition};
 use serde_json::Value;
 use tables::notation;
 
@@ -73,18 +73,10 @@ impl Scales {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn remote(&self, ledger: u32) -> RemoteScale {
+    fn remote(&self, ledger: u32) -> RemoteScale {
         (self.region.as_ref()).map_or(RemoteScale::None, |(region, own)| {
             region.remote_scale(*own, ledger)
         })
-    }
-
-    /// Returns the scale that holds for a ledger with this local definition.
-    pub(crate) fn in_force(&self, local: &LedgerDefinition) -> u8 {
-        match self.remote(local.ledger) {
-            RemoteScale::Defined(scale) => scale,
-            RemoteScale::None | RemoteScale::Unknown => local.scale,
-        }
     }
 
     pub(crate) async fn learn(

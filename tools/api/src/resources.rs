@@ -16,7 +16,6 @@ use tables::attachment::Attachment;
 
 use crate::budget::Share;
 use crate::handler::{Admitted, Handler, failed_write, unsent};
-use crate::presentation::Scales;
 use crate::problem::{
     CONFLICT, FORBIDDEN, IMPLAUSIBLE, MALFORMED, NOT_FOUND, Problem, UNAVAILABLE,
 };
@@ -139,9 +138,8 @@ struct NewLedger {
     scale: f64,
 }
 
-fn ledger_value(one: &LedgerDefinition, scales: &Scales) -> Value {
-    let scale = scales.in_force(one);
-    json!({ "ledger": one.ledger, "name": one.name, "currency": one.currency, "scale": scale })
+fn ledger_value(one: &LedgerDefinition) -> Value {
+    json!({ "ledger": one.ledger, "name": one.name, "currency": one.currency, "scale": one.scale })
 }
 
 /// Waits for the status of a write that stores bytes under a key, and turns the refusals that all such writes share into errors.
@@ -228,7 +226,7 @@ impl Exchange {
 
     async fn ledger(&self, ledger: u32) -> Result<Value, Problem> {
         match self.reader.ledger_definitions(&[ledger]).await?.remove(0) {
-            Some(found) => Ok(ledger_value(&found, &self.handler.scales)),
+            Some(found) => Ok(ledger_value(&found)),
             None => Err(NOT_FOUND.because(format!("ledger {ledger} is not defined"))),
         }
     }
@@ -247,12 +245,11 @@ impl Exchange {
 
     async fn list_ledgers(self) -> Result<Response, Problem> {
         let all = books::definitions_within(&self.reader, |bytes| self.reserve(bytes)).await?;
-        let scales = Arc::clone(&self.handler.scales);
         let mut text = Reply::new(self.into_share());
         text.push(b"[")?;
         for (at, one) in all.into_iter().enumerate() {
             text.push(if at == 0 { b"" } else { b"," })?;
-            text.push_value(&ledger_value(&one, &scales))?;
+            text.push_value(&ledger_value(&one))?;
         }
         text.push(b"]")?;
         text.finish()
@@ -359,12 +356,6 @@ impl Exchange {
                     "a name may have {name} bytes and a currency {currency}; shorten them"
                 ))
             })?;
-        let in_force = self.handler.scales.in_force(&definition);
-        if in_force != scale {
-            return Err(CONFLICT.because(format!(
-                "ledger {ledger} has the scale {in_force} in the region that keeps it; give that scale"
-            )));
-        }
         // No step begins after the deadline, for the reason that `check_deadline` gives.
         let steps = self.writer.redefine_ledger(&definition);
         let result = tokio::time::timeout_at(self.admitted.deadline, steps).await;
@@ -374,9 +365,9 @@ impl Exchange {
                 "ledger {ledger} has another currency, and it has accounts; keep that currency, or use another ledger"
             ))),
             PutStatus::ScaleMustNotChange => Err(CONFLICT.because(format!(
-                "ledger {ledger} has another scale than {scale}, on which its amounts depend; keep that scale, or use another ledger"
+                "ledger {ledger} has another scale than {scale}, here or in the region that keeps it, and its amounts depend on that; give that scale, or use another ledger"
             ))),
-            _ => Ok(ledger_value(&definition, &self.handler.scales)),
+            _ => Ok(ledger_value(&definition)),
         }
     }
 }

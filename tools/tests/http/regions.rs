@@ -80,7 +80,13 @@ fn a_decimal_amount_for_another_region_has_the_scale_that_its_ledger_has_there()
     until("the scale is reported", || {
         de.get("/v1/ledgers/2")["scale"] == 3
     });
+    // The command, like every other client, gets the same answers.
+    let shell = clusters[0].remote();
+    assert_eq!(shell.json("account ledger 2")["ledgers"][0]["scale"], 3);
+    let wrong = "account ledger 20 --name Dollar --currency USD --scale 0";
+    shell.refused(wrong, &["another scale"]);
     assert_eq!([define(&mut de, 20, 0), define(&mut de, 20, 2)], [409, 200]);
+    assert_eq!([define(&mut de, 2, 0), define(&mut de, 2, 3)], [409, 200]);
     let payment = json!([
         flagged(transfer(10, 2, 1, 50, 1), "linked"),
         transfer(11, 3, 4, 60, 2)

@@ -240,7 +240,13 @@ impl Books {
                     && (self.ledger_states.of(new.ledger).currency() == new.currency
                         || !self.has_accounts(new.ledger));
                 let keeps_currency = self.features.ledger_states && !is_corrected;
-                self.definitions.put(new, keeps_currency)
+                // The leader has put the scale that the ledger has in another region, plus 1, into the amount.
+                let is_stamped = self.features.ledger_states && owner.id == u128::from(new.ledger);
+                let remote_scale = owner.amount.get().checked_sub(1).filter(|_| is_stamped);
+                match remote_scale {
+                    Some(scale) if scale != u128::from(new.scale) => S::ScaleMustNotChange,
+                    _ => (self.definitions).put(new, remote_scale.is_none(), keeps_currency),
+                }
             }
         }
     }

@@ -155,7 +155,9 @@ impl Ledger {
             Read::LookupAccounts(_) => accounts::lookup(books, permit),
             Read::GetCut(step) => cut::begin(books, step, permit, self.timestamp),
             Read::GetTrialBalance(page) => trial::begin(books, page, permit),
-            Read::LookupDetails(_) => details::lookup(permit, self.group == 0),
+            Read::LookupDetails(_) => {
+                details::lookup(permit, self.group == 0, self.remote_scales.clone())
+            }
             Read::GetOpenHolds(filter) => holds::open(books, **filter),
             Read::LookupTransfers(_) => transfers::lookup(books, permit),
             Read::LookupLocalTransfers(_) => transfers::lookup_local(books, permit),

@@ -10,7 +10,7 @@ use crate::chapter::balances::Side;
 use crate::chapter::event_row::RowKind;
 use crate::execute::attachments::note_id;
 use crate::records::detail_lookup::{DetailKey, DetailPart};
-use crate::records::details::{HoldState, LedgerDefinition};
+use crate::records::details::{HoldState, LedgerDefinition, RemoteScales};
 use crate::records::encryption::{Key, apply_keystream};
 use crate::records::erasure::ErasurePage;
 use crate::records::pieces::{CLUSTER_NOTE_KEY_MIN, PIECE_BYTES, Subject};
@@ -22,7 +22,11 @@ use crate::tables::cursors::Cursor;
 use crate::tables::outcomes::Ended;
 
 /// Begins `lookup_details`, which skips unknown keys, and accounts that have never had details.
-pub(crate) fn lookup(permit: Permit, is_first_group: bool) -> Box<dyn Cursor> {
+pub(crate) fn lookup(
+    permit: Permit,
+    is_first_group: bool,
+    scales: Option<RemoteScales>,
+) -> Box<dyn Cursor> {
     let (mut done, mut current) = (0, None);
     cursor(move |slice| {
         let keys = <[DetailKey]>::ref_from_bytes(slice.body).unwrap_or_default();
@@ -40,11 +44,13 @@ pub(crate) fn lookup(permit: Permit, is_first_group: bool) -> Box<dyn Cursor> {
                     .as_bytes()
                         == key.as_bytes()
             });
-            if let Some(mut found) = current
-                .take()
-                .or(same)
-                .or_else(|| Found::of(slice.books, key, &permit, is_first_group))
-            {
+            if let Some(mut found) = current.take().or(same).or_else(|| {
+                let mut found = Found::of(slice.books, key, &permit, is_first_group)?;
+                if let Some(scales) = &scales {
+                    found.take_remote_scale(scales);
+                }
+                Some(found)
+            }) {
                 if found
                     .end
                     .as_mut()
@@ -107,6 +113,18 @@ struct Found {
 }
 
 impl Found {
+    /// Gives a definition the scale that its ledger has in the other region that keeps it.
+    fn take_remote_scale(&mut self, scale_of: &RemoteScales) {
+        let subject = Subject::of(self.part.key.subject.get());
+        if matches!(subject, Some(Subject::Ledger | Subject::NthLedger))
+            && let Some(mut definition) = LedgerDefinition::take(&mut &self.attachment[..])
+            && let Some(scale) = scale_of(definition.ledger)
+        {
+            definition.scale = scale;
+            self.attachment = definition.encode();
+        }
+    }
+
     fn of(books: &Books, key: &DetailKey, permit: &Permit, is_first_group: bool) -> Option<Self> {
         let (id, mut found) = (
             key.id.get(),

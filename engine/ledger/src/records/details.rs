@@ -1,6 +1,8 @@
 //! The *details* of a transfer or an account are what TigerBeetle's 128 bytes have no room for: an
 //! attachment, a value date, and the condition that an account is unchanged. They need format level 6.
 
+use std::sync::Arc;
+
 use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::IntoBytes;
 
@@ -8,6 +10,9 @@ use crate::records::account::{Account, AccountBalance};
 
 /// The size limit of an attachment.
 pub const ATTACHMENT_BYTES_MAX: usize = 4096;
+
+/// Returns the scale that a ledger has in the other region that keeps it, as far as this node knows.
+pub type RemoteScales = Arc<dyn Fn(u32) -> Option<u8> + Send + Sync>;
 
 /// Returns the id that a name stands for: the first 16 bytes of its BLAKE3 hash, big-endian. The commands and
 /// the HTTP API write `@alice` for `id_of_name("alice")`.

@@ -20,13 +20,20 @@ impl Definitions {
         self.all.get(*self.positions.get(&ledger)?)
     }
 
-    pub(crate) fn put(&mut self, new: LedgerDefinition, keeps_currency: bool) -> PutStatus {
+    pub(crate) fn put(
+        &mut self,
+        new: LedgerDefinition,
+        keeps_scale: bool,
+        keeps_currency: bool,
+    ) -> PutStatus {
         let is_redenominated = |known: &LedgerDefinition| {
             keeps_currency && !known.currency.is_empty() && known.currency != new.currency
         };
         match self.positions.get(&new.ledger).map(|at| &mut self.all[*at]) {
             Some(known) if *known == new => return PutStatus::Exists,
-            Some(known) if known.scale != new.scale => return PutStatus::ScaleMustNotChange,
+            Some(known) if keeps_scale && known.scale != new.scale => {
+                return PutStatus::ScaleMustNotChange;
+            }
             Some(known) if is_redenominated(known) => return PutStatus::CurrencyMustNotChange,
             Some(known) => *known = new,
             None if self.positions.len() == DEFINITIONS_MAX => return PutStatus::Full,
@@ -45,7 +52,7 @@ impl Definitions {
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut table = Self::default();
         while !bytes.is_empty() {
-            (table.put(LedgerDefinition::take(&mut bytes)?, false) == PutStatus::Created)
+            (table.put(LedgerDefinition::take(&mut bytes)?, true, false) == PutStatus::Created)
                 .then_some(())?;
         }
         Some(table)

@@ -4,10 +4,11 @@
 //! it into the right number of units. A definition of the same ledger in the payer's region must not decide that.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::service::client::{Client, ClientError};
 use ledger::detail_lookup::{DetailKey, DetailLookup};
-use ledger::details::LedgerDefinition;
+use ledger::details::{LedgerDefinition, RemoteScales};
 use ledger::instruction::operation::LOOKUP_DETAILS;
 use ledger::pieces::Subject;
 use machine::ids::GroupId;
@@ -98,6 +99,15 @@ impl Region {
             _ => RemoteScale::None,
         }
     }
+
+    /// Returns the source from which the ledgers of the cluster `own` learn the scales of other regions.
+    pub(crate) fn remote_scales(&self, own: u64) -> RemoteScales {
+        let region = self.clone();
+        Arc::new(move |ledger| match region.remote_scale(own, ledger) {
+            RemoteScale::Defined(scale) => Some(scale),
+            RemoteScale::None | RemoteScale::Unknown => None,
+        })
+    }
 }
 
 /// The reader of the local cluster's definitions. Each node of a region has one.
@@ -120,8 +130,11 @@ impl ScaleReader {
     /// Reads the new definitions, and puts the scales of the region's own ledgers into its report. If the cluster does
     /// not answer, the report stays as it is.
     pub(crate) fn round(&mut self) -> Option<()> {
+        // A ledger that another region has kept was read with the scale that it had there.
+        if self.region.refresh() {
+            self.defined.clear();
+        }
         while self.read_page()? {}
-        self.region.refresh();
         let (map, own) = (self.region.map(), self.client.layout().cluster);
         let is_own = |ledger| (map.keeper_of(ledger)).is_some_and(|at| map.all[at].cluster == own);
         let defined = self.defined.iter().map(|(ledger, scale)| (*ledger, *scale));

@@ -216,8 +216,8 @@ fn check_stored(results: &[CreateResult], ledger: u32) -> Result<(), Failure> {
     let (cause, fix) = match results[0].put_status() {
         Some(PutStatus::Created | PutStatus::Exists) => return Ok(()),
         Some(PutStatus::ScaleMustNotChange) => (
-            "it has another scale, on which its amounts depend",
-            "keep that scale, or use another ledger",
+            "it has another scale, here or in the region that keeps it, and its amounts depend on that",
+            "give that scale, or use another ledger",
         ),
         Some(PutStatus::CurrencyMustNotChange) => (
             "it has another currency, and it has accounts",
