@@ -12,6 +12,7 @@ mod ids;
 #[expect(dead_code, reason = "the tests of the ledger use the rest")]
 #[path = "../ledger/tests/reference.rs"]
 mod reference;
+mod retries;
 mod splitter;
 
 use std::collections::BTreeMap;
@@ -277,7 +278,6 @@ fn a_group_that_is_split_at_random_moments_answers_as_one_does() {
 }
 
 #[test]
-#[ignore = "fails: the retry answers id_already_failed"]
 fn a_retry_repeats_the_answer_that_a_pending_transfer_was_not_found() {
     for seed in [1_000_134, 2_000_443] {
         Pair::run(seed, Cluster::new(4), BTreeMap::new());

@@ -14,19 +14,19 @@ use super::cluster::{Cluster, Progress};
 use super::events::Events;
 
 /// Returns a transfer between the two accounts of a ledger.
-fn payment(id: u128, ledger: u32) -> Transfer {
+pub(super) fn payment(id: u128, ledger: u32) -> Transfer {
     let first = u128::from(10 * ledger);
     Transfer::new(id, ledger, 1).between(first, first + 1)
 }
 
-fn with_accounts(mut cluster: Cluster) -> Cluster {
+pub(super) fn with_accounts(mut cluster: Cluster) -> Cluster {
     let pair = |ledger: u32| [0, 1].map(|at| Account::new((10 * ledger + at).into(), ledger, 1));
     let accounts = Vec::from_iter((1..=4).flat_map(pair));
     cluster.call::<_, CreateResult>(op::CREATE_ACCOUNTS, &[&accounts]);
     cluster
 }
 
-fn pay(cluster: &mut Cluster, batches: &[&[Transfer]]) -> Vec<S> {
+pub(super) fn pay(cluster: &mut Cluster, batches: &[&[Transfer]]) -> Vec<S> {
     let results: Vec<CreateResult> = cluster.call(op::CREATE_TRANSFERS, batches);
     Vec::from_iter(results.iter().flat_map(CreateResult::transfer_status))
 }

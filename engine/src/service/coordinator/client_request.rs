@@ -263,7 +263,7 @@ impl ClientRequest {
             // gets the same reply.
             if !matches!(
                 self.phase,
-                Phase::Session | Phase::Directory(_) | Phase::Ids(_)
+                Phase::Session | Phase::Directory(_) | Phase::Fence | Phase::Ids(_)
             ) {
                 self.index = self.index.max(head.index);
             }

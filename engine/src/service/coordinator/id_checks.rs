@@ -195,7 +195,7 @@ fn named_hold(event: &Transfer) -> Option<u128> {
 }
 
 /// Returns the sub-request that claims these ids in a group, or gives up the claim if there are none.
-fn claim(group: u64, ids: &[u128], origin: Origin) -> PlannedRequest {
+pub(super) fn claim(group: u64, ids: &[u128], origin: Origin) -> PlannedRequest {
     let mut body = Vec::from_iter(ids.iter().flat_map(|id| id.to_le_bytes()));
     batches::close(&mut body, 0, &[ids.len() as u16], size_of::<u128>());
     let mut operation = CLAIM_IDS;

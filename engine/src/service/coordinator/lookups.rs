@@ -4,11 +4,17 @@
 //!   looked up too, because an event whose id is already used must go to the group that has used it.
 //! - The old history is searched only in a second round, for the pending transfers that no group has
 //!   elsewhere. The post of an open pending transfer thus never waits for the object store.
+//! - A retry must find the replies to the parts of the first attempt, but its lookups can have other results. The
+//!   parts therefore depend only on results that never change. If a result may change, the coordinator first sets a
+//!   *fence*: every group promises to refuse its part, so the whole request runs as transactions in all attempts. Their
+//!   records belong to single chains, and do not depend on the rest of the request.
 //! - A chain may have an event in a ledger that is not in the node's map of regions. If this cluster
 //!   has the event's account in that ledger, the ledger is local. Otherwise it may belong to a region
 //!   that only other nodes know so far, and one of those nodes may be executing the chain. So the chain
 //!   is treated as a transaction with a part in an unknown region, and is refused only once no node can
 //!   commit it any more.
+
+use std::cell::Cell;
 
 use bytes::Bytes;
 use ledger::account::Account;
@@ -23,7 +29,7 @@ use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 
 use crate::service::coordinator::plan::{PlannedRequest, of_all};
-use crate::service::gateway::route::{self, Ledgers, Spread};
+use crate::service::gateway::route::{self, Chains, Ledgers, Spread};
 
 /// The lookups of one request.
 #[derive(Debug)]
@@ -51,6 +57,30 @@ enum Round {
 pub(super) enum Next {
     Round(Lookups, Vec<PlannedRequest>),
     Spread(Spread),
+    /// The request needs a fence, and new lookups after it. Another coordinator may have found more, and may have had
+    /// its parts executed before the fence. The new lookups then find the same.
+    Fence,
+}
+
+/// The state of a request's fence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Fence {
+    #[default]
+    Unset,
+    /// Every group that had not executed its part will refuse it.
+    Set,
+    /// A group's level has no fences.
+    Unknown,
+}
+
+/// The groups to which a post or a void without a ledger may go.
+struct Destination {
+    /// The event's index in the request.
+    at: usize,
+    /// The group that all later lookups will name too, if there is one.
+    lasting: Option<u64>,
+    /// The group that can judge the event, or has judged it in an earlier attempt.
+    best: u64,
 }
 
 impl Lookups {
@@ -125,6 +155,7 @@ impl Lookups {
         body: &Bytes,
         ledgers: Ledgers<'_>,
         answers: &[Bytes],
+        fence: Fence,
     ) -> Option<Next> {
         let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
         let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
@@ -142,9 +173,8 @@ impl Lookups {
             }
         }
         let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
-        let is_missing = |(_, event): (usize, &Transfer)| {
-            !pendings.contains_key(&event.pending_id.get()) && !used.contains_key(&event.id.get())
-        };
+        let is_missing =
+            |(_, event): (usize, &Transfer)| !pendings.contains_key(&event.pending_id.get());
         match &self.round {
             Round::Local if !transfers.is_empty() && without_ledger(&batches).any(is_missing) => {
                 let (lookups, planned) = Self::of_round(&batches, ledgers, Round::Whole(pendings))?;
@@ -162,14 +192,48 @@ impl Lookups {
         let nowhere =
             unmapped.filter(|(_, one)| !local.contains(&(one.debit_account_id, one.ledger)));
         let nowhere = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
-        let ledger_of = |pending: u128| pendings.get(&pending).map(|one| one.ledger.get());
-        Some(Next::Spread(ledgers.in_all_versions(|ledgers| {
-            let mut assigned = nowhere.clone();
-            if self.id_answers > 0 {
-                assigned.extend(assign_groups(&batches, ledgers, &used, &pendings));
-            }
+        let destinations = |ledgers: Ledgers<'_>| match self.id_answers {
+            0 => Vec::new(),
+            _ => destinations(&batches, ledgers, &used, &pendings),
+        };
+        let split = |ledgers: Ledgers<'_>, posts: &[(usize, u64)]| {
+            let ledger_of = |pending: u128| pendings.get(&pending).map(|one| one.ledger.get());
+            let assigned = [&nowhere[..], posts].concat();
             route::transfers_among(body, &batches, ledgers, &assigned, ledger_of)
-        })))
+        };
+        Some(conclude(ledgers, fence, destinations, split))
+    }
+}
+
+/// Splits a request with the function `split`, which takes the indexes and the groups of its posts and voids.
+fn conclude(
+    ledgers: Ledgers<'_>,
+    fence: Fence,
+    destinations: impl Fn(Ledgers<'_>) -> Vec<Destination>,
+    split: impl Fn(Ledgers<'_>, &[(usize, u64)]) -> Spread,
+) -> Next {
+    let needs_fence = Cell::new(false);
+    let spread = ledgers.in_all_versions(|later| {
+        let all = destinations(later);
+        let best = split(
+            later,
+            &Vec::from_iter(all.iter().map(|one| (one.at, one.best))),
+        );
+        let is_lasting = all.iter().all(|one| one.lasting == Some(one.best));
+        if is_lasting || later.version != ledgers.version || fence == Fence::Unknown {
+            return best;
+        }
+        needs_fence.set(fence == Fence::Unset);
+        let lasting = all.iter().map(|one| (one.at, one.lasting.unwrap_or(0)));
+        let mut spread = split(later, &Vec::from_iter(lasting));
+        // The parts are made, so this moves only the events that run as transactions.
+        spread.groups = best.groups;
+        spread
+    });
+    let has_parts = ledgers.chains != Chains::AllTransactions;
+    match needs_fence.get() && has_parts && ledgers.directory.groups_at(ledgers.version) > 1 {
+        true => Next::Fence,
+        false => Next::Spread(spread),
     }
 }
 
@@ -183,17 +247,17 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
     events.filter(|(_, event)| route::names_no_ledger(event))
 }
 
-/// Returns the index and the group of each post or void that names no ledger. `used` has the groups
-/// that have used the events' own ids, and `pendings` the transfers that they name.
+/// Returns the destination of each post or void that names no ledger. `used` has the groups that have used the
+/// events' own ids, and `pendings` the transfers that they name.
 ///
-/// A retry finds the rows of the first attempt, and must still be split in the same way. So a stored row counts only
+/// A retry finds the rows of the first attempt, and must still find its transactions. So a stored row counts only
 /// if the request cannot have made it, or if the event was sent to that row's group in the first attempt.
-fn assign_groups(
+fn destinations(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
     used: &FxHashMap<u128, u64>,
     pendings: &FxHashMap<u128, Transfer>,
-) -> Vec<(usize, u64)> {
+) -> Vec<Destination> {
     // The groups of the request's events with each id. An event that names no ledger has `None`.
     let mut named: FxHashMap<u128, Vec<Option<u64>>> = FxHashMap::default();
     for event in all(batches).iter().filter(|event| !is_piece(event)) {
@@ -207,24 +271,27 @@ fn assign_groups(
                 .ancestor_at(*used.get(&id)?, ledgers.version),
         )
     };
-    let group_of = |event: &Transfer| {
+    let destination = |(at, event): (usize, &Transfer)| {
         let (id, pending) = (event.id.get(), event.pending_id.get());
         let found = pendings.get(&pending);
         let stored = found.map(|one| ledgers.group_of(one.ledger.get()));
         let Some(groups) = named.get(&pending) else {
             let own = used(id).filter(|_| named.get(&id).is_some_and(|all| all.len() == 1));
-            return own.or(stored).or_else(|| used(pending));
+            let lasting = stored.or_else(|| used(pending));
+            let best = own.or(lasting).unwrap_or(0);
+            return Destination { at, lasting, best };
         };
         let is_hold = found.is_some_and(|one| one.flags().has(TransferFlags::PENDING));
         let is_older =
             |group: &u64| !groups.contains(&Some(*group)) && (is_hold || !groups.contains(&None));
-        let first = groups.iter().flatten().next().copied();
-        stored.filter(is_older).or(first)
+        let first = groups.iter().flatten().next().copied().unwrap_or(0);
+        Destination {
+            at,
+            lasting: Some(first),
+            best: stored.filter(is_older).unwrap_or(first),
+        }
     };
-    let events = without_ledger(batches);
-    events
-        .map(|(at, event)| (at, group_of(event).unwrap_or(0)))
-        .collect()
+    without_ledger(batches).map(destination).collect()
 }
 
 #[test]
@@ -255,11 +322,12 @@ fn only_the_pending_transfers_that_no_group_has_at_hand_are_searched_in_old_hist
     ];
     assert_eq!(of_group_0(&planned), expected);
     assert!(matches!(
-        first.next(&body, ledgers, &answers(&[1, 2])),
+        first.next(&body, ledgers, &answers(&[1, 2]), Fence::Unset),
         Some(Next::Spread(_))
     ));
 
-    let Some(Next::Round(second, planned)) = first.next(&body, ledgers, &answers(&[1])) else {
+    let next = first.next(&body, ledgers, &answers(&[1]), Fence::Unset);
+    let Some(Next::Round(second, planned)) = next else {
         panic!("the second hold is missing");
     };
     let expected = [
@@ -267,7 +335,8 @@ fn only_the_pending_transfers_that_no_group_has_at_hand_are_searched_in_old_hist
         (operation::FIND_USED_IDS, ids(&[11, 12, 2])),
     ];
     assert_eq!(of_group_0(&planned), expected);
-    let Some(Next::Spread(spread)) = second.next(&body, ledgers, &answers(&[2])) else {
+    let Some(Next::Spread(spread)) = second.next(&body, ledgers, &answers(&[2]), Fence::Unset)
+    else {
         panic!("there is no third round");
     };
     assert_eq!(

@@ -16,7 +16,8 @@ use transaction::votes;
 
 use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::coordinator::client_sessions::Known;
-use crate::service::coordinator::lookups::Next;
+use crate::service::coordinator::id_checks::claim;
+use crate::service::coordinator::lookups::{Fence, Next};
 use crate::service::coordinator::plan::{self, Phase, PlannedRequest};
 use crate::service::coordinator::routing::Routing;
 use crate::service::coordinator::sub_requests::{SubRequest, Target};
@@ -239,9 +240,11 @@ impl Coordinator {
                 RequestStep::Reply(plan::registered(request.release))
             }
             Phase::Lookups(lookups) => {
-                let next = lookups.next(&request.body, request.ledgers(routing), &answers);
+                let (ledgers, fence) = (request.ledgers(routing), request.rerouting.fence);
+                let next = lookups.next(&request.body, ledgers, &answers, fence);
                 request.after_lookups(next, routing)
             }
+            Phase::Fence => request.after_fence(&answers, routing),
             Phase::Ids(_) => request.ids_checked(&answers, routing),
             Phase::Whole => request.created(Some(answers[0].clone()), routing),
             Phase::Spread(_) | Phase::Cross(_) => {
@@ -298,14 +301,30 @@ impl ClientRequest {
                 plan::spread(self.request.operation, spread, self.origin),
                 routing,
             ),
+            Some(Next::Fence) => {
+                let groups = 0..self.directory(routing).groups_at(self.rerouting.version);
+                let planned = groups.map(|group| claim(group, &[], self.origin));
+                RequestStep::Enter(Phase::Fence, planned.collect())
+            }
         }
+    }
+
+    /// Begins the lookups again. A group that no longer knows the session executes no part either, so the verdicts in
+    /// the answers do not matter.
+    fn after_fence(&mut self, answers: &[Bytes], routing: &Routing) -> RequestStep {
+        self.rerouting.fence = match answers.iter().any(Bytes::is_empty) {
+            true => Fence::Unknown,
+            false => Fence::Set,
+        };
+        self.split(routing)
     }
 
     /// Returns a sub-request of the current phase, with the client id and request number by which its
     /// group recognises a retry.
     fn sub_request(&self, planned: PlannedRequest, routing: &Routing, now: Time) -> SubRequest {
         let is_transaction = [RESERVE, RESOLVE].contains(&planned.operation);
-        let is_write = is_transaction || [ANNOUNCE_IDS, CLOSE_TIME].contains(&planned.operation);
+        let is_write = is_transaction
+            || [ANNOUNCE_IDS, CLOSE_TIME, id_check::REVOKE_CLAIMS].contains(&planned.operation);
         let names_version = self.phase.names_version() && !is_write;
         let number = match self.phase {
             Phase::Register | Phase::Directory(_) => 0,

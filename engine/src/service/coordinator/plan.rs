@@ -36,7 +36,9 @@ pub(super) enum Phase {
     Directory(u64),
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
-    /// The ids of the request's transfers are being checked against all groups.
+    /// All groups promise to refuse their parts of the write, because a retry might make other parts.
+    Fence,
+    /// The ids of the request's events are being checked against all groups.
     Ids(Box<IdCheck>),
     /// The cluster's only group is executing the complete write.
     Whole,
@@ -66,7 +68,7 @@ impl Phase {
     pub(super) const fn stage(&self) -> &'static str {
         match self {
             Self::Session | Self::Register => "session",
-            Self::Directory(_) | Self::Lookups(_) | Self::Ids(_) => "lookups",
+            Self::Directory(_) | Self::Lookups(_) | Self::Fence | Self::Ids(_) => "lookups",
             Self::Whole | Self::Spread(_) | Self::Read(_) => "groups",
             Self::Cross(_) => "transactions",
             Self::ReadLease | Self::Close(_) | Self::Cut(_) => "preparation",

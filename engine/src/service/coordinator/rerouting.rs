@@ -16,6 +16,7 @@ use ledger::instruction::operation::{GET_DIRECTORY, PUT_ATTACHMENTS, SET_CREDIT_
 use crate::service::coordinator::Coordinator;
 use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::coordinator::crossing::Crossings;
+use crate::service::coordinator::lookups::Fence;
 use crate::service::coordinator::plan::{Phase, PlannedRequest};
 use crate::service::coordinator::routing::Routing;
 
@@ -61,6 +62,8 @@ pub(super) struct Rerouting {
     pub(super) suspended: Option<Box<Crossings>>,
     /// True if no reassignment was in progress at the last read of the directory.
     pub(super) is_settled: bool,
+    /// The fence that the request's lookups have needed.
+    pub(super) fence: Fence,
     reads: u64,
 }
 
