@@ -433,6 +433,12 @@ impl Handler {
         let client = client.arrived_at(None);
         let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
         let mut found = found.map_err(unavailable)?;
+        if admitted.parameters.options.ledger != 0 && !found.is_empty() {
+            let is_there = admitted.in_time(Box::pin(is_in_named_ledger(&client, admitted)));
+            if !is_there.await? {
+                found.clear();
+            }
+        }
         // Several groups may have a row for the same key.
         let count = found.len() / row.bytes;
         share.grow_to(memory_for(count))?;
@@ -679,6 +685,19 @@ pub(crate) fn outcome_unknown(cause: &str) -> Problem {
         "{cause}, and the write may still happen; send the same request with the same ids to \
          any node, which executes it at most once"
     ))
+}
+
+/// Returns whether the account of a read is in the ledger that the request names. The client reads only that ledger's
+/// group, but the group may have other ledgers too.
+async fn is_in_named_ledger(client: &LedgerClient, admitted: &Admitted) -> Result<bool, Problem> {
+    let parameters = &admitted.parameters;
+    // Every record with an account begins with that account's id.
+    let id = parameters.record.first_chunk().copied().unwrap_or_default();
+    let reply = client.lookup_accounts(&[u128::from_le_bytes(id)]);
+    let accounts = reply.map_err(unsent)?.await.map_err(unavailable)?;
+    Ok(accounts
+        .iter()
+        .any(|one| one.ledger == parameters.options.ledger))
 }
 
 fn late(_: tokio::time::error::Elapsed) -> Problem {

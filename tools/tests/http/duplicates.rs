@@ -106,3 +106,25 @@ fn an_id_is_paid_in_a_second_ledger_only_while_an_operator_exempts_numeric_ids()
         until(flags, || second_status() == status);
     }
 }
+
+#[test]
+fn an_account_is_found_only_under_its_own_ledger_whichever_group_has_the_named_one() {
+    let (_cluster, mut http) = alone("");
+    open_accounts(&mut http);
+    assert_eq!(http.pay(&[transfer(9, 1, 2, 70, 1)]), ["created"]);
+    // Ledger 3 is in the group of ledger 1, and ledger 2 is not.
+    for (ledger, rows, status) in [(1, 1, 200), (2, 0, 404), (3, 0, 404)] {
+        for list in ["transfers", "balances", "sums"] {
+            let found = http.get(&format!("/v1/accounts/2/{list}?ledger={ledger}"));
+            assert_eq!(
+                found.as_array().map(Vec::len),
+                Some(rows),
+                "{list} {ledger}"
+            );
+        }
+        for resource in ["balance", "statement"] {
+            let line = format!("GET /v1/accounts/2/{resource}?ledger={ledger}");
+            assert_eq!(http.request(&line, "", "").0, status, "{line}");
+        }
+    }
+}
