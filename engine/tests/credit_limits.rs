@@ -78,3 +78,37 @@ fn limits_and_amounts_are_found_in_every_group() {
     let found: Vec<u128> = found.iter().map(|transfer| transfer.id.get()).collect();
     assert_eq!(found, [2_000, 3_000]);
 }
+
+#[test]
+fn an_id_sets_one_limit_although_one_call_or_two_racing_clients_send_it_to_two_groups() {
+    let bank = Bank::open(Io::Threads, 1, 2, 2);
+    let clients = [bank.connect(), bank.connect()];
+    let limited = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS;
+    let accounts = [account(10, 1), account(20, 2)].map(|one| one.with_flags(limited));
+    let created = clients[0].create_accounts(&accounts).expect("room").wait();
+    assert_eq!(statuses(&created.expect("an answer")), [CREATED; 2]);
+    let differs = CreditLimitStatus::ExistsWithDifferentAccountId.number();
+
+    let changes = [
+        change(1, 1, 10, 5),
+        change(1, 2, 20, 5),
+        change(2, 2, 20, 6),
+    ];
+    let set = clients[0].set_credit_limits(&changes).expect("room").wait();
+    assert_eq!(
+        statuses(&set.expect("an answer")),
+        [CREATED, differs, CREATED]
+    );
+
+    for id in 3..50 {
+        let racers = [1, 2].map(|ledger: u32| {
+            let changes = [change(id, ledger, (10 * ledger).into(), 5)];
+            clients[ledger as usize - 1]
+                .set_credit_limits(&changes)
+                .expect("room")
+        });
+        let mut results = racers.map(|racer| statuses(&racer.wait().expect("an answer"))[0]);
+        results.sort_unstable();
+        assert_eq!(results, [differs, CREATED], "id {id}");
+    }
+}

@@ -5,6 +5,7 @@
 //! transfers, and `QUORATE_SEED` the first seed.
 
 mod cluster;
+mod credit_limits;
 mod details;
 #[path = "../transaction/tests/sequences/events.rs"]
 mod events;

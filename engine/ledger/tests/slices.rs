@@ -264,7 +264,7 @@ impl Bank {
 /// would find nothing. `trace_payment` and the checks of ids show the newest states, and need not
 /// reflect a single instant. `lookup_details` and `get_open_holds` show each result as it is when they reach it.
 /// `get_cut` shows an instant that its request names.
-const LEFT_OUT: [u8; 16] = [
+const LEFT_OUT: [u8; 17] = [
     op::GET_CUT,
     op::LOOKUP_DETAILS,
     op::GET_OPEN_HOLDS,
@@ -280,6 +280,7 @@ const LEFT_OUT: [u8; 16] = [
     op::CHECK_TRANSFER_IDS,
     op::EXAMINE_TRANSFERS,
     op::EXAMINE_ACCOUNTS,
+    op::EXAMINE_CREDIT_LIMITS,
     op::GET_UNIQUE_IDS,
 ];
 

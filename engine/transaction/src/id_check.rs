@@ -187,6 +187,12 @@ impl Findings {
         fails.or(rival.map(|(group, _)| Conflict::Rival(group)))
     }
 
+    /// Returns whether a group other than `own` has the account of a change of a credit limit.
+    #[must_use]
+    pub fn has_account_elsewhere(&self, own: u64) -> bool {
+        self.others(own).any(|(_, one)| one.ledgers[0] != 0)
+    }
+
     /// Returns the conflict about the accounts or the pending transfer of a transfer in the group `own`.
     #[must_use]
     pub fn about_references(&self, own: u64, event: &Transfer) -> Option<Conflict> {

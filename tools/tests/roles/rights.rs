@@ -45,7 +45,7 @@ narrow = { read = [4], pay = [4], open = [4], credit = [4], mark = [4], unmark =
 [[rule]]\nname = 'frozen'\nwhen = { debit_marks = ['frozen'] }\nrefuse = true\n";
 
 /// The reads that every client may send, because they show no row.
-const WITHOUT_ROWS: [u8; 9] = [
+const WITHOUT_ROWS: [u8; 10] = [
     GET_LIMITS,
     GET_DIRECTORY,
     GET_RESIDENCY,
@@ -54,6 +54,7 @@ const WITHOUT_ROWS: [u8; 9] = [
     CHECK_TRANSFER_IDS,
     EXAMINE_TRANSFERS,
     EXAMINE_ACCOUNTS,
+    EXAMINE_CREDIT_LIMITS,
     GET_UNIQUE_IDS,
 ];
 

@@ -27,6 +27,41 @@ use crate::tables::limit_table::{LimitState, NO_CHANGE, VACANT};
 const LIMITED: AccountFlags =
     AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
 
+/// Returns the status of a change that fails before its id is looked up.
+pub(crate) fn flaw(event: &CreditLimit) -> Option<CreditLimitStatus> {
+    use CreditLimitStatus as S;
+    match event.id.get() {
+        _ if event.timestamp != 0 => Some(S::TimestampMustBeZero),
+        _ if event.reserved != 0 => Some(S::ReservedField),
+        0 => Some(S::IdMustNotBeZero),
+        u128::MAX => Some(S::IdMustNotBeIntMax),
+        _ => None,
+    }
+}
+
+/// Returns the status of a change whose id is used and, for `Exists`, the timestamp of the original. `known` is the
+/// change that has the id, or `None` if something else has it.
+pub(crate) fn compare(
+    event: &CreditLimit,
+    known: Option<CreditLimit>,
+    may_credit: impl Fn(u32) -> bool,
+) -> (CreditLimitStatus, u64) {
+    use CreditLimitStatus as S;
+    let is_visible = |known: &CreditLimit| {
+        let repeated = CreditLimit {
+            timestamp: known.timestamp,
+            ..*event
+        };
+        *known == repeated || may_credit(known.ledger.get())
+    };
+    match known.filter(is_visible) {
+        None => (S::IdAlreadyTaken, 0),
+        Some(known) if known.account_id != event.account_id => (S::ExistsWithDifferentAccountId, 0),
+        Some(known) if known.amount != event.amount => (S::ExistsWithDifferentAmount, 0),
+        Some(known) => (S::Exists, known.timestamp.get()),
+    }
+}
+
 impl Books {
     /// Restores the next credit limit of a snapshot whose transfer table has `rows` rows. The
     /// accounts must have been restored already.
@@ -98,39 +133,12 @@ impl Books {
         use CreditLimitStatus as S;
         let fail = |status| Err((status, 0));
         let id = event.id.get();
-        if event.timestamp.get() != 0 {
-            return fail(S::TimestampMustBeZero);
-        }
-        if event.reserved.get() != 0 {
-            return fail(S::ReservedField);
-        }
-        if id == 0 {
-            return fail(S::IdMustNotBeZero);
-        }
-        if id == u128::MAX {
-            return fail(S::IdMustNotBeIntMax);
+        if let Some(status) = flaw(event) {
+            return fail(status);
         }
         if let Some(row) = self.transfers.event_of(id) {
-            let is_own = |known: &CreditLimit| {
-                *known
-                    == CreditLimit {
-                        timestamp: known.timestamp,
-                        ..*event
-                    }
-            };
-            let is_visible = |known: &CreditLimit| {
-                is_own(known) || self.rules.allows(Right::Credit, known.ledger.get())
-            };
-            let Some(known) = row.as_limit().filter(is_visible) else {
-                return fail(S::IdAlreadyTaken);
-            };
-            return Err(if known.account_id != event.account_id {
-                (S::ExistsWithDifferentAccountId, 0)
-            } else if known.amount != event.amount {
-                (S::ExistsWithDifferentAmount, 0)
-            } else {
-                (S::Exists, known.timestamp.get())
-            });
+            let may_credit = |ledger| self.rules.allows(Right::Credit, ledger);
+            return Err(compare(event, row.as_limit(), may_credit));
         }
         if self.transactions.has_promised(id) {
             return fail(S::IdAlreadyTaken);

@@ -51,6 +51,7 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
         | Read::CheckTransferIds(_)
         | Read::ExamineTransfers(_)
         | Read::ExamineAccounts(_)
+        | Read::ExamineCreditLimits(_)
         | Read::GetUniqueIds(())
         | Read::GetChangeEvents(_)
         | Read::GetChanges(_)

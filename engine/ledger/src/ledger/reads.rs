@@ -181,6 +181,7 @@ impl Ledger {
             Read::CheckTransferIds(_) => id_check::check(permit),
             Read::ExamineTransfers(_) => id_check::examine_transfers(permit),
             Read::ExamineAccounts(_) => id_check::examine_accounts(permit),
+            Read::ExamineCreditLimits(_) => id_check::examine_credit_limits(permit),
             Read::GetUniqueIds(()) => known(vec![books.unique_ids as u8]),
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),

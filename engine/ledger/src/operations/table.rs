@@ -171,6 +171,9 @@ macro_rules! operation_table {
                     by [Client];
                 /// Returns what the group knows of each account's id.
                 187 EXAMINE_ACCOUNTS ExamineAccounts [Account; EVENTS_MAX] => (Finding) {} by [Client];
+                /// Returns what the group knows of the id and the account of each change of a credit limit.
+                189 EXAMINE_CREDIT_LIMITS ExamineCreditLimits [CreditLimit; EVENTS_MAX] => (Finding) {}
+                    by [Client];
                 /// Returns which transfers' ids are checked against all groups. Only group 0 has the setting.
                 186 GET_UNIQUE_IDS GetUniqueIds () => (u8) {} by [Client Auditor Operator];
                 /// Returns a page of the accounts or the owners that have a mark; see

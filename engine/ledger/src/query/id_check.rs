@@ -10,9 +10,10 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::chapter::sieve::Sifted;
-use crate::execute::{create_accounts, resolution};
+use crate::execute::{create_accounts, credit_limits, resolution};
 use crate::query::{SEARCH, cursor};
 use crate::records::account::Account;
+use crate::records::credit_limit::CreditLimit;
 use crate::records::id_check::{Finding, lists_of};
 use crate::records::status::{CreateAccountStatus, CreateTransferStatus as S};
 use crate::records::transaction::HELD;
@@ -185,6 +186,32 @@ pub(crate) fn examine_accounts(permit: Permit) -> Box<dyn Cursor> {
         Finding {
             timestamp: timestamp.filter(is_same).unwrap_or(0).into(),
             id_status: status.into(),
+            ..Finding::default()
+        }
+    })
+}
+
+/// Begins `examine_credit_limits`.
+pub(crate) fn examine_credit_limits(permit: Permit) -> Box<dyn Cursor> {
+    each_event(move |books, event: &CreditLimit| {
+        let may_credit = |ledger| permit.allows(Right::Credit, ledger);
+        let id = event.id.get();
+        let (status, timestamp) = match find(books, id) {
+            _ if credit_limits::flaw(event).is_some() => (0, 0),
+            None if books.transactions.has_promised(id) => (HELD, 0),
+            None => (0, 0),
+            Some(_) => {
+                let known = books.transfers.event_of(id).and_then(|row| row.as_limit());
+                let (status, timestamp) = credit_limits::compare(event, known, may_credit);
+                (status.number(), timestamp)
+            }
+        };
+        let ledger = ledger_of_account(books, event.account_id.get());
+        let ledger = ledger.filter(|ledger| permit.is_own(*ledger) && may_credit(*ledger));
+        Finding {
+            timestamp: timestamp.into(),
+            id_status: status.into(),
+            ledgers: [ledger.unwrap_or(0), 0].map(U32::new),
             ..Finding::default()
         }
     })

@@ -12,6 +12,7 @@
 //! examine_transfers (184)    transfers                              a Finding for each
 //! examine_accounts (187)     accounts                               a Finding for each
 //! announce_ids (188)         an Announcement                        an Answer
+//! examine_credit_limits (189)  changes of credit limits             a Finding for each
 //! ```
 
 use zerocopy::little_endian::{U32, U64, U128};
@@ -40,7 +41,7 @@ pub const SETTING_BYTES: usize = 1;
 /// Returns whether an operation belongs to the check. None of them changes a row of the ledger.
 #[must_use]
 pub const fn is_check(operation: u8) -> bool {
-    matches!(operation, CLAIM_IDS..=184 | 187 | 188)
+    matches!(operation, CLAIM_IDS..=184 | 187..=189)
 }
 
 /// The transfers whose ids are checked against all groups.
@@ -100,7 +101,8 @@ pub struct Finding {
     /// The result of comparing a post or a void with its pending transfer, or 0 if none of the group's ledgers has
     /// that transfer. It is `created` if they match.
     pub pending_status: U32,
-    /// The ledgers of the debit account and of the credit account, each 0 if the group lacks that account.
+    /// The ledgers of the debit account and of the credit account, each 0 if the group lacks that account. The account
+    /// of a credit limit counts as the debit account.
     pub ledgers: [U32; 2],
 }
 

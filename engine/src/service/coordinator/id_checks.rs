@@ -10,10 +10,13 @@
 //!   given up. Its group then refuses it, and its events run as transactions, which resolve the conflict.
 //! - No two parts mention the same id, because routing makes transactions of such events.
 //! - The parts themselves are the same with and without the check, so a retry finds the replies of the first attempt.
+//! - Changes of credit limits cannot run as transactions, and go on differently after the claim; see `credit_limits`.
+
+mod credit_limits;
 
 use bytes::Bytes;
 use ledger::id_check::{CLAIM_IDS, CLAIM_IDS_TOLD};
-use ledger::instruction::operation::{CREATE_TRANSFERS, EXAMINE_TRANSFERS};
+use ledger::instruction::operation::{CREATE_TRANSFERS, EXAMINE_TRANSFERS, SET_CREDIT_LIMITS};
 use ledger::pieces::is_piece;
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches;
@@ -34,6 +37,7 @@ pub(super) struct IdCheck {
     writes: Vec<PlannedRequest>,
     /// The ascending ids of each part.
     ids: Vec<Vec<u128>>,
+    has_limits: bool,
     round: Round,
 }
 
@@ -43,6 +47,9 @@ enum Round {
     Check,
     /// These events are examined, each with the number of its group.
     Examine(Vec<(u64, Transfer)>),
+    /// The claims that a check of credit limits has met are revoked.
+    Revoke,
+    ExamineLimits,
     GiveUp,
 }
 
@@ -54,14 +61,19 @@ impl ClientRequest {
         writes: Vec<PlannedRequest>,
         routing: &Routing,
     ) -> RequestStep {
-        let needs_check = self.request.operation == CREATE_TRANSFERS
-            && !writes.is_empty()
+        let has_limits = self.request.operation == SET_CREDIT_LIMITS;
+        let has_transfers = self.request.operation == CREATE_TRANSFERS;
+        let needs_check = !writes.is_empty()
             && self.directory(routing).groups() > 1
-            && routing.unique_ids.covers(spread.events());
+            && (has_transfers && routing.unique_ids.covers(spread.events())
+                || has_limits && !spread.groups.is_empty());
         if !needs_check {
             return RequestStep::Enter(Phase::Spread(spread), writes);
         }
-        let ids_of = |part: &Part| ascending(part.transfers().iter().map(|one| one.id.get()));
+        let ids_of = |part: &Part| match has_limits {
+            true => ascending(part.credit_limits().iter().map(|one| one.id.get())),
+            false => ascending(part.transfers().iter().map(|one| one.id.get())),
+        };
         let ids = Vec::from_iter(spread.parts.iter().map(ids_of));
         let parts = spread.parts.iter().zip(&ids);
         let claims = Vec::from_iter(parts.map(|(part, ids)| claim(part.group, ids, self.origin)));
@@ -69,6 +81,7 @@ impl ClientRequest {
             spread,
             writes,
             ids,
+            has_limits,
             round: Round::Claim,
         };
         RequestStep::Enter(Phase::Ids(Box::new(check)), claims)
@@ -95,10 +108,17 @@ impl IdCheck {
     }
 
     /// Returns the next round. It has no sub-requests if the check is over.
-    fn next(&self, answers: &[Bytes], groups: u64, origin: Origin) -> (Round, Vec<PlannedRequest>) {
+    fn next(
+        &mut self,
+        answers: &[Bytes],
+        groups: u64,
+        origin: Origin,
+    ) -> (Round, Vec<PlannedRequest>) {
         let mut conflicting = Vec::new();
         match &self.round {
-            Round::Claim => return (Round::Check, self.questions(groups)),
+            Round::Claim | Round::Revoke => return (Round::Check, self.questions(groups)),
+            Round::Check if self.has_limits => return self.limits_checked(answers, groups),
+            Round::ExamineLimits => conflicting = self.limits_examined(answers, groups),
             Round::Check if answers.iter().any(|answer| id_check::is_claimed(answer)) => {
                 conflicting.extend(self.spread.parts.iter().map(|part| part.group));
             }
@@ -140,7 +160,7 @@ impl IdCheck {
         }
         ids.sort();
         let question = |group| {
-            let own = parts().find(|(part, _)| part.group == group);
+            let own = parts().find(|(part, _)| part.group == group && !self.has_limits);
             let (events, own) = own.map_or((&[][..], &[][..]), |(part, own)| {
                 (part.transfers(), &own[..])
             });

@@ -122,6 +122,19 @@ impl Event for CreditLimit {
             imported: false,
         }
     }
+
+    /// Only the repetitions of an id count, because the events are handed back, and the first must be executed.
+    fn entangled(events: &[Self], groups: &[u64]) -> BTreeSet<usize> {
+        let mut first = FxHashMap::default();
+        let is_repetition =
+            |at: &usize| *first.entry(events[*at].id.get()).or_insert(groups[*at]) != groups[*at];
+        let may_be_used =
+            |at: &usize| !is_remote(groups[*at]) && ![0, u128::MAX].contains(&events[*at].id.get());
+        (0..events.len())
+            .filter(may_be_used)
+            .filter(is_repetition)
+            .collect()
+    }
 }
 
 impl Event for AttachmentEvent {
@@ -184,6 +197,19 @@ pub(crate) struct Spread {
     /// Further lists like `groups`, one for each later version of the directory of ledgers that moves
     /// any event to another group.
     pub(crate) later_groups: Vec<Vec<u64>>,
+    pub(crate) corrections: Vec<Correction>,
+}
+
+/// The result of a failed event that its group cannot know, because it depends on another group.
+#[derive(Debug)]
+pub(crate) struct Correction {
+    /// The event's index in the request.
+    pub(crate) event: usize,
+    /// The status that is corrected. A group may have stored another one for an earlier attempt, which stands.
+    pub(crate) replaced: u32,
+    pub(crate) status: u32,
+    /// The timestamp of the record that the event repeats, or 0.
+    pub(crate) existing: u64,
 }
 
 /// A group's part of a request.
@@ -199,6 +225,12 @@ impl Part {
     /// Returns the events of a part of `create_transfers`.
     pub(crate) fn transfers(&self) -> &[Transfer] {
         let batches = Batches::parse(&self.body, size_of::<Transfer>());
+        view(batches.expect("it was closed").elements())
+    }
+
+    /// Returns the events of a part of `set_credit_limits`.
+    pub(crate) fn credit_limits(&self) -> &[CreditLimit] {
+        let batches = Batches::parse(&self.body, size_of::<CreditLimit>());
         view(batches.expect("it was closed").elements())
     }
 }
@@ -551,6 +583,7 @@ impl Spreading {
             counts,
             crossings: self.crossings,
             later_groups: Vec::new(),
+            corrections: Vec::new(),
             body,
             groups,
         }
@@ -570,13 +603,39 @@ impl Spread {
             body: body.clone(),
             groups,
             later_groups: Vec::new(),
+            corrections: Vec::new(),
         }
     }
 
     /// Makes one answer of the parts' answers; `None` if they are not answers to these parts.
     #[must_use]
     pub(crate) fn join(&self, answers: &[Bytes]) -> Option<Bytes> {
-        self.join_all(answers, &[])
+        let joined = self.join_all(answers, &[])?;
+        if self.corrections.is_empty() {
+            return Some(joined);
+        }
+        let mut body = joined.to_vec();
+        let results = <[CreateResult]>::mut_from_bytes(&mut body).ok()?;
+        for correction in &self.corrections {
+            let result = &mut results[correction.event];
+            if result.status == correction.replaced {
+                let existing = Some(correction.existing).filter(|time| *time != 0);
+                let timestamp = existing.unwrap_or(result.timestamp.get());
+                *result = CreateResult::new(timestamp, correction.status);
+            }
+        }
+        Some(body.into())
+    }
+
+    /// Returns the indexes in the request of the events of one part.
+    pub(crate) fn events_in(&self, part: usize) -> Vec<usize> {
+        let is_in_part = |at: &usize| self.sources[*at] == Source::In(part);
+        (0..self.sources.len()).filter(is_in_part).collect()
+    }
+
+    /// Returns the events of a request of `set_credit_limits`.
+    pub(crate) fn credit_limits(&self) -> &[CreditLimit] {
+        &view(&self.body)[..self.groups.len()]
     }
 
     /// Returns the events of a request that has chains to run as transactions.
