@@ -122,7 +122,9 @@ impl Ledger {
         // that the readers' positions stay valid.
         let is_of_stream = matches!(
             read,
-            Read::GetChangeEvents(_) | Read::GetChanges(_) | Read::GetCut(CutStep::Posted(_))
+            Read::GetChangeEvents(_)
+                | Read::GetChanges(_)
+                | Read::GetCut(CutStep::Posted(_) | CutStep::Creators(_))
         );
         let own = books.ownership.own.clone().filter(|_| !is_of_stream);
         let (has_all, permit) = (own.is_none(), books.rules.permit(caller).within(own));

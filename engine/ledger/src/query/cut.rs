@@ -1,5 +1,7 @@
 //! A group's answers to `get_cut`; see [`crate::records::cut`].
 
+mod creators;
+
 use core::ops::{ControlFlow, Range};
 
 use zerocopy::IntoBytes;
@@ -37,6 +39,7 @@ pub(crate) fn begin(
         CutStep::Candidates(time) => candidates(books, time.min(now), permit),
         CutStep::Parts(_) | CutStep::EndedParts(_) => parts(),
         CutStep::Posted(span) => posted(books, span, permit),
+        CutStep::Creators(_) => creators::begin(books, permit),
         CutStep::Accounts(time, ..) => accounts(books, time, permit),
     }
 }

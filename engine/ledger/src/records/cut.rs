@@ -12,10 +12,11 @@
 //! accounts     Spans, then account ids  an Account for each id that the group has
 //! ```
 //!
-//! A reader of changes finds the other parts of the transactions on its page with two more:
+//! A reader of changes finds the other parts of the transactions on its page with three more:
 //!
 //! ```text
 //! posted       one Span                 the numbers of the transactions that have transfers in it
+//! creators     account ids              the numbers of the transactions with chains over groups that created them
 //! ended parts  transaction numbers      as for parts, but only after their intents have ended
 //! ```
 
@@ -33,6 +34,7 @@ const PARTS: u32 = 1;
 const ACCOUNTS: u32 = 2;
 const POSTED: u32 = 3;
 const ENDED_PARTS: u32 = 4;
+const CREATORS: u32 = 5;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -76,6 +78,13 @@ pub fn ended_parts(numbers: &[u128]) -> Vec<u8> {
 #[must_use]
 pub fn posted(span: Span) -> Vec<u8> {
     body(POSTED, 0, &[span], &[])
+}
+
+/// Returns the body that asks for the transactions which have created these accounts, if they have a chain over several
+/// groups. The accounts must be in the order of their creation.
+#[must_use]
+pub fn creators(accounts: &[u128]) -> Vec<u8> {
+    body(CREATORS, 0, &[], accounts)
 }
 
 /// The timestamps of the rows that one transaction has added to a group.
@@ -149,6 +158,7 @@ pub(crate) enum CutStep<'a> {
     Parts(&'a [U128]),
     EndedParts(&'a [U128]),
     Posted(Span),
+    Creators(&'a [U128]),
     Accounts(u64, &'a [Span], &'a [U128]),
 }
 
@@ -166,6 +176,7 @@ impl<'a> Framed<'a> for CutStep<'a> {
             (PARTS, [], _) => Some(Self::Parts(numbers)),
             (ENDED_PARTS, [], _) => Some(Self::EndedParts(numbers)),
             (POSTED, [span], []) => Some(Self::Posted(*span)),
+            (CREATORS, [], _) => Some(Self::Creators(numbers)),
             (ACCOUNTS, ..) => Some(Self::Accounts(head.time.get(), spans, numbers)),
             _ => None,
         }
@@ -179,6 +190,7 @@ impl CutStep<'_> {
             Self::Candidates(_) => (1 + CANDIDATES_MAX) * size_of::<U128>(),
             Self::Parts(numbers) | Self::EndedParts(numbers) => numbers.len() * size_of::<Span>(),
             Self::Posted(_) => EVENTS_MAX * size_of::<U128>(),
+            Self::Creators(ids) => size_of_val(*ids),
             Self::Accounts(_, _, ids) => ids.len() * size_of::<crate::records::account::Account>(),
         }
     }

@@ -169,7 +169,8 @@ pub struct Context {
     pub partner: U64,
     /// A combination of [`Self::GATE`] and the constants after it.
     pub flags: U16,
-    /// The number of groups that have transfers of the chain, or 0 if it stays within one cluster.
+    /// The number of groups that have events of a payment between regions, or of a transaction that creates a chain of
+    /// accounts in several groups. Otherwise it is 0.
     pub groups: U16,
 }
 

@@ -1,7 +1,7 @@
 //! Follows the parts of cross-group transactions through the stream of changes, so that a reader can stop where it has
 //! each transaction whole or not at all.
 //!
-//! A page of changes does not say which of them belong to a transaction. Its group is therefore asked for the
+//! A page does not say which of its changes and new accounts belong to a transaction. Its group is therefore asked for the
 //! transactions on the page, and all groups for the timestamps of their parts. Once the stream has returned a change
 //! of one part, each group *owes* its changes up to the end of its own part.
 //!
@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ledger::account::Account;
 use ledger::change::Change;
 use ledger::cut::{self, Span};
 use ledger::directory::Directory;
@@ -76,10 +77,33 @@ impl Parts {
         // The group scans all rows of a span, so a long run that the reader is not shown ends the span.
         for run in rows.chunk_by(|one, next| next.0.saturating_sub(one.0) <= EVENTS_MAX as u64) {
             let span = Span::new(run[0].1, run[run.len() - 1].1);
-            match source.records::<U128>(group, GET_CUT, &cut::posted(span)) {
-                Err(error) if error.is_unknown_operation() => break,
-                numbers => self.listed.extend(numbers?.iter().map(|one| one.get())),
-            }
+            self.ask(source, group, &cut::posted(span))?;
+        }
+        Ok(())
+    }
+
+    /// Asks a group for the transactions in which the accounts of its page were linked to those of other groups.
+    pub(super) fn list_creators<'a>(
+        &mut self,
+        source: &mut impl Source,
+        group: GroupId,
+        accounts: impl Iterator<Item = &'a Account>,
+    ) -> Result<(), ClientError> {
+        for ids in Vec::from_iter(accounts.map(|account| account.id.get())).chunks(EVENTS_MAX) {
+            self.ask(source, group, &cut::creators(ids))?;
+        }
+        Ok(())
+    }
+
+    fn ask(
+        &mut self,
+        source: &mut impl Source,
+        group: GroupId,
+        question: &[u8],
+    ) -> Result<(), ClientError> {
+        match source.records::<U128>(group, GET_CUT, question) {
+            Err(error) if error.is_unknown_operation() => {}
+            numbers => self.listed.extend(numbers?.iter().map(|one| one.get())),
         }
         Ok(())
     }
@@ -154,7 +178,7 @@ impl Parts {
         self.owed.contains_key(&group)
     }
 
-    /// Notes that the stream returns a group's change with this timestamp. Returns whether it belongs to a transaction.
+    /// Notes that the stream returns a group's event with this timestamp. Returns whether it belongs to a transaction.
     pub(super) fn pass(&mut self, group: usize, time: u64) -> bool {
         let ends = self.transaction_at(group, time).cloned();
         for (other, last) in ends.iter().flat_map(|ends| ends.iter()) {

@@ -37,6 +37,8 @@ const PAGE_MIN: usize = 16;
 const OVERLAPPING_MAX: usize = 100_000;
 /// The nanoseconds by which the rest of a chain may overtake other groups' events, which must not starve.
 const OVERTAKING_NS_MAX: u64 = 1_000_000_000;
+/// A bound on the nanoseconds between the timestamps of two accounts of one chain in one group.
+const LINKED_NS_MAX: u64 = 1_000_000;
 
 /// The creation of an account, or a change.
 #[derive(Clone, Copy, Debug)]
@@ -151,11 +153,16 @@ impl Page {
         next.or(self.is_full.then_some(0))
     }
 
-    /// Returns whether the group's next change may belong to the same chain as `event`, which was just taken from the page. The
+    /// Returns whether the group's next event may belong to the same chain as `event`, which was just taken from the page. The
     /// rows of a chain follow each other, apart from their details, and a hidden row ends a group's part of a longer chain.
     fn may_continue(&self, event: &Event) -> bool {
-        let Some(change) = event.numbered_change().filter(|_| event.is_linked()) else {
+        if !event.is_linked() {
             return false;
+        }
+        let Some(change) = event.numbered_change() else {
+            return self.events.front().map_or(self.is_full, |next| {
+                next.account().is_some() && next.timestamp() <= event.timestamp() + LINKED_NS_MAX
+            });
         };
         let next = self.events.iter().find_map(Event::numbered_change);
         next.map_or(self.is_full, |next| {
@@ -217,8 +224,16 @@ impl Page {
 struct OpenChains {
     /// The groups whose last change may be followed by a further one of its chain.
     groups: BTreeSet<u64>,
+    /// The groups whose last event is an account that may be followed by a further one of its chain.
+    of_accounts: BTreeSet<u64>,
     /// The former position in each group that has had an event since.
     before: BTreeMap<u64, Option<InGroup>>,
+}
+
+impl OpenChains {
+    fn has(&self, group: u64) -> bool {
+        self.groups.contains(&group) || self.of_accounts.contains(&group)
+    }
 }
 
 /// A reader of the events of all groups of a cluster.
@@ -351,20 +366,24 @@ impl Stream {
 
     /// Notes an event that was taken from its page, before the position moves past it.
     fn follow_chains(&mut self, group: u64, event: &Event) {
-        let (OpenChains { groups, before }, pages) = (&mut self.open_chains, &self.pages);
-        let is_in_part =
-            event.change().is_some() && self.parts.pass(group as usize, event.timestamp());
-        if !is_in_part && pages[group as usize].may_continue(event) {
-            groups.insert(group);
-        } else if event.change().is_some() {
-            groups.remove(&group);
-        }
+        let (open, pages) = (&mut self.open_chains, &self.pages);
+        let is_in_part = self.parts.pass(group as usize, event.timestamp());
+        open.of_accounts.remove(&group);
+        let groups = match event.0 {
+            Happened::Account(_) => &mut open.of_accounts,
+            Happened::Change(..) => &mut open.groups,
+        };
+        match !is_in_part && pages[group as usize].may_continue(event) {
+            true => groups.insert(group),
+            false => groups.remove(&group),
+        };
+        let is_whole = open.groups.is_empty() && open.of_accounts.is_empty();
         let next = |other: usize| pages.get(other).and_then(Page::next_timestamp);
-        if self.parts.settle(next) && groups.is_empty() && (is_in_part || !event.is_linked()) {
-            before.clear();
+        if self.parts.settle(next) && is_whole && (is_in_part || !event.is_linked()) {
+            open.before.clear();
         } else {
             let seen = self.position.0.get(&group).copied();
-            before.entry(group).or_insert(seen);
+            open.before.entry(group).or_insert(seen);
         }
     }
 
@@ -414,13 +433,15 @@ impl Stream {
         end: &Position,
     ) -> Result<Position, ChangesError> {
         let next = |seen: &InGroup| seen.change.map_or(0, Cursor::next);
+        let newest = |seen: &InGroup| seen.account.map_or(0, |account| account.timestamp);
         let mut behind = Vec::from_iter(&end.0);
         let mut overlapping = 0;
         while overlapping < OVERLAPPING_MAX && self.read(source)?.is_some() {
             // A group that has no further event can be before a bookmark in `end`.
             behind.retain(|&(group, end)| {
+                let seen = self.position.0.get(group).copied().unwrap_or_default();
                 !self.idle.contains(&(*group as usize))
-                    && self.position.0.get(group).map_or(0, next) < next(end)
+                    && (next(&seen) < next(end) || newest(&seen) < newest(end))
             });
             if behind.is_empty() && self.is_between_chains() {
                 break;
@@ -456,7 +477,7 @@ impl Stream {
         let is_near = |(time, _): &(u64, usize)| time - oldest.0 <= OVERTAKING_NS_MAX;
         // A group that was split off must not overtake the earlier events of its parent.
         let goes_first = |&(_, group): &(u64, usize)| {
-            (self.parts.owes(group) || self.open_chains.groups.contains(&(group as u64)))
+            (self.parts.owes(group) || self.open_chains.has(group as u64))
                 && self.directory.born_at(group as u64) <= oldest.0
         };
         let mut near = self.ready.iter().copied().take_while(is_near);
@@ -515,8 +536,14 @@ impl Stream {
                 self.pages[group].read_attachments(source, &self.directory)?;
             }
             if self.joins_parts && self.pages.len() > 1 {
-                let events = self.pages[group].events.iter();
-                (self.parts).list(source, id, events.filter_map(Event::numbered_change))?;
+                let events = || self.pages[group].events.iter();
+                let changes = events().filter_map(Event::numbered_change);
+                // A single group creates its accounts without transactions.
+                let alone_until = self.directory.born_at(1);
+                let later = events().filter(|event| event.timestamp() > alone_until);
+                let accounts = later.filter_map(Event::account);
+                self.parts.list(source, id, changes)?;
+                self.parts.list_creators(source, id, accounts)?;
             }
             self.due.pop();
             self.schedule(group);
@@ -551,6 +578,7 @@ impl Stream {
             None => {
                 self.idle.push(group);
                 self.open_chains.groups.remove(&(group as u64));
+                self.open_chains.of_accounts.remove(&(group as u64));
             }
         }
         // Read the idle groups again regularly, so that a group with a backlog cannot starve them.

@@ -3,7 +3,7 @@
 use ledger::instruction::operation;
 use ledger::pieces;
 use ledger::transaction::{CONCEALED, Context, DELEGATE, Reserve, Resolve, TELL, WITHDRAW};
-use ledger::transfer::Transfer;
+use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::IntoBytes;
 
 use crate::attempt::{CommitAttempt, CommitStep, is_confidential};
@@ -188,6 +188,8 @@ impl CommitAttempt {
             context.gate.set(self.parts[self.home_part].group);
             let with_events = self.parts.iter().filter(|part| !part.positions.is_empty());
             context.groups.set(with_events.count() as u16);
+        } else if self.has_accounts() && self.links_groups() {
+            context.groups.set(self.parts.len() as u16);
         }
         // A group's record of the transaction can name only one partner, which is a remote group that
         // is later checked for data loss. If the chain has several remote groups, the transaction
@@ -202,6 +204,19 @@ impl CommitAttempt {
             context.partner.set(partner.group);
         }
         context
+    }
+
+    /// Returns whether an event is linked to a next one in another group. Accounts have that flag at the same offset.
+    fn links_groups(&self) -> bool {
+        let leaves = |part: &Part| {
+            let mut runs = part.positions.chunk_by(|one, next| one + 1 == *next);
+            runs.any(|run| {
+                self.events[run[run.len() - 1]]
+                    .flags()
+                    .has(TransferFlags::LINKED)
+            })
+        };
+        self.parts.len() > 1 && self.parts.iter().any(leaves)
     }
 
     fn resolve(&self, at: usize, action: u32, after: u64, defers: bool) -> SubRequest {

@@ -12,7 +12,7 @@ use machine::ids::Index;
 use machine::levels::LEVEL_MAX;
 use machine::state_machine::{Command, StateMachine};
 
-use transaction::sequence::{Chain, IntentCoordinator};
+use transaction::sequence::{Chain, IntentCoordinator, Member};
 
 use super::*;
 use node::client::ClientError;
@@ -271,8 +271,13 @@ fn a_stream_of_one_account_has_all_its_events_and_skips_most_others() {
     bank.read_all(&position).expect("the position is valid");
 }
 
-/// Books exchanges between all groups, of which four are under way at a time. Returns their number.
-fn exchange_concurrently(bank: &mut Bank, random: &mut SplitMix64) -> u128 {
+/// Books exchanges between all groups, of which four are under way at a time. Returns their number. `has_accounts` says
+/// which of them create two linked accounts instead.
+fn exchange_concurrently(
+    bank: &mut Bank,
+    random: &mut SplitMix64,
+    has_accounts: impl Fn(u128) -> bool,
+) -> u128 {
     let (mut running, mut count) = (Vec::new(), 0);
     while count < 60 || !running.is_empty() {
         if count < 60 && running.len() < 4 {
@@ -281,7 +286,11 @@ fn exchange_concurrently(bank: &mut Bank, random: &mut SplitMix64) -> u128 {
             let groups = [first, (first + 1 + random.below(GROUPS - 1)) % GROUPS];
             let leg = |(at, group): (u128, u64)| {
                 let ids = &bank.accounts[group as usize];
-                let leg = Transfer::new(1_000 + 2 * count + at, 1, 1).between(ids[0], ids[1]);
+                let id = 1_000 + 2 * count + at;
+                let leg: Transfer = match has_accounts(count) {
+                    true => zerocopy::transmute!(Account::new(id, 1, 1)),
+                    false => Transfer::new(id, 1, 1).between(ids[0], ids[1]),
+                };
                 let flags = TransferFlags(TransferFlags::LINKED.0 * u16::from(at == 0));
                 (group, leg.with_flags(flags))
             };
@@ -290,7 +299,9 @@ fn exchange_concurrently(bank: &mut Bank, random: &mut SplitMix64) -> u128 {
                 events: (0..).zip(groups).map(leg).collect(),
                 across: None,
             };
-            running.push(IntentCoordinator::new(vec![chain.into()], 0, &[]));
+            let mut member = Member::from(chain);
+            member.has_accounts = has_accounts(count);
+            running.push(IntentCoordinator::new(vec![member], 0, &[]));
         }
         let at = random.below(running.len() as u64) as usize;
         let mut answers = Vec::new();
@@ -316,17 +327,19 @@ fn exchange_concurrently(bank: &mut Bank, random: &mut SplitMix64) -> u128 {
 
 #[test]
 fn a_stream_is_between_chains_exactly_when_it_has_both_legs_of_every_begun_exchange() {
-    for seed in 0..20 {
+    for seed in 0..30 {
         let (mut random, mut bank) = (SplitMix64::new(seed), Bank::new());
         for group in 0..GROUPS as usize {
             bank.ledgers[group].raise(LEVEL_MAX);
             (0..2).for_each(|_| bank.add(group, true));
         }
-        let exchanges = exchange_concurrently(&mut bank, &mut random);
+        // A seed has only transfers, only accounts, or both.
+        let has_accounts = |number: u128| [false, true, number % 3 == 1][seed as usize % 3];
+        let exchanges = exchange_concurrently(&mut bank, &mut random, has_accounts);
         let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("the start");
         let (mut halves, mut legs, mut ends) = (BTreeSet::new(), 0, 0);
         while let Some((_, event)) = stream.read(&mut bank).expect("it can be read") {
-            if event.change().is_some() {
+            if id_of(&event) > 1_000 {
                 let exchange = id_of(&event) / 2;
                 if !halves.remove(&exchange) {
                     halves.insert(exchange);
