@@ -84,6 +84,8 @@ pub enum Mutant {
     LookupUnconfirmed,
     /// A read of several groups takes a cut without closing the time of the groups that are behind.
     CutNotClosed,
+    /// A read of the accounts of several groups joins their answers, and takes no cut.
+    CutSkipped,
     /// A transfer's id is checked against the rows of other groups, but not against their claims and intents.
     RacingTransferUnseen,
     /// A transfer is executed although another group has used its id.

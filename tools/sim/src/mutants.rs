@@ -75,6 +75,7 @@ pub(crate) const GROUPS: &[Group] = groups! {
         "books-share-timestamps": Books(B::LanesShared), 0;
         "reads-pass-intents": Books(B::ReadsPassIntents), 0;
         "lookups-are-not-confirmed": Chains(X::LookupUnconfirmed), 0;
+        "balances-are-read-without-a-cut": Chains(X::CutSkipped), 0;
         "books-forget-a-post": Books(B::PostForgotten), 0;
         "books-decide-again": Books(B::DecidedAgain), 0;
         "books-forget-failed-ids": Books(B::FailedIdForgotten), 0;

@@ -247,7 +247,7 @@ impl ClientRequest {
             return RequestStep::Reply(earlier);
         }
         let has_accounts = [LOOKUP_ACCOUNTS, QUERY_ACCOUNTS].contains(&self.request.operation);
-        if has_accounts && spans_groups(&reply, directory) {
+        if has_accounts && spans_groups(&reply, directory) && !is_planted(Mutant::CutSkipped) {
             let cut_search = CutSearch::closing(groups_of(&reply, directory));
             let (phase, planned) = search(cut_search, Purpose::Accounts(reply), directory.groups());
             return RequestStep::Enter(phase, planned);

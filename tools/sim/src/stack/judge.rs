@@ -602,6 +602,7 @@ impl World {
         self.judge_splits()?;
         stack.payments.judge_readers(self)?;
         stack.payments.judge_lookups()?;
+        stack.payments.judge_balance_reads(self)?;
         stack.payments.judge_isolation(self, &stack.bank)?;
         stack.payments.judge_compliance(self, &stack.bank)?;
         if !self.plan.has_backup() {
