@@ -6,7 +6,7 @@
 //!   `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`) or from the machine's role.
 //! - `gs://bucket/prefix` names Google Cloud Storage, and `az://account/container/prefix` names Azure
 //!   Blob Storage. Both accept `endpoint`.
-//! - In a bucket's keys, the prefix is encoded as by [`object_store::path::Path`]. Characters that
+//! - In a bucket's keys, the prefix is encoded as by `object_store::path::Path`. Characters that
 //!   stores advise against are percent-encoded, spaces and non-ASCII letters are percent-encoded
 //!   twice, and repeated slashes become one.
 

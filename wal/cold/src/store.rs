@@ -7,6 +7,7 @@
 //! - A listing may lack recent changes, so objects with known names are checked one by one.
 
 mod backend;
+#[cfg(feature = "clouds")]
 mod bucket;
 mod deadline;
 mod folder;

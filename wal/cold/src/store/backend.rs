@@ -1,5 +1,6 @@
 //! Passes a task to a folder or a bucket, under a deadline.
 
+#[cfg(feature = "clouds")]
 use super::bucket::BucketClient;
 use super::deadline::{Deadlines, STALL};
 use super::folder::Folder;
@@ -16,25 +17,31 @@ pub(super) struct Backend {
 
 enum BackendClient {
     Folder(Folder),
+    #[cfg(feature = "clouds")]
     Bucket(Box<BucketClient>),
 }
 
 impl Backend {
+    #[cfg_attr(not(feature = "clouds"), expect(unused_variables))]
     pub(super) fn open(
         location: &Location,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, OpenError> {
         let client = match location {
             Location::Folder(path) => BackendClient::Folder(Folder::open(path)?),
+            #[cfg(feature = "clouds")]
             Location::Bucket(bucket) => {
                 BackendClient::Bucket(Box::new(BucketClient::open(bucket, variables)?))
             }
+            #[cfg(not(feature = "clouds"))]
+            Location::Bucket(_) => return Err(OpenError::NoClouds),
         };
         let deadlines = Deadlines::new(STALL);
         Ok(Self { client, deadlines })
     }
 
     pub(super) fn find_all_hidden(&self) {
+        #[cfg(feature = "clouds")]
         if let BackendClient::Bucket(bucket) = &self.client {
             bucket.find_all_hidden();
         }
@@ -49,6 +56,7 @@ impl Backend {
         let perform = |deadline| async move {
             match &self.client {
                 BackendClient::Folder(folder) => folder.perform(task, summary, deadline).await,
+                #[cfg(feature = "clouds")]
                 BackendClient::Bucket(bucket) => bucket.perform(task, summary, deadline).await,
             }
         };

@@ -18,6 +18,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
 use self::calls::Calls;
 use self::files::Files;
 use self::listing::Wanted;
@@ -27,6 +29,16 @@ use super::remote::OpenError;
 use super::task_summary::TaskSummary;
 use super::{Outcome, StoreError, Task};
 use crate::kinds::remnant_of;
+
+/// The characters that are percent-encoded in file names. They are those of a bucket's keys, so that a store can be
+/// copied between a folder and a bucket.
+const ESCAPED: &AsciiSet = &{
+    let (mut set, mut rest) = (CONTROLS.add(b'"'), br"\{}[]<>^%`~#|*?".as_slice());
+    while let [first, later @ ..] = rest {
+        (set, rest) = (set.add(*first), later);
+    }
+    set
+};
 
 /// The time for which opening a store waits for the file system.
 const OPENING: Duration = Duration::from_secs(1);
@@ -160,10 +172,15 @@ impl FolderState {
 
 /// Returns a name as a relative path, in which special characters and `..` are percent-encoded.
 fn encoded(name: &str) -> String {
-    match remnant_of(name).filter(|_| listing::is_unfinished(name)) {
-        Some((object, id)) => format!("{}#{id}", encoded(object)),
-        None => object_store::path::Path::from(name).into(),
+    if let Some((object, id)) = remnant_of(name).filter(|_| listing::is_unfinished(name)) {
+        return format!("{}#{id}", encoded(object));
     }
+    let parts = name.split('/').filter(|part| !part.is_empty());
+    let parts = parts.map(|part| match part {
+        "." | ".." => "%2E".repeat(part.len()),
+        _ => utf8_percent_encode(part, ESCAPED).to_string(),
+    });
+    Vec::from_iter(parts).join("/")
 }
 
 /// Returns whether a component of the path is a file instead of a directory. Returns false if the
@@ -190,4 +207,13 @@ fn leads_through_file(path: &Path) -> io::Result<bool> {
         let _ = late.send(());
         false
     }))
+}
+
+#[test]
+fn a_file_has_the_name_that_its_object_would_have_in_a_bucket() {
+    let names = ('\0'..='\u{100}').map(|letter| format!("a/{letter}b"));
+    for name in names.chain(["", "/a//b/", "../.", "a/.../b"].map(String::from)) {
+        let key = object_store::path::Path::from(name.as_str());
+        assert_eq!(encoded(&name), key.as_ref(), "{name:?}");
+    }
 }

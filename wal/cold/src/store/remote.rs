@@ -20,7 +20,7 @@ use super::keys::Keys;
 use super::{Busy, Ended, ObjectStore, Outcome, StoreError, Task};
 use crate::key::KeyKeeper;
 use crate::limits::TASKS_MAX;
-use crate::location::{Location, Service};
+use crate::location::Location;
 
 /// The time for which dropping a store waits for its threads. They end later if they hang.
 const CLOSING: Duration = Duration::from_millis(200);
@@ -45,8 +45,14 @@ pub enum OpenError {
         flaw: String,
     },
     /// The client library refuses the settings.
+    #[cfg(feature = "clouds")]
     #[error("the store cannot be used: {0}")]
     Client(#[from] object_store::Error),
+    /// The address names a bucket, and the program has no client for buckets.
+    #[error(
+        "this program can use only file:// stores; build it with the Cargo feature `clouds` of quorate-app or quorate-node"
+    )]
+    NoClouds,
     /// The background thread or its runtime could not be started.
     #[error("the thread for the store could not be started: {0}")]
     Thread(#[from] std::io::Error),
@@ -65,9 +71,10 @@ fn environment() -> impl Iterator<Item = (String, String)> {
 /// alone says where its objects go.
 #[must_use]
 pub fn effective_address(address: &str) -> String {
-    let endpoint = match address.parse() {
+    let endpoint: Option<String> = match address.parse::<Location>() {
+        #[cfg(feature = "clouds")]
         Ok(Location::Bucket(bucket))
-            if bucket.service().0 == Service::S3 && bucket.endpoint.is_none() =>
+            if bucket.service().0 == crate::location::Service::S3 && bucket.endpoint.is_none() =>
         {
             super::bucket::endpoint_of(&bucket, environment())
         }
