@@ -11,7 +11,7 @@
 pub mod batching;
 pub mod directory;
 pub mod discovery;
-mod leaders;
+pub mod leaders;
 pub mod log_reader;
 pub mod members;
 mod pipeline;
@@ -115,13 +115,14 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client with a unique `identity`. It connects when the first request is sent.
+    /// Creates a client, which connects when the first request is sent. Its `identity` must not be 0. From level 7 on,
+    /// other clients may have had it, or have it too.
     #[must_use]
     pub fn new(layout: Layout, identity: u128) -> Self {
         Self::discovered(Discovery::known(layout, None), identity)
     }
 
-    /// Creates a client with a unique `identity` for a cluster that has been discovered. It uses
+    /// Creates a client with an `identity` for a cluster that has been discovered. It uses
     /// the certificates of the discovery, and follows the nodes' host names to new addresses. Its
     /// requests are attributed to the certificate's holder.
     #[must_use]
@@ -332,7 +333,7 @@ impl Client {
     }
 
     fn session(&mut self, head: &RequestHead) -> &mut Session {
-        self.sessions.entry(GroupId(head.group)).or_default()
+        (self.sessions.entry(GroupId(head.group))).or_insert_with(Session::of_shared_identity)
     }
 
     fn begin_request(

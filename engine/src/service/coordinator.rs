@@ -321,7 +321,7 @@ impl Coordinator {
         let (reads, sub_requests) = (&mut self.reads, &mut self.sub_requests);
         let late = sub_requests.late(|id| reads.confirmed_at(id), now);
         for id in &late {
-            (sub_requests.routing.leaders).remove(&sub_requests.all[id].group);
+            (sub_requests.routing.leaders).forget(sub_requests.all[id].group);
             reads.cancel(*id, sub_requests);
         }
         sub_requests.lose(&late, now);

@@ -135,6 +135,12 @@ pub fn random_identity() -> io::Result<u128> {
     Ok(u128::from_le_bytes(random.expose()).max(1))
 }
 
+/// Returns the nonzero client id after `last`, and stores it there.
+pub fn next_identity(last: &mut u128) -> u128 {
+    *last = last.wrapping_add(1).max(1);
+    *last
+}
+
 impl<C: Default> Handle<C> {
     /// Returns the handle to a worker that gets a turn after each call of `wake`.
     #[must_use]

@@ -55,7 +55,7 @@ impl Coordinator {
 
     /// Forgets the known leaders, so that the next calls learn them from the local node.
     pub(crate) fn forget_leaders(&mut self) {
-        self.sub_requests.routing.leaders.clear();
+        self.sub_requests.routing.leaders.forget_all();
     }
 
     pub(crate) const fn has_pool(&self) -> bool {

@@ -160,7 +160,7 @@ impl ClientSessions {
         if !self.presence.follow(self.registrations.total()) {
             return;
         }
-        let leads = sub_requests.routing.leaders.get(&0).copied() == sub_requests.routing.own;
+        let leads = sub_requests.routing.leaders.of(0) == sub_requests.routing.own;
         for due in self
             .presence
             .due(|client| leads || self.affinities.is_alone(client))

@@ -26,12 +26,6 @@ use node::config::{Layout, NodeAddress};
 const LATER: usize = 1 << 20;
 /// The maximum number of replicas that TigerBeetle clients support.
 const RANKS_MAX: usize = 6;
-/// A node whose connection was lost is skipped for this many attempts, which take about a second.
-/// The reason is that a restarting node accepts connections but does not answer.
-const TRIES_ELSEWHERE: u32 = 24;
-/// After this time, a node whose connection was lost is tried like any other, because it may be the
-/// only one that a client can reach.
-const LOST_NS: u64 = 10_000_000_000;
 
 /// The number of Raft terms in an era. When an operator accepts a loss of data, the term jumps to a
 /// later era. Each era counts as only one term when a TigerBeetle view number is computed.
@@ -62,8 +56,6 @@ pub(crate) struct Roster {
     queries: usize,
     is_outdated: bool,
     pub(super) found: Vec<Found>,
-    /// The index of the node whose connection was lost most recently, and the time of the loss.
-    pub(super) lost: Option<(usize, Time)>,
 }
 
 impl Roster {
@@ -86,7 +78,6 @@ impl Roster {
             queries: 0,
             is_outdated: false,
             found: Vec::new(),
-            lost: None,
         }
     }
 
@@ -98,19 +89,9 @@ impl Roster {
         known.map(|known| known.index)
     }
 
-    /// Returns the index of the node to try next for a group whose leader is unknown.
-    pub(super) fn candidate(&self, group: u64, tries: u32, now: Time) -> usize {
-        let nodes = self.present.len();
-        let is_early = |at| nodes > 1 && tries < TRIES_ELSEWHERE && now.since(at) < LOST_NS;
-        let avoided = self
-            .lost
-            .and_then(|(index, at)| is_early(at).then_some(index));
-        let indexes = || {
-            let indexes = placement::ranks_of(group, nodes).map(|rank| self.present[rank]);
-            indexes.filter(|index| Some(*index) != avoided)
-        };
-        let index = indexes().nth(tries as usize % indexes().count().max(1));
-        index.unwrap_or(self.present[0])
+    /// Returns the indexes of the current members, in a group's order of preferred leaders.
+    pub(super) fn ranked(&self, group: u64) -> impl Iterator<Item = usize> {
+        placement::ranks_of(group, self.present.len()).map(|rank| self.present[rank])
     }
 
     /// Returns the indexes of the current members.
@@ -280,15 +261,6 @@ mod tests {
         let second = roster.view(30_000_000_000_002, 0, first);
         assert!(20 < first && first < second && second < u32::MAX / 2);
         assert_eq!([first % 3, second % 3], [1, 0]);
-    }
-
-    #[test]
-    fn a_lost_node_is_left_out_at_first() {
-        let mut roster = founded(3);
-        roster.lost = Some((0, Time(0)));
-        let tried = [0, 1, 2, 23, 24].map(|tries| roster.candidate(0, tries, Time(1)));
-        assert_eq!(tried, [1, 2, 1, 2, 0]);
-        assert_eq!(roster.candidate(0, 0, Time(LOST_NS)), 0, "and not for ever");
     }
 
     #[test]

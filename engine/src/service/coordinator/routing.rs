@@ -20,6 +20,7 @@ use crate::service::coordinator::Effect;
 use crate::service::coordinator::roster::Roster;
 use crate::service::coordinator::sub_requests::{CALL, SubRequest, Target};
 use crate::service::region::remote::RemoteRegions;
+use node::client::leaders::Leaders;
 use node::config::Layout;
 
 /// The node index of a sub-request for a region that is not in the map of regions.
@@ -45,8 +46,8 @@ pub(crate) struct Routing {
     pub(crate) roster: Roster,
     /// The routing state for remote regions, if the cluster is one of several.
     pub(super) remote: Option<RemoteRegions>,
-    /// Maps each group to the node index of its last known leader.
-    pub(super) leaders: FxHashMap<u64, usize>,
+    /// The groups' last known leaders, by their node indexes.
+    pub(super) leaders: Leaders<usize>,
     /// Maps a node's index to its number of cores, where the connections have reported one.
     pub(super) cores: FxHashMap<usize, u16>,
     pub(super) view: u32,
@@ -64,7 +65,7 @@ impl Routing {
             own,
             reads_at_followers: false,
             remote: None,
-            leaders: FxHashMap::default(),
+            leaders: Leaders::default(),
             cores: FxHashMap::default(),
             view: 0,
             term: 0,
@@ -76,9 +77,8 @@ impl Routing {
     pub(super) fn is_at_follower(&self) -> bool {
         let is_listed = |node| self.roster.rank_of(node).is_some();
         self.own.is_some_and(|own| {
-            let is_elsewhere =
-                |&leader: &usize| leader != own && is_listed(leader) && is_listed(own);
-            self.leaders.get(&0).is_some_and(is_elsewhere)
+            let is_elsewhere = |leader: usize| leader != own && is_listed(leader) && is_listed(own);
+            self.leaders.of(0).is_some_and(is_elsewhere)
         })
     }
 
@@ -97,11 +97,11 @@ impl Routing {
     pub(super) fn note_leader(&mut self, head: &ReplyHead) {
         let Some(leader) = self.roster.index_of_leader(head.leader) else {
             if head.status == Status::NotLeader {
-                self.leaders.remove(&head.group);
+                self.leaders.forget(head.group);
             }
             return;
         };
-        self.leaders.insert(head.group, leader);
+        self.leaders.note(head.group, leader);
         if head.group == 0 && head.term >= self.term {
             self.term = head.term;
             self.view = self.roster.view(head.term, leader, self.view);
@@ -113,11 +113,11 @@ impl Routing {
         let stale = sub_request.stale_ms().and(self.own);
         match (
             stale.or_else(|| self.node_for_call(sub_request)),
-            self.leaders.get(&sub_request.group),
+            self.leaders.of(sub_request.group),
         ) {
             (Some(node), _) => node,
             // Every fourth attempt ignores the remembered leader, which may be out of date.
-            (None, Some(&leader)) if sub_request.tries % 4 != 3 => leader,
+            (None, Some(leader)) if sub_request.tries % 4 != 3 => leader,
             _ => self.candidate(sub_request, now),
         }
     }
@@ -127,9 +127,9 @@ impl Routing {
     fn node_for_call(&self, call: &SubRequest) -> Option<usize> {
         let is_local_call = call.in_flight == CALL && address::cluster(call.group) == 0;
         let own = self.own.filter(|_| is_local_call)?;
-        match (call.consistency, self.leaders.get(&call.group)) {
+        match (call.consistency, self.leaders.of(call.group)) {
             (Consistency::Local, _) => Some(own),
-            (_, Some(leader)) => Some(*leader),
+            (_, Some(leader)) => Some(leader),
             (_, None) => {
                 let is_member = self.roster.members().contains(&own);
                 (is_member && call.tries < TRIES_AT_OWN_NODE).then_some(own)
@@ -143,7 +143,7 @@ impl Routing {
         match remote.and_then(|remote| remote.port_of(group, tries)) {
             Some(port) => port,
             None if sub_request.is_remote() && !is_planted(Mutant::UnroutedGoesHome) => NO_ROUTE,
-            None => self.roster.candidate(group, tries, now),
+            None => (self.leaders).candidate(self.roster.ranked(group), tries, tries, now),
         }
     }
 

@@ -24,6 +24,7 @@ use crate::service::coordinator::plan::{self, PlannedRequest};
 use crate::service::coordinator::routing::{NO_ROUTE, Routing};
 use crate::service::gateway::limits;
 use crate::service::region::remote::RemoteRegions;
+use node::client::leaders;
 use node::telemetry::gateway::Counters;
 
 /// The client request id of a sub-request whose answer no client waits for, such as a keep-alive.
@@ -299,11 +300,11 @@ impl SubRequests {
         if let Some(remote) = remote.filter(|_| sub_request.is_remote()) {
             remote.has_failed(node, now);
         }
-        let doubled = limits::PAUSE_NS_MIN << sub_request.tries.min(10);
-        // Cap the pause at about a quarter of the time waited so far, because an election may end
-        // within a tenth of a second.
-        let waited = limits::PAUSE_NS_MIN + now.since(sub_request.began_at) / 4;
-        self.wait_until(id, now.plus(doubled.min(waited).min(limits::PAUSE_NS_MAX)));
+        let waited_ns = now.since(sub_request.began_at);
+        self.wait_until(
+            id,
+            now.plus(leaders::pause_ns(sub_request.tries, waited_ns)),
+        );
     }
 
     /// Sends a sub-request again at the next tick, unless it is waiting for its next try anyway.
@@ -331,8 +332,7 @@ impl SubRequests {
     }
 
     pub(super) fn upstream_lost(&mut self, node: usize, core: u16, now: Time) {
-        self.routing.leaders.retain(|_, leader| *leader != node);
-        self.routing.roster.lost = Some((node, now));
+        self.routing.leaders.note_failure(node, now);
         let is_lost = |one: &SubRequest| {
             matches!(one.state, SubRequestState::Sent(at, _) if at == node)
                 && self.routing.core_of(node, one.group) == core
@@ -367,8 +367,8 @@ impl SubRequests {
             && let SubRequestState::Sent(node, _) = sub_request.state
         {
             let group = sub_request.group;
-            if self.routing.leaders.get(&group) == Some(&node) {
-                self.routing.leaders.remove(&group);
+            if self.routing.leaders.of(group) == Some(node) {
+                self.routing.leaders.forget(group);
             }
             self.lose(&[id], now);
         }

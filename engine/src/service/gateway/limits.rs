@@ -6,6 +6,7 @@
 
 use machine::sessions::SESSIONS_MAX;
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
+use node::client::leaders::PAUSE_NS_MAX;
 use node::client::upstreams::{CHANNEL_BYTES_MAX, IN_FLIGHT_PER_UPSTREAM};
 
 const MILLISECOND: u64 = 1_000_000;
@@ -86,10 +87,6 @@ pub(crate) const PATIENCE_NS: u64 = 2 * SECOND;
 /// The time after which a sub-request is also sent to another peering port of its region, until it has
 /// tried them all. An answer from the first still counts.
 pub(crate) const NEXT_PORT_NS: u64 = 500 * MILLISECOND;
-/// The initial pause before a refused sub-request is retried. The pause doubles with each retry.
-pub(crate) const PAUSE_NS_MIN: u64 = 2 * MILLISECOND;
-/// The longest pause before a sub-request is retried.
-pub(crate) const PAUSE_NS_MAX: u64 = 100 * MILLISECOND;
 /// The interval at which the gateway polls for the leader of group 0 while clients are connected.
 pub(crate) const LOOK_NS: u64 = 50 * MILLISECOND;
 /// A follower's gateway serves a request if it arrives again at least this long after its first

@@ -8,12 +8,12 @@ use ledger::pieces;
 use ledger::status::CreateResult;
 use machine::caller::Caller;
 use machine::ids::Time;
+use node::client::leaders::{PAUSE_NS_MAX, PAUSE_NS_MIN};
 use node::client::queue::Charge;
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::service::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
-use crate::service::gateway::limits::{PAUSE_NS_MAX, PAUSE_NS_MIN};
 use crate::service::ledger_client::LedgerClientError;
 use crate::service::ledger_client::slot::{Filled, Pending, Slot};
 

@@ -44,7 +44,7 @@ use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::silent_groups::SilentGroups;
 use crate::service::ledger_client::slot::Filled;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
-use node::client::queue::Charge;
+use node::client::queue::{Charge, next_identity};
 use node::client::search::OVERDUE_NS;
 
 /// The number of sessions.
@@ -149,14 +149,9 @@ impl Dispatcher {
         Arc::clone(&self.queued)
     }
 
-    fn new_client(&mut self) -> u128 {
-        self.identity = self.identity.wrapping_add(1).max(1);
-        self.identity
-    }
-
     fn new_session(&mut self) -> Session {
         Session {
-            client: self.new_client(),
+            client: next_identity(&mut self.identity),
             ..Session::default()
         }
     }
@@ -268,7 +263,7 @@ impl Dispatcher {
     /// Returns the next request that can be sent. A session is registered before its first use.
     pub fn next_request(&mut self, now: Time) -> Option<Outgoing> {
         if self.sessionless.may_send(now) {
-            let client = self.new_client();
+            let client = next_identity(&mut self.identity);
             let mut outgoing = self.sessionless.send(client, now);
             outgoing.request.parent |= naming(self.version.load(Ordering::Relaxed));
             return Some(outgoing);

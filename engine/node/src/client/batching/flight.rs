@@ -18,7 +18,7 @@ use crate::client::session::{Heard, Session};
 use crate::client::upstreams::Question;
 
 /// The number of "busy" replies after which a batch is halved, because the cause may be one of its commands.
-const BUSY_MAX: u32 = 8;
+const BUSY_MAX: u32 = 16;
 
 /// A client identity, with its session.
 #[derive(Debug)]

@@ -18,7 +18,7 @@ use crate::client::batching::flight::{Flight, Next, Sender};
 use crate::client::discovery::Discovery;
 use crate::client::leaders::{Attempts, Leaders, Outcome};
 use crate::client::nanos;
-use crate::client::queue::{Queue, random_identity};
+use crate::client::queue::{Queue, next_identity, random_identity};
 use crate::client::search::{OVERDUE_NS, Search};
 use crate::client::session::Session;
 use crate::client::upstreams::Upstreams;
@@ -150,12 +150,9 @@ impl Worker {
         for (lane, run) in runs {
             let usage = self.lanes.entry(lane).or_default();
             usage.flights += 1;
-            let sender = usage.idle.pop().unwrap_or_else(|| {
-                self.last_identity = self.last_identity.wrapping_add(1).max(1);
-                Sender {
-                    identity: self.last_identity,
-                    session: Session::default(),
-                }
+            let sender = usage.idle.pop().unwrap_or_else(|| Sender {
+                identity: next_identity(&mut self.last_identity),
+                session: Session::default(),
             });
             self.go_on(Flight::new(lane, run, sender), now);
         }

@@ -159,10 +159,10 @@ fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
         assert!(!rig.is_reading(1));
         let cancel = reads::about(&read, CANCEL, read.id | CANCEL_BIT);
         assert_eq!(rig.sent(3 * limits::PROBE_NS), [(index, cancel)]);
-        let again = rig.sent(limits::PAUSE_NS_MAX);
+        let again = rig.sent(node::client::leaders::PAUSE_NS_MAX);
         assert!(matches!(again[..], [(other, head)] if other != index && head.id == read.id));
         rig.answer(&read.reply(Status::Unavailable), &[]);
-        assert_eq!(rig.sent(limits::PAUSE_NS_MAX), []);
+        assert_eq!(rig.sent(node::client::leaders::PAUSE_NS_MAX), []);
     }
 }
 
