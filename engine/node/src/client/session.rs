@@ -5,12 +5,16 @@ use machine::sessions::{FORGOTTEN, WANTS_SESSION, session_and_request};
 use net::request::{ReplyHead, RequestHead, Status};
 
 use super::is_passing;
+use super::queue::random_identity;
+use crate::config::clock::SystemClock;
 
 /// The session of one client identity with one group, and the state of its one request in flight.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     /// The number of the request, once the group has offered a session.
     number: Option<u64>,
+    /// How many request numbers are left out at the start of a session.
+    skipped: u32,
     /// True if the latest attempt may be executed.
     is_out: bool,
     /// True if an earlier attempt may be executed.
@@ -31,11 +35,22 @@ pub(super) enum Heard {
 }
 
 impl Session {
+    /// Returns the session of a client whose identity another may have too. Both can be offered the same session, so
+    /// each counts from a random number, and neither is given the stored reply to a request of the other.
+    pub(super) fn of_shared_identity() -> Self {
+        let random = random_identity().map_or_else(|_| SystemClock.wall() as u32, |id| id as u32);
+        Self {
+            skipped: random >> 1,
+            ..Self::default()
+        }
+    }
+
     /// Begins the next request.
     pub(super) fn begin(&mut self) {
         let next = self.number.and_then(|number| number.checked_add(1));
         *self = Self {
             number: next.filter(|next| *next as u32 != 0),
+            skipped: self.skipped,
             ..Self::default()
         };
     }
@@ -75,7 +90,9 @@ impl Session {
         let is_offer = !self.is_open() && session_and_request(reply.index).is_some();
         match reply.status {
             Status::Unavailable if reply.index == FORGOTTEN => self.number = None,
-            Status::Busy if is_offer => self.number = reply.index.checked_add(1),
+            Status::Busy if is_offer => {
+                self.number = reply.index.checked_add(1 + u64::from(self.skipped))
+            }
             Status::Ok | Status::Unavailable => return Heard::Status,
             status => {
                 self.is_out = false;
@@ -149,6 +166,18 @@ mod tests {
         session.sending(false);
         let offer = session_number(1, 0);
         assert_eq!(hear(&mut session, Status::Busy, offer), Heard::Unknown);
+    }
+
+    #[test]
+    fn clients_that_are_offered_the_same_session_use_different_numbers() {
+        let numbers = [(); 3].map(|()| {
+            let mut session = Session::of_shared_identity();
+            session.begin();
+            hear(&mut session, Status::Busy, session_number(7, 0));
+            session_and_request(session.label(RequestHead::default()).number).expect("it is open")
+        });
+        assert_eq!(numbers.map(|(session, _)| session), [7; 3]);
+        assert!(numbers[0] != numbers[1] || numbers[1] != numbers[2]);
     }
 
     #[test]
