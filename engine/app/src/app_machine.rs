@@ -20,7 +20,7 @@ use machine::state_machine::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::app::App;
-use crate::codec::Archivable;
+use crate::codec::Codec;
 use crate::context::{Place, Resources};
 use crate::counters::Counters;
 use crate::replicas::Replicas;

@@ -15,15 +15,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub(crate) const REQUEST_DEPTH_MAX: Option<NonZeroUsize> = NonZeroUsize::new(128);
 
 /// A type that derives rkyv's `Archive`, `Serialize` and `Deserialize`.
-pub trait Archivable: Archive + Sized + Send + 'static {
-    /// Appends the value's archive. Archives have no alignment, so they may begin at any offset.
-    #[doc(hidden)]
-    fn append_to(&self, bytes: &mut Vec<u8>);
-
-    /// Validates an archive whose pointers may be nested to this depth, and returns its root.
-    #[doc(hidden)]
-    fn access(bytes: &[u8], depth_max: Option<NonZeroUsize>) -> Option<&Self::Archived>;
-
+pub trait Archivable: Codec + Send + 'static {
     /// Copies a value out of its archive.
     ///
     /// # Panics
@@ -33,10 +25,27 @@ pub trait Archivable: Archive + Sized + Send + 'static {
 
 impl<T> Archivable for T
 where
-    T: Archive + Send + 'static,
-    T: for<'w, 'a> Serialize<HighSerializer<&'w mut Vec<u8>, ArenaHandle<'a>, Failure>>,
-    T::Archived: for<'a> CheckBytes<HighValidator<'a, Failure>>,
+    T: Codec + Send + 'static,
     T::Archived: Deserialize<T, HighDeserializer<Failure>>,
+{
+    fn from_archived(archived: &T::Archived) -> Self {
+        rkyv::deserialize::<T, Failure>(archived).expect("rkyv can deserialize a valid archive")
+    }
+}
+
+/// The part of [`Archivable`] that only the engine uses. The crate does not export it.
+pub trait Codec: Archive + Sized {
+    /// Appends the value's archive. Archives have no alignment, so they may begin at any offset.
+    fn append_to(&self, bytes: &mut Vec<u8>);
+
+    /// Validates an archive whose pointers may be nested to this depth, and returns its root.
+    fn access(bytes: &[u8], depth_max: Option<NonZeroUsize>) -> Option<&Self::Archived>;
+}
+
+impl<T> Codec for T
+where
+    T: Archive + for<'w, 'a> Serialize<HighSerializer<&'w mut Vec<u8>, ArenaHandle<'a>, Failure>>,
+    T::Archived: for<'a> CheckBytes<HighValidator<'a, Failure>>,
 {
     fn append_to(&self, bytes: &mut Vec<u8>) {
         let written = rkyv::api::high::to_bytes_in::<_, Failure>(self, bytes);
@@ -47,10 +56,6 @@ where
         let archive = ArchiveValidator::with_max_depth(bytes, depth_max);
         let mut validator = Validator::new(archive, SharedValidator::new());
         rkyv::api::access_with_context::<T::Archived, _, Failure>(bytes, &mut validator).ok()
-    }
-
-    fn from_archived(archived: &T::Archived) -> Self {
-        rkyv::deserialize::<T, Failure>(archived).expect("rkyv can deserialize a valid archive")
     }
 }
 

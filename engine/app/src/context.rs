@@ -7,7 +7,7 @@ use std::time::Duration;
 use journal::{Journal, TooLarge};
 
 use crate::app::App;
-use crate::codec::{Archivable, encode};
+use crate::codec::{Codec, encode};
 use crate::counters::Counters;
 use crate::key::Key;
 use crate::timers::{Timer, Timers};

@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use crate::app::App;
-use crate::codec::{Archivable, REQUEST_DEPTH_MAX};
+use crate::codec::{Codec, REQUEST_DEPTH_MAX};
 use crate::context::{Context, Place, Resources};
 use crate::state::{Snapshot, State};
 use crate::view::{Sources, View};

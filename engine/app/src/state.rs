@@ -23,8 +23,8 @@ use crate::codec::{Archivable, decode, encode};
     note = "replicas must be equal, so use `quorate_app::Map` for `HashMap`, and integers for floating-point numbers"
 )]
 pub trait State: Sized + Send + 'static {
-    /// A number that changes with the layout of the snapshot, as far as that is known.
-    #[doc(hidden)]
+    /// A number that changes with the format of the snapshot, such as the size of a row. A node refuses data that were
+    /// written with another number under the same `VERSION`.
     const SHAPE: usize = 0;
 
     /// Captures the state. It runs on the core, so it should only clone pointers, and leave the writing to
@@ -41,8 +41,8 @@ pub trait State: Sized + Send + 'static {
     /// state keeps a running sum of the hashes of its rows.
     fn digest(&self) -> u128;
 
-    /// Returns a hash for the test kit, which also covers the fields that snapshots leave out.
-    #[doc(hidden)]
+    /// Returns the hash by which the test kit compares replicas. It may be slow, and should also cover the fields that
+    /// the digest leaves out.
     fn fingerprint(&self) -> u128 {
         self.digest()
     }
