@@ -1,8 +1,9 @@
 //! A hash table whose order depends only on the calls that were made, so that it may be part of a state.
 
-use std::hash::{Hash, Hasher};
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::ops::{Deref, DerefMut};
 
+use ahash::RandomState;
 use indexmap::IndexMap;
 use rkyv::collections::util::{Entry, EntryAdapter};
 use rkyv::rancor::Fallible;
@@ -15,31 +16,40 @@ use rkyv::{Archive, Deserialize, Place, Serialize};
 /// It keeps its entries in the order of their insertion, also in snapshots. Its hashes have a random seed, so clients
 /// cannot choose keys that collide, and nothing that an application sees depends on that seed.
 #[derive(Clone, Debug)]
-pub struct Map<K, V>(IndexMap<K, V>);
+pub struct Map<K, V>(IndexMap<K, V, RandomState>);
+
+/// Returns a hasher with secret keys, which is several times as fast as the standard library's for short keys.
+fn hasher() -> RandomState {
+    let source = std::hash::RandomState::new();
+    let [a, b, c, d] = [0_u8, 1, 2, 3].map(|nth| source.hash_one(nth));
+    RandomState::with_seeds(a, b, c, d)
+}
 
 impl<K, V> Default for Map<K, V> {
     fn default() -> Self {
-        Self(IndexMap::new())
+        Self(IndexMap::with_hasher(hasher()))
     }
 }
 
 impl<K, V> Deref for Map<K, V> {
-    type Target = IndexMap<K, V>;
+    type Target = IndexMap<K, V, RandomState>;
 
-    fn deref(&self) -> &IndexMap<K, V> {
+    fn deref(&self) -> &Self::Target {
         &self.0
     }
 }
 
 impl<K, V> DerefMut for Map<K, V> {
-    fn deref_mut(&mut self) -> &mut IndexMap<K, V> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
         &mut self.0
     }
 }
 
 impl<K: Hash + Eq, V> FromIterator<(K, V)> for Map<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
-        Self(IndexMap::from_iter(entries))
+        let mut map = Self::default();
+        map.0.extend(entries);
+        map
     }
 }
 
@@ -80,7 +90,7 @@ where
     D: Fallible + ?Sized,
 {
     fn deserialize(&self, deserializer: &mut D) -> Result<Map<K, V>, D::Error> {
-        let mut map = IndexMap::<K, V>::with_capacity(self.len());
+        let mut map = IndexMap::<K, V, _>::with_capacity_and_hasher(self.len(), hasher());
         for entry in self.iter() {
             let key = entry.key.deserialize(deserializer)?;
             map.insert(key, entry.value.deserialize(deserializer)?);
