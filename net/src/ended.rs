@@ -70,7 +70,7 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
         ),
         Refusal::UnknownNode(node) => write!(f, "node {node} is no member of this cluster"),
         Refusal::LayoutDiffers(_) => f.write_str(
-            "its members, groups, limits or rules differ from those of this node, \
+            "its members, groups, limits, rules or application differ from those of this node, \
                  or the two were not restored to the same time of one backup",
         ),
         Refusal::WrongCore { core, cores } => {

@@ -36,8 +36,8 @@ pub enum Refusal {
     /// (4) Members, groups, limits or the restored backup differ; the detail is the digest of the
     /// refusing end.
     #[error(
-        "members, groups or limits differ, or the two nodes were not restored to the same time of \
-         one backup (the other end's digest is {0:#x})"
+        "members, groups, limits or applications differ, or the two nodes were not restored to the same \
+         time of one backup (the other end's digest is {0:#x})"
     )]
     LayoutDiffers(u64),
     /// (5) The two sides have different core numbers or different numbers of cores.

@@ -188,6 +188,13 @@ counters! { core:
     store_received_bytes max core.store[3],
 }
 
+/// Makes a trouble name the methods of an application's builder, in place of the flags of `quorate start`.
+pub(crate) fn word_for_application(trouble: &mut Trouble) {
+    for text in [&mut trouble.text, &mut trouble.what_to_do] {
+        *text = node::config::methods::in_place_of_flags(text);
+    }
+}
+
 impl NodeReading {
     pub(crate) fn take(monitor: &Monitor) -> Self {
         let mut reading = Self::default();
@@ -205,6 +212,9 @@ impl NodeReading {
         reading.troubles.extend(of_backup);
         reading.bank = monitor.bank();
         reading.application = ApplicationStatus::of(&network);
+        if reading.application.is_some() {
+            reading.troubles.iter_mut().for_each(word_for_application);
+        }
         reading.front_ends = monitor.front_ends().buckets();
         reading.counters.requests_busy += monitor.front_ends().busy();
         reading.gateway = network["tigerbeetle"].clone();

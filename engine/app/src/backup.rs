@@ -1,50 +1,17 @@
-//! The backup of an application: its store, and the restore, the standby and the verification.
+//! The uses of an application's backup: the restore, the standby and the verification.
 
 #![expect(clippy::result_large_err, reason = "a restore returns once")]
 
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
-use node::config::archive::ColdOptions;
+use node::EngineError;
 use node::restore::{Origin, RestoreFailure, RestoreOptions, Restorer, Standby, Verified};
 use node::storage::keys::Provider;
-use node::{ByteSize, EngineError};
 
 use crate::app::App;
 use crate::app_machine::Factory;
-use crate::host::{Host, HostBuilder};
-
-impl<A: App> HostBuilder<A> {
-    /// Keeps a backup and the old records in an object store, such as `s3://bucket/books` or `file:///backups/books`.
-    /// Every node needs the same store. [`ColdOptions`] in place of the address also set the retention.
-    ///
-    /// The cluster makes a restore point every few seconds, and its status reports a trouble when it cannot.
-    pub fn cold(mut self, store: impl Into<ColdOptions>) -> Self {
-        self.supervisor = self.supervisor.cold(store);
-        self
-    }
-
-    /// Sets the time between two restore points while the state changes. The default is two seconds, and ten under a
-    /// sustained light load.
-    pub fn cold_every(mut self, every: Duration) -> Self {
-        self.supervisor = self.supervisor.cold_every(every);
-        self
-    }
-
-    /// Limits the old records that stay on the disk once the store has them. By default all of them stay.
-    pub fn cold_disk(mut self, bytes: ByteSize) -> Self {
-        self.supervisor = self.supervisor.cold_disk(bytes);
-        self
-    }
-
-    /// Names a store that the cluster used before, or from which it was [restored in
-    /// place](RestoreOptions::is_in_place). Old records are read from there until the present store has them.
-    pub fn cold_previous(mut self, address: impl Into<String>) -> Self {
-        self.supervisor = self.supervisor.cold_previous(address.into());
-        self
-    }
-}
+use crate::host::Host;
 
 impl<A: App> Host<A> {
     /// Restores a backup into the folder of a node of a new cluster, which is then started like any other. `at` is a

@@ -13,17 +13,19 @@ use journal::PageCache;
 use journal::lost_rows::{ACCEPT_LOSS, GET_LOST_ROWS};
 use machine::ids::GroupId;
 use machine::state_machine::StateMachine;
+use node::config::methods::in_place_of_flags;
 use node::network::access::allows_with;
+use node::protections::START;
 use node::runtime::service_thread::ServiceThread;
-use node::storage::keys::Provider;
 use node::{
-    Addresses, Application, ByteSize, EngineError, Holder, Layout, Losses, Node, NodeBuilder,
-    Options, Security, Supervisor, SupervisorBuilder, SupervisorStopper, Workload,
+    Application, ByteSize, EngineError, Holder, Layout, Node, NodeBuilder, Supervisor,
+    SupervisorBuilder, SupervisorStopper, Workload,
 };
 
 use crate::app::App;
 use crate::app_machine::Factory;
 use crate::client::Client;
+use crate::overflow;
 use crate::snapshots::Spawner;
 use crate::upgrades::{self, Upgrades};
 use crate::wire::{self, COMMANDS, QUERIES, Tag};
@@ -50,6 +52,7 @@ impl<A: App> Host<A> {
             counters: Some(Arc::new(factory.replicas.clone())),
             version: A::VERSION,
             demands_last_backup: true,
+            shared_name: Some(A::NAME),
             ..Application::default()
         };
         HostBuilder {
@@ -137,8 +140,8 @@ fn allows(holder: &Holder, operation: u8) -> bool {
 /// The settings with which a [`Host`] is started. [`Host::builder`] creates it.
 #[must_use]
 pub struct HostBuilder<A> {
-    pub(crate) supervisor: SupervisorBuilder,
-    pub(crate) factory: Factory,
+    supervisor: SupervisorBuilder,
+    factory: Factory,
     history_cache: Option<ByteSize>,
     #[cfg(feature = "console")]
     console: Option<SocketAddr>,
@@ -148,54 +151,7 @@ pub struct HostBuilder<A> {
 }
 
 impl<A: App> HostBuilder<A> {
-    /// Formats the folder as this node of the layout, if it is missing or empty. A folder that is formatted keeps its
-    /// layout, but must belong to the same cluster.
-    pub fn format_if_new(mut self, layout: Layout, node: u32) -> Self {
-        self.supervisor = self.supervisor.format_if_new(layout, node);
-        self
-    }
-
-    /// Changes options of the node, such as its election timeout and the limit of its log.
-    pub fn configure(mut self, change: impl FnOnce(&mut Options)) -> Self {
-        self.supervisor = self.supervisor.configure(change);
-        self
-    }
-
-    /// Overrides addresses that have changed since the folder was formatted.
-    pub fn addresses(mut self, addresses: Addresses) -> Self {
-        self.supervisor = self.supervisor.addresses(addresses);
-        self
-    }
-
-    /// Changes the node's number of cores.
-    pub fn cores(mut self, cores: u16) -> Self {
-        self.supervisor = self.supervisor.cores(cores);
-        self
-    }
-
-    /// Names the site at which the node is.
-    pub fn location(mut self, site: &str) -> Self {
-        self.supervisor = self.supervisor.location(site);
-        self
-    }
-
-    /// Declares that the disk is new, or accepts a loss of data. That holds for the first start only.
-    pub fn losses(mut self, losses: Losses) -> Self {
-        self.supervisor = self.supervisor.losses(losses);
-        self
-    }
-
-    /// Enables TLS, or declares the network trusted.
-    pub fn security(mut self, security: Security) -> Self {
-        self.supervisor = self.supervisor.security(security);
-        self
-    }
-
-    /// Encrypts the folder with keys that this provider wraps.
-    pub fn keys(mut self, provider: Provider) -> Self {
-        self.supervisor = self.supervisor.keys(provider);
-        self
-    }
+    node::forward_settings!();
 
     /// Sets the memory in which all cores together cache old records. The default is an eighth of the machine's.
     pub fn history_cache(mut self, bytes: ByteSize) -> Self {
@@ -221,11 +177,17 @@ impl<A: App> HostBuilder<A> {
     /// Starts the node, and returns when it accepts connections. It does not wait for the other nodes.
     ///
     /// # Errors
-    /// Fails if the folder, a port or a setting cannot be used, or if the folder has another name or a version that
-    /// the program lacks.
+    /// Fails if the folder, a port or a setting cannot be used, if the folder has another name or a version that
+    /// the program lacks, or if the program was built without overflow checks.
     pub fn start(self) -> Result<Host<A>, EngineError> {
         let (node, mut factory, cache) = (self.supervisor, self.factory, self.history_cache);
-        crate::backup::check_finished(&node.node.dir)?;
+        let dir = node.node.dir.clone();
+        if overflow::wraps::<A>() {
+            return Err(EngineError::file(START, dir)(io::Error::other(
+                overflow::REFUSAL,
+            )));
+        }
+        crate::backup::check_finished(&dir)?;
         factory.spawner = Spawner::beside_caller().map_err(failed)?;
         #[cfg(feature = "console")]
         let (node, console) = match self.console {
@@ -240,7 +202,7 @@ impl<A: App> HostBuilder<A> {
                 (node, Some(port))
             }
         };
-        let supervisor = start(node, factory, cache)?;
+        let supervisor = start(node, factory, cache).map_err(|error| without_flags(error, dir))?;
         Ok(Host {
             client: Client::discovered(supervisor.discovery()).map_err(failed)?,
             supervisor,
@@ -270,6 +232,23 @@ fn start(
             recorded: None,
         }
     })
+}
+
+/// Returns the error with the builder's methods in place of any flags that it names.
+fn without_flags(error: EngineError, dir: PathBuf) -> EngineError {
+    let (action, path, message) = match &error {
+        EngineError::File {
+            action,
+            path,
+            source,
+        } => (*action, path.clone(), source.to_string()),
+        other => (START, dir, other.to_string()),
+    };
+    let rewritten = in_place_of_flags(&message);
+    match message.contains("--") && rewritten != message {
+        true => EngineError::file(action, path)(io::Error::other(rewritten)),
+        false => error,
+    }
 }
 
 fn failed(source: io::Error) -> EngineError {

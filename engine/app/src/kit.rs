@@ -26,6 +26,7 @@ use crate::app::App;
 use crate::app_machine::Factory;
 use crate::error::Error;
 use crate::kit::replica::{Entry, Observation, Replica};
+use crate::overflow;
 use crate::requests::{Router, result_of};
 use crate::wire::UPGRADE;
 
@@ -77,6 +78,8 @@ pub enum Finding {
 pub struct TestKit<A> {
     group: Group,
     router: Router,
+    /// True if the build would hide an overflow from the kit.
+    wraps: bool,
     app: PhantomData<fn() -> A>,
 }
 
@@ -91,6 +94,7 @@ impl<A: App> TestKit<A> {
         Self {
             group,
             router: Router::of::<A>(1),
+            wraps: overflow::wraps::<A>(),
             app: PhantomData,
         }
     }
@@ -100,6 +104,9 @@ impl<A: App> TestKit<A> {
     /// # Errors
     /// Returns what the kit has found.
     pub fn submit(&mut self, command: impl Borrow<A::Command>) -> Result<A::Reply, Finding> {
+        if self.wraps {
+            return Err(Finding::Stopped(overflow::REFUSAL.to_owned()));
+        }
         let mut payload = Vec::new();
         let (_, operation) = self.router.command::<A>(command.borrow(), &mut payload)?;
         Ok(result_of(&self.group.submit(operation, payload)?)?)

@@ -24,6 +24,7 @@ mod host;
 mod key;
 mod kit;
 mod map;
+mod overflow;
 mod pending;
 mod replicas;
 mod requests;
@@ -39,6 +40,7 @@ mod wire;
 pub use journal::{Order, ReadError, TooLarge};
 pub use node::client::batching::CallError;
 pub use node::config::archive::{ColdOptions, Retention};
+pub use node::config::losses::Accepted;
 pub use node::network::addresses::place::Place;
 pub use node::restore::{
     Origin, Period, Progress, RestoreFailure, RestoreOptions, Restorer, RouteError, Standby,

@@ -25,6 +25,7 @@ enum Flaw {
     SkippedField,
     EndlessTimer,
     Panic,
+    Overflow,
 }
 
 /// An application whose commands say which mistake it makes.
@@ -57,6 +58,7 @@ impl App for Flawed {
             ArchivedFlaw::SkippedField => self.skipped += 1,
             ArchivedFlaw::EndlessTimer => at.set_timer("again", at.now(), &Flaw::EndlessTimer),
             ArchivedFlaw::Panic => panic!("the books do not balance"),
+            ArchivedFlaw::Overflow => self.numbers[0] += u64::MAX,
         }
     }
 
@@ -111,6 +113,15 @@ fn a_panic_is_reported_with_its_message() {
     let finding = run(Flaw::Panic).expect_err("it panics");
     assert!(matches!(finding, Finding::Stopped(_)), "{finding}");
     assert!(finding.to_string().contains("the books do not balance"));
+}
+
+#[test]
+fn an_overflow_is_reported() {
+    let finding = run(Flaw::Overflow).expect_err("it overflows").to_string();
+    assert!(
+        finding.contains("attempt to add with overflow"),
+        "{finding}"
+    );
 }
 
 #[test]

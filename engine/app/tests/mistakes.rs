@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use foundation::split_mix::SplitMix64;
-use node::{ClientError, GroupId};
-use quorate_app::{App, Context, EngineError, Error, Key, Status, Unavailable, View};
+use node::{ClientError, GroupId, NodeId};
+use quorate_app::{App, Context, EngineError, Error, HostBuilder, Key, Status, Unavailable, View};
 use rkyv::{Archive, Archived, Deserialize, Serialize};
 
 use crate::books::{Books, Entry};
-use crate::cluster::{Cluster, HANG, audit, done, pay, payment};
+use crate::cluster::{Cluster, HANG, audit, done, pay, payment, wait_until};
 use crate::wallets::{Command, Wallets};
 
 /// Stands for a bug that a later build of the program does not have.
@@ -207,13 +207,48 @@ fn another_application_opens_neither_the_folder_nor_a_group() {
 }
 
 #[test]
-fn a_node_of_another_application_stops_and_its_cluster_goes_on() {
+fn a_node_of_another_application_is_refused_and_harms_no_new_cluster() {
     let cluster = Cluster::new(3, 1);
-    let hosts = [1, 2].map(|node| cluster.start::<Books>(node));
-    let stranger = cluster.start::<Echo>(3);
+    let stranger = cluster.start::<Echo>(1);
+    let hosts = [2, 3].map(|node| cluster.start::<Books>(node));
+    let unanswered = stranger.client().submit(1);
+    let mut client = node::Client::new(cluster.layout.clone(), 1);
+    wait_until("both nodes have refused the stranger", || {
+        [2, 3].into_iter().all(|node| {
+            let status = client.status_page((NodeId(node), 0), 0).unwrap_or_default();
+            status["network"]["refused"]["layout_differs"].as_u64() > Some(0)
+        })
+    });
+    stranger.stop().expect("it has seen no entry");
+    assert!(done(unanswered).is_err());
+
+    std::fs::remove_dir_all(cluster.folder(1)).expect("it is ours");
+    let _mended = cluster.start::<Books>(1);
     pay(&hosts[0].client(), 0..5);
-    let error = stranger.wait().expect_err("it cannot apply the log");
-    assert!(error.to_string().contains("another NAME"), "{error}");
-    pay(&hosts[1].client(), 5..10);
-    audit(&hosts[1].client(), 10);
+    audit(&hosts[1].client(), 5);
+}
+
+#[test]
+fn errors_name_the_methods_of_the_builder_and_no_flags() {
+    let cluster = Cluster::new(1, 1);
+    let refusal = |builder: HostBuilder<Books>| builder.start().expect_err("a refusal").to_string();
+    let invalid = refusal(cluster.builder(1).cold("ftp://books"));
+    assert!(
+        invalid.contains("`cold`: objects cannot be kept"),
+        "{invalid}"
+    );
+
+    let store = format!("file://{}/store", cluster.dir.path().display());
+    drop(
+        cluster
+            .builder::<Books>(1)
+            .cold(store)
+            .start()
+            .expect("it starts"),
+    );
+    let forgotten = refusal(cluster.builder(1));
+    assert!(
+        forgotten.contains("has run with `cold` before"),
+        "{forgotten}"
+    );
 }

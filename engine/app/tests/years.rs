@@ -81,7 +81,7 @@ fn the_books_are_restored_with_their_evicted_history_when_all_disks_are_gone() {
         (options.is_in_place, options.segment_bytes) = (is_in_place, Some(4 << 20));
         Host::<Books>::restore(&options, None).expect("it is restored");
         let builder = match is_in_place {
-            true => quick(&dir).cold_previous(&from),
+            true => quick(&dir).cold_previous(from.clone()),
             false => quick(&dir),
         };
         let host = evicting(builder, &store(&cluster, &format!("next-{folder}")));

@@ -18,6 +18,7 @@ pub mod files;
 pub mod gateway;
 pub(crate) mod keys;
 pub mod losses;
+pub mod methods;
 pub mod miniature;
 pub mod origin;
 pub mod size;

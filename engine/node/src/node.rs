@@ -256,7 +256,7 @@ impl Start<'_> {
         protect(dir, options, &security, self.backup.as_ref())?;
         log_start(&notices, layout, listen, options, dir);
         let exchange = exchange_revocations(&security, layout, node, &counters)?;
-        let gateway = options.tigerbeetle.as_ref();
+        let (gateway, name) = (options.tigerbeetle.as_ref(), self.application.shared_name);
         report.log_at_start(&notices);
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, cpu_reservations) = cpus::choose(layout, node, options, dir)?;
@@ -267,7 +267,7 @@ impl Start<'_> {
             let config = CoreConfig {
                 core,
                 cpu,
-                network: network(layout, &folder, listen, core, options, incarnation),
+                network: network(layout, &folder, listen, core, options, incarnation, name),
                 awake_ns,
                 hatch: channels.get(usize::from(core)).cloned(),
                 users: users.clone(),
@@ -440,6 +440,7 @@ fn network(
     core: u16,
     options: &Options,
     incarnation: u64,
+    application: Option<&str>,
 ) -> TransportConfig {
     let node = folder.node();
     let address = |node| {
@@ -456,7 +457,7 @@ fn network(
         core,
         cores: layout.cores,
         incarnation,
-        layout_digest: folder.founding_digest(),
+        layout_digest: folder.founding_digest(application),
         codec: Codec::None,
         listen,
         peers: others

@@ -5,6 +5,7 @@
 //! - Clients, channels and stoppers that were taken from a supervisor stay valid across restarts.
 
 mod builder;
+mod settings;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -6,19 +6,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, io};
 
+use node::config::Layout;
 use node::config::error::EngineError;
-use node::config::losses::Losses;
 use node::config::size::ByteSize;
-use node::config::{Layout, Options};
 use node::monitor::Monitor;
-use node::network::addresses::Addresses;
-use node::security::Security;
 use node::storage::keys::{KeysError, Provider};
 use node::{Supervisor, SupervisorBuilder};
 
+use crate::server::Server;
 use crate::server::ledgers::Memory;
 use crate::server::workload::LedgerWorkload;
-use crate::server::{Server, ServerStopper};
 use crate::service::ledger_node::ledger_application;
 use crate::service::spill;
 
@@ -42,61 +39,13 @@ impl ServerBuilder {
         }
     }
 
-    /// Formats the folder as this node of the layout, if the folder is missing or empty, or if its
-    /// formatting was interrupted.
-    ///
-    /// A folder that is already formatted keeps its layout, but must belong to the same cluster.
-    pub fn format_if_new(mut self, layout: Layout, node: u32) -> Self {
-        self.supervisor = self.supervisor.format_if_new(layout, node);
-        self
-    }
-
-    /// Changes options of the node, such as the gateway's port or the object store.
-    pub fn configure(mut self, change: impl FnOnce(&mut Options)) -> Self {
-        self.supervisor = self.supervisor.configure(change);
-        self
-    }
-
-    /// Overrides addresses that have changed since the folder was formatted.
-    pub fn addresses(mut self, addresses: Addresses) -> Self {
-        self.supervisor = self.supervisor.addresses(addresses);
-        self
-    }
-
-    /// Sets the node's number of cores. With `None`, the node keeps the number that it has.
-    ///
-    /// If the number has changed, the start first copies the logs and moves each group's files to its
-    /// new core. The other nodes may have other numbers of cores. A change needs format level 6.
-    pub fn cores(mut self, cores: impl Into<Option<u16>>) -> Self {
-        self.supervisor = self.supervisor.cores(cores);
-        self
-    }
-
-    /// Names the site at which the node is; see [`node::NodeBuilder::location`].
-    pub fn location(mut self, site: &str) -> Self {
-        self.supervisor = self.supervisor.location(site);
-        self
-    }
+    node::forward_settings!();
 
     /// Lets the gateway answer reads from this node's own replicas. A read may then miss the writes that
     /// other clients have made within this bound. With `None`, every read is linearizable.
     pub fn stale_reads(mut self, bound: impl Into<Option<Duration>>) -> Self {
         let millis = |bound: Duration| u32::try_from(bound.as_millis()).unwrap_or(u32::MAX);
         self.supervisor.node.stale_reads_ms = bound.into().map(millis);
-        self
-    }
-
-    /// Declares that the disk is new, or accepts the data loss that has halted some groups. The
-    /// declaration holds for the first start only, and not for files that are lost while the server
-    /// runs.
-    pub fn losses(mut self, losses: Losses) -> Self {
-        self.supervisor = self.supervisor.losses(losses);
-        self
-    }
-
-    /// Enables TLS, encryption at rest, or payments to other regions.
-    pub fn security(mut self, security: Security) -> Self {
-        self.supervisor = self.supervisor.security(security);
         self
     }
 
@@ -133,39 +82,11 @@ impl ServerBuilder {
         self
     }
 
-    /// Limits the old history that stays on the disk once the object store has it. By default all
-    /// of it stays. The index of random transfer ids always stays.
-    pub fn cold_disk(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
-        self.supervisor = self.supervisor.cold_disk(bytes);
-        self
-    }
-
-    /// Names an object store that the cluster used before, or from which it was restored in place.
-    /// Old history is read from there until the leaders have copied it into the present store.
-    pub fn cold_previous(mut self, address: impl Into<Option<String>>) -> Self {
-        self.supervisor = self.supervisor.cold_previous(address);
-        self
-    }
-
-    /// Sets the time between two restore points of the backup, which a server with an object store makes while
-    /// the ledger changes. A time outside [`Self::COLD_EVERY`] is clamped to that range.
-    ///
-    /// Without this call, the time is two seconds, and ten under a sustained light load.
-    pub fn cold_every(mut self, every: Duration) -> Self {
-        self.supervisor = self.supervisor.cold_every(every);
-        self
-    }
-
     /// Sends the node's reports and events to a monitor. The function is called before every start
     /// of the node, because each start needs an unused monitor.
     pub fn monitor(mut self, new: impl FnMut() -> Monitor + Send + 'static) -> Self {
         self.supervisor = self.supervisor.monitor(new);
         self
-    }
-
-    /// Returns the handle that will stop the server, for signal handlers and other threads.
-    pub fn stopper(&self) -> ServerStopper {
-        self.supervisor.stopper()
     }
 
     /// Checks the settings as [`start`](Self::start) would, without starting anything, and returns

@@ -27,6 +27,7 @@ pub fn ledger_application() -> Application {
         counters: None,
         version: 0,
         demands_last_backup: false,
+        shared_name: None,
         ledger: Some(LedgerParts {
             find_events: operations::find_events,
             open_gateway: Gateway::open,

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use node::monitor::Trouble;
+use node::telemetry::application::ApplicationStatus;
 use serde::{Deserialize, Serialize};
 
 use super::{Answered, Page, PeerStatus, survivor};
 use crate::kinds::{self, Finder, finder};
+use crate::reading::word_for_application;
 use crate::words::lasting;
 
 /// The number of troubles of one kind that are listed for a node. Further ones are only counted.
@@ -136,6 +138,16 @@ pub(super) fn find(
         found.extend(of_connections(answers, pages));
         found.extend(of_lag(commits, pages).or_else(|| of_doubt(pages)));
         found.extend(of_node(pages));
+    }
+    in_order(found, answers)
+}
+
+/// Puts failures before warnings, and words them for the kind of program that the nodes are.
+fn in_order(mut found: Vec<Finding>, answers: &[Answered]) -> Vec<Finding> {
+    let pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
+    let mut statuses = pages.filter_map(|page| page.beside.as_ref());
+    if statuses.any(|status| ApplicationStatus::of(status).is_some()) {
+        (found.iter_mut()).for_each(|one| word_for_application(&mut one.trouble));
     }
     found.sort_by_key(|found| !found.trouble.is_failure);
     found

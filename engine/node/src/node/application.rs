@@ -36,6 +36,9 @@ pub struct Application {
     /// True if a stop ends with [`BackupIncomplete`](crate::EngineError::BackupIncomplete), and not only with a
     /// warning, when the backup lacks the last changes.
     pub demands_last_backup: bool,
+    /// A name that peers compare in their handshake. Nodes with different names, or with and without one, refuse each
+    /// other, so a running cluster cannot add it.
+    pub shared_name: Option<&'static str>,
     /// The parts that only the built-in ledger has.
     pub ledger: Option<LedgerParts>,
 }
@@ -48,6 +51,7 @@ impl Default for Application {
             counters: None,
             version: 0,
             demands_last_backup: false,
+            shared_name: None,
             ledger: None,
         }
     }

@@ -379,8 +379,10 @@ impl Folder {
     }
 
     /// Returns the digest that nodes compare in the handshake.
-    pub(crate) fn founding_digest(&self) -> u64 {
+    pub(crate) fn founding_digest(&self, application: Option<&str>) -> u64 {
         let digest = self.founding().layout_digest();
+        let with_name = |name: &str| xxhash_rust::xxh3::xxh3_64_with_seed(name.as_bytes(), digest);
+        let digest = application.map_or(digest, with_name);
         self.origin.map_or(digest, |origin| origin.mix(digest))
     }
 

@@ -1,0 +1,62 @@
+//! Rewrites messages for a program that embeds a node, and so has a builder in place of the flags of `quorate start`.
+
+/// Each flag that a message may name, and what takes its place in a program.
+const METHODS: [(&str, &str); 18] = [
+    ("--accept-loss", "Losses::accepting"),
+    ("--cold", "cold"),
+    ("--cold-disk", "cold_disk"),
+    ("--cold-keys", "ColdOptions::keys"),
+    ("--cold-previous", "cold_previous"),
+    ("--cold-retention", "ColdOptions::stay"),
+    ("--cores", "cores"),
+    ("--cpus", "Options::cpus"),
+    ("--keys", "keys"),
+    ("--listen", "Addresses::with_listen"),
+    ("--log-max", "Options::log_bytes_max"),
+    ("--lost-disk", "Losses::with_lost_disk"),
+    ("--nodes", "Addresses::with_node"),
+    ("--plain-too", "Security::taking_plain"),
+    ("--segment", "Layout::segment_bytes"),
+    ("--take-over", "Losses::taking_over"),
+    ("--tls", "Security::with_tls"),
+    ("--trust-network", "Security::trusting_network"),
+];
+
+const START: &str = "quorate start ";
+
+/// Returns a message with the builder's methods in place of flags. Other commands in backticks stay as they are,
+/// because the program `quorate` works on every cluster.
+#[must_use]
+pub fn in_place_of_flags(message: &str) -> String {
+    let parts = message.split('`').enumerate().map(|(at, part)| {
+        match at % 2 == 0 || part.starts_with(START) {
+            true => replaced(&part.replace(&format!("{START}--"), "--")),
+            false => format!("`{part}`"),
+        }
+    });
+    parts.collect()
+}
+
+fn replaced(text: &str) -> String {
+    let words = text.split(' ').map(|word| {
+        let flag = word.trim_end_matches([',', ':', ';', '.']);
+        match METHODS.iter().find(|(known, _)| *known == flag) {
+            Some((_, method)) => format!("`{method}`{}", &word[flag.len()..]),
+            None => word.to_owned(),
+        }
+    });
+    Vec::from_iter(words).join(" ")
+}
+
+#[test]
+fn flags_of_a_start_become_methods_and_other_commands_stay() {
+    for (message, expected) in [
+        ("--cold: no bucket", "`cold`: no bucket"),
+        ("no --cold-previous, --join", "no `cold_previous`, --join"),
+        ("quorate start --log-max", "`Options::log_bytes_max`"),
+        ("`quorate start --accept-loss 3`", "`Losses::accepting` 3"),
+        ("see `quorate keys --cold`.", "see `quorate keys --cold`."),
+    ] {
+        assert_eq!(in_place_of_flags(message), expected);
+    }
+}
