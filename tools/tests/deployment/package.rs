@@ -64,10 +64,10 @@ fn three_packaged_nodes_serve_only_with_tls_after_the_manuals_two_commands() {
     assert_ne!(code, Some(0));
     assert_contains!(printed, "E4010", "quorate cert new");
 
-    let manual = include_str!("../../../docs/reference/install.md");
+    let manual = include_str!("../../../docs/operating.md");
     let block = manual
         .split("```")
-        .find(|block| block.contains("quorate cert new"));
+        .find(|block| block.contains("ssh root@"));
     let commands = Vec::from_iter(block.expect("it has the block").lines().skip(1));
     assert_eq!(commands.len(), 2);
     run(base, &commands.join("\n"));

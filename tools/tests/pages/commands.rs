@@ -254,9 +254,8 @@ fn every_command_for_tls_leads_to_a_first_transfer() {
             .as_str()
     };
     let steps = [
-        "\nADDRESSES=127.0.0.1:4001,",
+        "--tls tls/node-$1",
         "cert add client payments",
-        "--tls tls/node-$n",
         "quorate proxy",
         "lookup_accounts([2])",
     ];
