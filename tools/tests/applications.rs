@@ -186,8 +186,11 @@ fn the_commands_for_operators_work_and_those_for_the_ledger_say_that_there_is_no
     let running = Running::start();
     let shell = &running.shell;
     shell.await_health();
-    let status = shell.text("status");
-    assert_contains!(status, "runs      tally", "counters: applied 3");
+    let status = eventually(|| match shell.text("status") {
+        status if status.contains("counters: applied 3") => Ok(status),
+        status => Err(status),
+    });
+    assert_contains!(status, "runs      tally");
 
     eventually(|| {
         running.show();

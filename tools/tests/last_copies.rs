@@ -13,7 +13,8 @@ use serde_json::Value;
 use crate::cluster::{Cluster, EVICTING};
 use crate::export::rows_in;
 use crate::processes::{
-    CHAPTER_ROWS, count_found, create_accounts, create_transfers, files_below, transfers, until,
+    CHAPTER_ROWS, archive_files, count_found, create_accounts, create_transfers, files_below,
+    transfers, until,
 };
 use crate::shell::trouble;
 
@@ -45,7 +46,7 @@ fn old_chapters(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Returns a node whose oldest volume is only in the object store `store`.
+/// Returns a node whose oldest volume, and the log from which it could be rebuilt, are only in the object store `store`.
 fn with_evicted_history() -> Cluster {
     let mut cluster = Cluster::of(1).formatted();
     cluster.start(0, &format!("--cold @store {EVICTING}"));
@@ -65,6 +66,13 @@ fn with_evicted_history() -> Cluster {
     until("the removal", || {
         old_chapters(&cluster.path("node-1")).is_empty()
     });
+    cluster.truncate_log();
+    // A sealed segment that is still on the disk would be uploaded to the next store.
+    let first = format!("sealed-00000000-{:020}", 1);
+    until("the start of the log has left the disk", || {
+        let sealed = archive_files(&cluster.folder_of(0), "sealed");
+        !sealed.iter().any(|path| path.ends_with(&first))
+    });
     cluster
 }
 
@@ -72,7 +80,6 @@ fn with_evicted_history() -> Cluster {
 #[ignore = "slow"]
 fn a_change_to_a_third_store_is_unhealthy_until_the_first_one_was_read() {
     let mut cluster = with_evicted_history();
-    cluster.truncate_log();
     for stores in ["@second", "@third --cold-previous @second"] {
         cluster.start(0, &format!("--cold {stores} {EVICTING}"));
         await_trouble(&cluster, "history_missing", "rows cannot be read");
@@ -91,8 +98,6 @@ fn a_change_to_a_third_store_is_unhealthy_until_the_first_one_was_read() {
 #[ignore = "slow"]
 fn the_loss_of_evicted_history_is_reported_and_can_be_accepted() {
     let mut cluster = with_evicted_history();
-    // The node could rebuild the lost rows from a log that still has their entries.
-    cluster.truncate_log();
     after_an_accepted_loss_there_is_a_backup_again(&mut cluster);
     the_exports_copy_of_a_lost_attachment_moves_with_its_account(&cluster);
 }

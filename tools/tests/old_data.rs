@@ -208,7 +208,9 @@ fn a_backup_begins_after_an_erased_text_of_level_6() {
     // The release has stored its segments for ever, so no period ends them.
     let first = format!("{}{:020}-", cold::name::segments_of(0), 1);
     let is_first = |path: &std::path::PathBuf| path.to_string_lossy().contains(&first);
-    assert!(!files_below(&store).iter().any(is_first) && !has_bytes(&store, &[NAME]));
+    until("the sweep has deleted the start of the log", || {
+        !files_below(&store).iter().any(is_first) && !has_bytes(&store, &[NAME])
+    });
     fixture.cluster.remote().await_health();
     fixture.cluster.kill_all();
     fixture.verify_store("");

@@ -303,7 +303,11 @@ fn a_node_whose_store_fails_reports_a_trouble() {
         (trouble()["text"].as_str()).is_some_and(|text| text.contains("the backup lacks the last"))
     });
     fs::remove_file(cluster.store_folder()).unwrap();
-    fs::rename(aside, cluster.store_folder()).unwrap();
+    wait_until("the store is back", || {
+        // An upload may have created the folder again.
+        let _ = fs::remove_dir_all(cluster.store_folder());
+        fs::rename(&aside, cluster.store_folder()).is_ok()
+    });
 }
 
 #[test]

@@ -175,5 +175,5 @@ fn a_lost_last_copy_is_rebuilt_from_the_stored_log_and_never_taken_for_absent() 
     fs::remove_file(site.in_store(3).expect("it was stored")).expect("no node uses it");
     let host = site.start(Some(ByteSize(0)));
     read_back(&host);
-    assert!(site.in_store(3).is_some());
+    wait_until("the store has it again", || site.in_store(3).is_some());
 }

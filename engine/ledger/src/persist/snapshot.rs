@@ -24,7 +24,7 @@
 //! account details 64 bytes for each account that has had details; from version 7 on
 //! definitions     the names, currencies and scales of ledgers; from version 7 on
 //! distant dates   256 bytes for each account that has had a distant value date; from version 7 on
-//! erasures        32 bytes for each account whose attachment was erased; from version 8 on
+//! erasures        64 bytes for each account whose attachment was erased; from version 8 on
 //! unique ids      1 byte, unless all ids are checked against all groups; from version 8 on
 //! ledger states   64 bytes for each ledger that was closed or corrected; from version 8 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
