@@ -1,4 +1,5 @@
-//! Tests that the tables in `docs/reference/ledger.md` list every operation, flag and status exactly once.
+//! Tests that the tables in `docs/reference/ledger.md` and `docs/reference/statuses.md` list every
+//! operation, flag and status exactly once.
 
 use ledger::account::AccountFlags;
 use ledger::customers::{MarkedFilter, TotalsFilter};
@@ -11,11 +12,12 @@ use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatu
 use ledger::transfer::TransferFlags;
 use machine::state_machine::{Admission, StateMachine};
 
-const PAGE: &str = include_str!("../../../docs/reference/ledger.md");
+const LEDGER: &str = include_str!("../../../docs/reference/ledger.md");
+const STATUSES: &str = include_str!("../../../docs/reference/statuses.md");
 
 /// Returns the cells of each table row in the section with this heading, without the header row.
-fn table(heading: &str) -> Vec<Vec<&'static str>> {
-    let (_, section) = PAGE
+fn table(page: &'static str, heading: &str) -> Vec<Vec<&'static str>> {
+    let (_, section) = page
         .split_once(&format!("\n## {heading}\n"))
         .unwrap_or_else(|| panic!("there is a section {heading}"));
     let section = section.split("\n## ").next().unwrap_or_default();
@@ -37,24 +39,8 @@ fn number(cell: &str) -> u32 {
 }
 
 fn check_statuses(heading: &str, expected: Vec<(u32, &str)>) {
-    let (_, section) = PAGE
-        .split_once(&format!("\n## {heading}\n"))
-        .expect("the section");
-    let (_, block) = section.split_once("```text\n").expect("its list");
-    let lines = block.lines().take_while(|line| *line != "```");
-    let reported: Vec<(u32, &str)> = lines
-        .filter_map(|line| line.trim().split_once("  "))
-        .map(|(value, name)| {
-            (
-                if value == "2^32-1" {
-                    u32::MAX
-                } else {
-                    number(value)
-                },
-                name,
-            )
-        })
-        .collect();
+    let rows = table(STATUSES, heading);
+    let reported: Vec<(u32, &str)> = rows.iter().map(|row| (number(row[1]), row[0])).collect();
     assert_eq!(
         reported, expected,
         "{heading}: numbers and names, in order of precedence"
@@ -65,17 +51,17 @@ fn check_statuses(heading: &str, expected: Vec<(u32, &str)>) {
 fn every_status_stands_in_its_table_in_order_of_precedence() {
     let accounts = CreateAccountStatus::ALL.iter();
     let accounts = accounts.map(|status| (status.number(), status.name()));
-    check_statuses("Statuses of create_accounts", accounts.collect());
+    check_statuses("Accounts", accounts.collect());
     let transfers = CreateTransferStatus::ALL.iter();
     let transfers = transfers.map(|status| (status.number(), status.name()));
-    check_statuses("Statuses of create_transfers", transfers.collect());
+    check_statuses("Transfers", transfers.collect());
 }
 
 #[test]
 fn every_status_of_a_credit_limit_stands_in_its_table() {
     let changes = CreditLimitStatus::ALL.iter();
     let changes = changes.map(|status| (status.number(), status.name()));
-    check_statuses("Statuses of set_credit_limits", changes.collect());
+    check_statuses("Credit limits", changes.collect());
 }
 
 #[test]
@@ -84,7 +70,7 @@ fn every_flag_stands_in_its_table() {
         ("Account flags", AccountFlags::RESERVED.0),
         ("Transfer flags", TransferFlags::RESERVED.0),
     ] {
-        let rows = table(heading);
+        let rows = table(LEDGER, heading);
         let named = rows
             .iter()
             .fold(0_u16, |bits, row| bits | 1 << number(row[0]));
@@ -99,7 +85,7 @@ fn every_flag_stands_in_its_table() {
 
 #[test]
 fn every_operation_stands_in_its_table() {
-    let rows = table("Operations");
+    let rows = table(LEDGER, "Operations");
     let mut reported: Vec<(u32, &str)> = rows.iter().map(|row| (number(row[0]), row[1])).collect();
     let names: Vec<String> = OPERATIONS
         .iter()
@@ -146,30 +132,4 @@ fn a_row_decides_whether_an_operation_enters_the_log() {
         });
         assert_eq!(found, expected, "operation {number}");
     }
-}
-
-#[test]
-fn the_page_of_statuses_explains_every_status() {
-    let page = include_str!("../../../docs/reference/statuses.md");
-    let check = |heading: &str, statuses: Vec<(u32, &str)>| {
-        let (_, section) = page
-            .split_once(&format!("\n## {heading}\n"))
-            .expect("the section");
-        let section = section.split("\n## ").next().unwrap_or_default();
-        for (number, name) in statuses {
-            let row = format!("\n| `{name}` | {number} | ");
-            assert!(section.contains(&row), "{heading} lacks the row {row}");
-        }
-    };
-    macro_rules! all {
-        ($type:ident) => {
-            $type::ALL
-                .iter()
-                .map(|status| (status.number(), status.name()))
-                .collect()
-        };
-    }
-    check("Accounts", all!(CreateAccountStatus));
-    check("Transfers", all!(CreateTransferStatus));
-    check("Credit limits", all!(CreditLimitStatus));
 }
