@@ -261,7 +261,8 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     repeat(&client, &mut caller, &sent);
 
     // A transfer that exists only in the target makes the import fail. If the source has the same
-    // id in another ledger, only the final comparison of balances detects it.
+    // id in another group's ledger, only the final comparison of balances detects it.
+    cluster.remote().text("cluster unique-ids --only names");
     for (id, code, cause) in [(21, "E4015", "1: debits_posted differs"), (51, "E4013", "")] {
         results_of(client.create_transfers(&[transfer(id, 1, 1, 2)]));
         let differs = document_of(&mut import(&source, &addresses, &[]));
