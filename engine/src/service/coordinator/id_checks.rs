@@ -38,6 +38,8 @@ pub(super) struct IdCheck {
     /// The ascending ids of each part.
     ids: Vec<Vec<u128>>,
     has_limits: bool,
+    /// The number of times that a check of credit limits has waited for a claim to end.
+    waits: u32,
     round: Round,
 }
 
@@ -82,6 +84,7 @@ impl ClientRequest {
             writes,
             ids,
             has_limits,
+            waits: 0,
             round: Round::Claim,
         };
         RequestStep::Enter(Phase::Ids(Box::new(check)), claims)

@@ -83,6 +83,7 @@ impl Phase {
             Self::Close(closing) => closing.pause_ns,
             Self::Cut(cutting) => cutting.pause_ns(),
             Self::Directory(pause_ns) => *pause_ns,
+            Self::Ids(check) => check.pause_ns(),
             _ => 0,
         }
     }

@@ -23,10 +23,23 @@ use crate::service::coordinator::id_checks::{IdCheck, Round};
 use crate::service::coordinator::plan::{self, PlannedRequest};
 use crate::service::gateway::route::Correction;
 
+/// The number of times that a request waits for a claim in a lower group, and the nanoseconds of its first wait.
+const WAITS_MAX: u32 = 4;
+const WAIT_NS: u64 = 2_000_000;
+
 impl IdCheck {
-    /// Returns the round after the check. A claim may belong to a client that has gone, so nobody waits for it.
+    /// Returns the nanoseconds for which the current round's sub-requests wait.
+    pub(in crate::service::coordinator) const fn pause_ns(&self) -> u64 {
+        match self.round {
+            Round::Check if self.waits > 0 => WAIT_NS << (self.waits - 1),
+            _ => 0,
+        }
+    }
+
+    /// Returns the round after the check. A claim may belong to a client that has gone, so it is revoked. The request in
+    /// the higher group waits briefly first, because two racing requests could otherwise revoke each other again and again.
     pub(super) fn limits_checked(
-        &self,
+        &mut self,
         answers: &[Bytes],
         groups: u64,
     ) -> (Round, Vec<PlannedRequest>) {
@@ -36,7 +49,12 @@ impl IdCheck {
             operation: REVOKE_CLAIMS,
             ..question
         }));
-        if !revocations.is_empty() {
+        if let Some(lowest) = revocations.first() {
+            let is_higher = self.writes.iter().any(|own| own.group > lowest.group);
+            if is_higher && self.waits < WAITS_MAX {
+                self.waits += 1;
+                return (Round::Check, self.questions(groups));
+            }
             return (Round::Revoke, revocations);
         }
         let examine = |events: &[CreditLimit]| {
