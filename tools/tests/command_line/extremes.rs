@@ -35,6 +35,7 @@ cluster members: --dry-run
 cluster rebalance: --duration=1s
 cluster upgrade: --dry-run
 config: check
+debug histograms: --duration=1ms
 debug log: --count=1
 doctor: --data-dir=none --duration=1ms
 format: --data-dir=new --cluster=5 --node=1 --nodes=1=127.0.0.1:1 --segment=4MiB
@@ -43,8 +44,9 @@ keys rotate: --keys=file:file
 proxy: --gateways=ADDRESS --tls=none";
 
 /// The commands with a flag whose purpose is to wait for as long as its value says.
-const WAITING: [[&str; 2]; 3] = [
+const WAITING: [[&str; 2]; 4] = [
     ["cluster rebalance", "--duration"],
+    ["debug histograms", "--duration"],
     ["doctor", "--duration"],
     ["status", "--watch"],
 ];
