@@ -8,6 +8,7 @@ pub mod change;
 pub mod credit_limit;
 pub mod customers;
 pub mod cut;
+pub(crate) mod date_zone;
 pub mod detail_lookup;
 pub mod details;
 pub mod directory;

@@ -8,6 +8,7 @@ pub(crate) mod books;
 pub(crate) mod by_account;
 pub(crate) mod common_values;
 pub(crate) mod cursors;
+pub(crate) mod date_zones;
 pub(crate) mod definitions;
 pub(crate) mod digest;
 pub(crate) mod event_rows;

@@ -43,3 +43,4 @@ mod tables;
 mod transfers;
 mod trial;
 mod two_phase;
+mod value_dates;

@@ -106,6 +106,8 @@ pub struct Features {
     pub details: bool,
     /// A ledger's period can be closed, and its currency cannot change once the ledger has accounts.
     pub ledger_states: bool,
+    /// A group sums up the transfers of an account that have distant value dates.
+    pub date_zones: bool,
     /// A transfer can demand that a note is stored.
     pub note_conditions: bool,
     /// A request can claim the ids of its transfers, so that they are used once in the whole cluster.
@@ -165,6 +167,7 @@ impl Features {
             ordered_restarts: level >= ORIGINS_LEVEL,
             details: level >= ORIGINS_LEVEL,
             ledger_states: level >= DIGESTS_LEVEL,
+            date_zones: level >= DIGESTS_LEVEL,
             note_conditions: level >= DIGESTS_LEVEL,
             unique_transfer_ids: level >= DIGESTS_LEVEL,
             steady_requests: level >= DIGESTS_LEVEL,

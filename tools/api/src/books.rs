@@ -414,12 +414,17 @@ impl History {
         history.until = history.booked_at(0).await?.1;
         // The value dates are read second, so that they cover every transfer up to the end.
         if by_value_date {
-            let keys = [Subject::Account, Subject::DistantDates].map(|subject| {
-                DetailKey::new(subject, account.id.get(), account.ledger.get()).without_attachment()
-            });
+            let keys =
+                [Subject::Account, Subject::DistantDates, Subject::DateZones].map(|subject| {
+                    DetailKey::new(subject, account.id.get(), account.ledger.get())
+                        .without_attachment()
+                });
             let mut found = history.client.details(keys, Some).await?;
-            let [near, distant] = [0, 1].map(|at| found[at].take().unwrap_or_default());
-            history.value_dates = ValueDates::new(near.value_date_spread, &distant.attachment);
+            // The zones also count rows that are lost.
+            found[2].take_if(|_| history.last_loss.is_some());
+            let [near, distant, zones] = [0, 1, 2].map(|at| found[at].take().unwrap_or_default());
+            history.value_dates = ValueDates::new(near.value_date_spread, &distant.attachment)
+                .with_zones(&zones.attachment);
         }
         Ok(history)
     }
@@ -539,21 +544,18 @@ impl History {
         if time == 0 {
             return Ok(cursor);
         }
-        (cursor.posted, _) = self.booked_at(time.min(self.until)).await?;
-        let (after, mut from) = (time.saturating_add(1), 1);
-        while let Some(mut period) = self.value_dates.next_period(after, time, from..=self.until) {
+        let (dates, until, posted) = (&self.value_dates, self.until, &mut cursor.posted);
+        let (booked, _) = self.booked_at(time.min(until)).await?;
+        let [debits, credits] = dates.crossing_sums(time, until);
+        posted.debits = booked.debits.wrapping_add(debits);
+        posted.credits = booked.credits.wrapping_add(credits);
+        let mut from = 1;
+        while let Some(mut period) = dates.next_crossing(time, from..=until) {
             for (counts_at, transfer) in self.read(&mut period, false, PAGE).await? {
                 match (transfer.timestamp <= time, counts_at <= time) {
-                    (true, false) => {
-                        cursor
-                            .posted
-                            .count(&self.account, &transfer, u128::wrapping_sub)
-                    }
-                    (false, true) => {
-                        cursor
-                            .posted
-                            .count(&self.account, &transfer, u128::wrapping_add)
-                    }
+                    _ if dates.is_summed(time, until, transfer.timestamp.get(), counts_at) => {}
+                    (true, false) => posted.count(&self.account, &transfer, u128::wrapping_sub),
+                    (false, true) => posted.count(&self.account, &transfer, u128::wrapping_add),
                     _ => {}
                 }
             }
@@ -598,6 +600,9 @@ impl History {
             true => selection.last = cursor.after.0,
             false => selection.first = cursor.after.0,
         }
+        let dates = selection.first..=selection.last;
+        let dates = self.value_dates.narrowed(dates, count, until, is_reversed);
+        (selection.first, selection.last) = dates.into_inner();
         let mut nearest = Nearest {
             after: cursor.after,
             count,

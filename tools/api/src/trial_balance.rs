@@ -164,7 +164,7 @@ impl Trial {
                 near,
                 distant.as_ref().map_or(&[][..], |one| &one.attachment[..]),
             );
-            let from = |start| dates.next_period(date.saturating_add(1), date, start..=cut.time);
+            let from = |start| dates.next_crossing(date, start..=cut.time);
             periods.extend(std::iter::successors(from(1), |one| from(one.end() + 1)));
         }
         // Sorted, the periods that others cover cost no request.

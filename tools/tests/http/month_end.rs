@@ -161,3 +161,25 @@ fn the_pages_of_a_backdated_import_are_the_same_with_the_index_and_without() {
     http.pay(&[deposit(9_000, json!({ "value_date": "2020-06-01" }))]);
     assert!(column(&all_lines(&mut http, path), "id").contains(&"9000".to_owned()));
 }
+
+#[test]
+fn the_balances_after_an_ordered_import_count_each_transfer_once() {
+    let (_cluster, mut http) = books();
+    let event = |nth: u64| {
+        let date = format!("2020-{:02}-{:02}", 1 + nth / 100, 1 + nth % 100 / 4);
+        deposit(1 + nth, json!({ "amount": 1, "value_date": date }))
+    };
+    http.pay(&Vec::from_iter((0..1_200).map(event)));
+    let path = "/v1/accounts/@shop/statement?by_value_date=true&limit=70";
+    let june = format!("{path}&timestamp_min=2020-06&timestamp_max=2020-06");
+    for (path, balances) in [(june.as_str(), 501..=600), (path, 1..=1_200)] {
+        let mut expected = Vec::from_iter(balances.map(|one: u64| one.to_string()));
+        // The shop's first payment has no value date.
+        expected.extend((path != june).then(|| "11200".to_owned()));
+        for reversed in [false, true] {
+            let lines = all_lines(&mut http, &format!("{path}&reversed={reversed}"));
+            assert_eq!(column(&lines, "balance"), expected, "{path} {reversed}");
+            expected.reverse();
+        }
+    }
+}

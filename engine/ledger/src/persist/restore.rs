@@ -230,6 +230,9 @@ impl Restore {
                 .extend(each.flat_map(FormerAccount::read_from_bytes)),
             Section::AccountDetails => books.account_details.restore(elements),
             Section::DistantDates => books.account_details.restore_distant_dates(elements),
+            Section::OpenZones | Section::ClosedZones | Section::DistantRun => {
+                return restore_zones(books, section, elements).ok_or(malformed);
+            }
             Section::Erasures => books.account_details.restore_erasures(elements),
             Section::Definitions => self.definitions.extend_from_slice(elements),
             Section::UniqueIds => {
@@ -417,6 +420,16 @@ impl Restore {
             digest: Digest::of(head.digest.get()),
         };
         Ok((clock, end.digest.get()))
+    }
+}
+
+/// Restores a frame of one of the sections about zones. Returns `None` if it is malformed.
+fn restore_zones(books: &mut Books, section: Section, elements: &[u8]) -> Option<()> {
+    let zones = &mut books.account_details.zones;
+    match section {
+        Section::OpenZones => zones.restore_open(elements),
+        Section::ClosedZones => zones.restore_closed(elements),
+        _ => zones.restore_run(elements),
     }
 }
 

@@ -62,6 +62,7 @@ use crate::records::transfer::Transfer;
 use crate::tables::account_details::{AccountEntry, DistantDates};
 use crate::tables::active_rules::RuleDecision;
 use crate::tables::books::Books;
+use crate::tables::date_zones::{DistantRun, ZoneRow};
 use crate::tables::digest::Digest;
 use crate::tables::former_accounts::FormerAccount;
 use crate::tables::horizon::PrefetchedRow;
@@ -146,11 +147,14 @@ pub(crate) enum Section {
     Erasures = 29,
     UniqueIds = 30,
     LedgerStates = 31,
+    OpenZones = 32,
+    ClosedZones = 33,
+    DistantRun = 34,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 31] = [
+    pub(crate) const ALL: [Self; 34] = [
         Self::Head,
         Self::LongBooks,
         Self::Rules,
@@ -180,6 +184,9 @@ impl Section {
         Self::Erasures,
         Self::UniqueIds,
         Self::LedgerStates,
+        Self::OpenZones,
+        Self::ClosedZones,
+        Self::DistantRun,
         Self::Rows,
         Self::End,
     ];
@@ -205,6 +212,8 @@ impl Section {
             Self::Erasures => size_of::<Erasure>(),
             Self::UniqueIds => size_of::<UniqueIds>(),
             Self::LedgerStates => size_of::<LedgerState>(),
+            Self::OpenZones | Self::ClosedZones => size_of::<ZoneRow>(),
+            Self::DistantRun => size_of::<DistantRun>(),
             Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::OwnerMarks => OWNER_BYTES,
             Self::FormerAccounts => size_of::<FormerAccount>(),
@@ -349,6 +358,8 @@ pub(crate) struct Snapshot {
     definitions: IntoIter<u8>,
     unique_ids: core::option::IntoIter<u8>,
     ledger_states: IntoIter<LedgerState>,
+    closed_zones: IntoIter<ZoneRow>,
+    distant_run: core::option::IntoIter<DistantRun>,
     /// The accounts that splits have moved to other groups, and the positions of those that are still
     /// to be written.
     former_accounts: (Arc<Vec<FormerAccount>>, core::ops::RangeFrom<usize>),
@@ -419,6 +430,8 @@ impl Snapshot {
                 .filter(|setting| *setting != 0)
                 .into_iter(),
             ledger_states: books.ledger_states.all().into_iter(),
+            closed_zones: books.account_details.zones.all_closed().into_iter(),
+            distant_run: books.account_details.zones.run().into_iter(),
             former_accounts: (Arc::clone(books.former_accounts.rows()), 0..),
             digest,
             chain,
@@ -495,6 +508,9 @@ impl Snapshot {
             Section::LedgerStates => take(&mut self.ledger_states, count, out),
             Section::AccountDetails => books.account_details.entries.take_frozen(count, out),
             Section::DistantDates => books.account_details.distant_dates.take_frozen(count, out),
+            Section::OpenZones => books.account_details.zones.open.take_frozen(count, out),
+            Section::ClosedZones => take(&mut self.closed_zones, count, out),
+            Section::DistantRun => take(&mut self.distant_run, count, out),
             Section::Erasures => books.account_details.erasures.take_frozen(count, out),
             Section::Sums => books.rules.totals.take_frozen_sums(count, out),
             Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),

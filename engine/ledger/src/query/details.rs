@@ -160,6 +160,7 @@ impl Found {
                 })?
             }
             Subject::Account => found.read_account(books, id, shows)?,
+            Subject::DateZones => found.read_zones(books, id, shows)?,
             Subject::DistantDates => distant_dates(books, id, shows)?,
             Subject::Ledger => definition(books.definitions.find(id.try_into().ok()?)?)?,
             // A definition that the client may not see is returned empty, because a missing result would look like the
@@ -241,6 +242,19 @@ impl Found {
         if state != HoldState::Open && self.part.key.wants_ending != 0 {
             self.end = Some(EndSearch::new(books, row, &transfer, state));
         }
+    }
+
+    /// Returns an account's closed zones. The end of the last one tells a reader whether they have changed between two
+    /// of its requests.
+    fn read_zones(
+        &mut self,
+        books: &Books,
+        id: u128,
+        shows: impl Fn(u32) -> bool,
+    ) -> Option<Vec<u8>> {
+        let zones = books.account_details.zones.of(id);
+        self.part.timestamp = zones.last()?.last;
+        shows(ledger_of(books, id)?).then(|| zones.as_bytes().to_vec())
     }
 
     /// Copies into the result when an account's attachment last changed, and how far the account's near value dates lie

@@ -259,6 +259,9 @@ pub enum Subject {
     /// The [state](crate::ledger_state) of the ledger with this number, in place of an attachment. The ledger's own group
     /// has it.
     LedgerState,
+    /// The [zones](crate::value_dates) of the account with this id, in place of an attachment. They are not found if it
+    /// has few distant value dates.
+    DateZones,
 }
 
 impl Subject {
@@ -276,6 +279,7 @@ impl Subject {
             Self::DistantDates,
             Self::ReadRights,
             Self::LedgerState,
+            Self::DateZones,
         ];
         all.into_iter().find(|one| *one as u16 == number)
     }

@@ -3,12 +3,15 @@
 //! The history is in the order of booking. Most value dates lie near their booking, so one *spread* for the whole
 //! history covers them. A distant date would widen that spread for ever, and every statement would read years of
 //! transfers. Distant dates are therefore covered by a few *stretches* of the history, each with a spread of its own.
+//!
+//! An account with many distant dates also has *zones*, which narrow those bounds and have sums.
 
 use std::ops::RangeInclusive;
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::records::date_zone::{Zone, first_outside};
 use crate::records::transfer::NANOS_PER_SECOND;
 
 /// The most seconds between a booking and a value date that is near. It covers a settlement after a long weekend.
@@ -114,6 +117,7 @@ pub struct ValueDates {
     /// The spread of the near value dates, in nanoseconds.
     near: [u64; 2],
     distant: Vec<Stretch>,
+    zones: Vec<Zone>,
 }
 
 impl ValueDates {
@@ -125,7 +129,15 @@ impl ValueDates {
         Self {
             near,
             distant: Vec::from_iter(stretches.iter().copied().filter(|one| one.last != 0)),
+            zones: Vec::new(),
         }
+    }
+
+    /// Adds the attachment in the details of [`Subject::DateZones`](crate::pieces::Subject::DateZones).
+    #[must_use]
+    pub fn with_zones(self, zones: &[u8]) -> Self {
+        let zones = <[Zone]>::ref_from_bytes(zones).unwrap_or_default().to_vec();
+        Self { zones, ..self }
     }
 
     /// Returns whether every transfer takes effect when it is booked.
@@ -135,9 +147,6 @@ impl ValueDates {
     }
 
     /// Returns the earliest period within `booked` that may have transfers which take effect from `first` to `last`.
-    ///
-    /// If `first` is `last + 1`, the periods have the transfers that were booked on one side of that boundary and take
-    /// effect on the other.
     #[must_use]
     pub fn next_period(
         &self,
@@ -145,17 +154,112 @@ impl ValueDates {
         last: u64,
         booked: RangeInclusive<u64>,
     ) -> Option<RangeInclusive<u64>> {
-        let distant = (self.distant.iter())
-            .map(|one| (one.first.get(), one.last.get(), one.spread.nanoseconds()));
-        distant
-            .chain([(0, u64::MAX, self.near)])
-            .map(|(start, end, [before, after])| {
-                let start = start.max(first.saturating_sub(after));
-                let end = end.min(last.saturating_add(before));
-                start.max(*booked.start())..=end.min(*booked.end())
+        self.next_within(first, last, booked, |zone| {
+            zone.earliest <= last && zone.latest >= first
+        })
+    }
+
+    /// Returns the earliest period within `booked` that may have transfers which were booked on one side of `time` and
+    /// take effect on the other. It may leave out those that count in [`Self::crossing_sums`] until the end of `booked`.
+    #[must_use]
+    pub fn next_crossing(
+        &self,
+        time: u64,
+        booked: RangeInclusive<u64>,
+    ) -> Option<RangeInclusive<u64>> {
+        let until = *booked.end();
+        self.next_within(time.saturating_add(1), time, booked, |zone| {
+            zone.factor(time, until).is_none()
+        })
+    }
+
+    /// Returns what the zones until the booking time `until` add to the debits and the credits that were booked until
+    /// `time`, if transfers count by value date. The sums are modulo 2^128.
+    #[must_use]
+    pub fn crossing_sums(&self, time: u64, until: u64) -> [u128; 2] {
+        [0, 1].map(|side| {
+            self.zones.iter().fold(0_u128, |sum, zone| {
+                let factor = zone.factor(time, until).unwrap_or(0).cast_unsigned();
+                sum.wrapping_add(zone.posted[side].get().wrapping_mul(factor))
             })
-            .filter(|period| !period.is_empty())
-            .min_by_key(|period| *period.start())
+        })
+    }
+
+    /// Returns whether the transfer with this booking time and this value date counts in [`Self::crossing_sums`].
+    #[must_use]
+    pub fn is_summed(&self, time: u64, until: u64, booked: u64, value_date: u64) -> bool {
+        let zone = self.zones.get(self.zones_before(booked));
+        !Spread::of(booked, value_date).is_near()
+            && zone.is_some_and(|zone| zone.first <= booked && zone.factor(time, until).is_some())
+    }
+
+    /// Shortens a range of dates, as far as the zones prove that it keeps its first `count` transfers, or its last ones
+    /// if it `is_reversed`. Only transfers that were booked until `until` count.
+    #[must_use]
+    pub fn narrowed(
+        &self,
+        dates: RangeInclusive<u64>,
+        count: usize,
+        until: u64,
+        is_reversed: bool,
+    ) -> RangeInclusive<u64> {
+        let (first, last) = dates.into_inner();
+        let is_inner =
+            |zone: &&Zone| zone.last <= until && zone.earliest > first && zone.latest < last;
+        let mut inner = Vec::from_iter(self.zones.iter().filter(is_inner));
+        inner.sort_unstable_by_key(|zone| match is_reversed {
+            true => !zone.earliest.get(),
+            false => zone.latest.get(),
+        });
+        let mut left = count as u64;
+        let farthest = inner.into_iter().find(|zone| {
+            left = left.saturating_sub(zone.transfers.get());
+            left == 0
+        });
+        match farthest {
+            Some(zone) if is_reversed => zone.earliest.get()..=last,
+            Some(zone) => first..=zone.latest.get(),
+            None => first..=last,
+        }
+    }
+
+    /// Returns the number of zones that end before a booking time.
+    fn zones_before(&self, booked: u64) -> usize {
+        self.zones.partition_point(|zone| zone.last < booked)
+    }
+
+    /// Returns the earliest period in which the spreads allow such value dates, without the zones that are not wanted.
+    fn next_within(
+        &self,
+        first: u64,
+        last: u64,
+        booked: RangeInclusive<u64>,
+        is_wanted: impl Fn(&Zone) -> bool,
+    ) -> Option<RangeInclusive<u64>> {
+        let allowed = |start: u64, end: u64, [before, after]: [u64; 2]| {
+            let start = start.max(first.saturating_sub(after)).max(*booked.start());
+            start..=end.min(last.saturating_add(before)).min(*booked.end())
+        };
+        let zones = &self.zones[..];
+        // No distant date was booked between two zones either.
+        let with_gaps = |at: usize| {
+            let (earlier, later) = (zones[..at].last(), zones.get(at + 1));
+            earlier.map_or(zones[at].first.get(), |one| {
+                one.last.get().saturating_add(1)
+            })..=later.map_or(zones[at].last.get(), |one| {
+                one.first.get().saturating_sub(1)
+            })
+        };
+        let distant = self.distant.iter().filter_map(|one| {
+            let period = allowed(one.first.get(), one.last.get(), one.spread.nanoseconds());
+            let from = self.zones_before(*period.start()).saturating_sub(1);
+            let unwanted = (from..zones.len()).filter(|at| !is_wanted(&zones[*at]));
+            first_outside(period, unwanted.map(with_gaps))
+        });
+        let near = allowed(0, u64::MAX, self.near);
+        let later = zones[self.zones_before(*near.start())..].iter();
+        let only_distant = later.map(|zone| zone.only_distant_since.get()..=zone.last.get());
+        (distant.chain(first_outside(near, only_distant))).min_by_key(|period| *period.start())
     }
 }
 
@@ -180,10 +284,14 @@ mod tests {
         ValueDates::new(near.nanoseconds(), distant.as_bytes())
     }
 
-    /// Returns the transfers that a statement from `first` to `last` reads.
+    /// Returns the transfers that a statement from `first` to `last` reads, or else the balance at `last`.
     fn read(transfers: &[(u64, u64)], first: u64, last: u64) -> Vec<(u64, u64)> {
         let (bounds, mut from, mut found) = (bounds(transfers), 1, Vec::new());
-        while let Some(period) = bounds.next_period(first, last, from..=u64::MAX - 1) {
+        let next = |from: u64| match first <= last {
+            true => bounds.next_period(first, last, from..=u64::MAX - 1),
+            false => bounds.next_crossing(last, from..=u64::MAX - 1),
+        };
+        while let Some(period) = next(from) {
             found.extend(transfers.iter().filter(|one| period.contains(&one.0)));
             from = period.end() + 1;
         }

@@ -14,6 +14,7 @@ use crate::records::encryption::{Fingerprint, Key};
 use crate::records::erasure::Erasure;
 use crate::records::value_dates::{Spread, Stretches};
 use crate::tables::by_account::{ByAccount, OfAccount};
+use crate::tables::date_zones::DateZones;
 
 /// The expected numbers of accounts with details, with distant value dates, and with an erasure.
 const ENTRIES_EXPECTED: usize = 1 << 20;
@@ -70,6 +71,7 @@ impl OfAccount for Erasure {
 pub(crate) struct AccountDetails {
     pub(crate) entries: ByAccount<AccountEntry>,
     pub(crate) distant_dates: ByAccount<DistantDates>,
+    pub(crate) zones: DateZones,
     /// The latest `changed_at` of all entries.
     pub(crate) changed_at: u64,
     /// The latest erasure of each account that has had one. It stays here if the account moves to another group.
@@ -85,6 +87,7 @@ impl AccountDetails {
         Self {
             entries: ByAccount::new(hasher, ENTRIES_EXPECTED),
             distant_dates: ByAccount::new(hasher, DISTANT_DATES_EXPECTED),
+            zones: DateZones::new(hasher),
             changed_at: 0,
             erasures: ByAccount::new(hasher, ERASURES_EXPECTED),
             erased_at: 0,
@@ -162,6 +165,7 @@ impl AccountDetails {
     pub(crate) fn retain(&mut self, keep: impl Fn(u128) -> bool) {
         self.discards += u64::from(self.changed_at > 0);
         self.distant_dates.retain(&keep);
+        self.zones.retain(&keep);
         self.entries.retain(&keep);
         let times = self.entries.iter().map(|entry| entry.changed_at.get());
         self.changed_at = times.max().unwrap_or(0);
@@ -170,12 +174,14 @@ impl AccountDetails {
     pub(crate) fn freeze(&mut self) {
         self.entries.rows.freeze();
         self.distant_dates.rows.freeze();
+        self.zones.open.rows.freeze();
         self.erasures.rows.freeze();
     }
 
     pub(crate) fn thaw(&mut self) {
         self.entries.rows.thaw();
         self.distant_dates.rows.thaw();
+        self.zones.open.rows.thaw();
         self.erasures.rows.thaw();
     }
 
@@ -200,6 +206,9 @@ impl AccountDetails {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.entries.bytes() + self.distant_dates.bytes() + self.erasures.bytes()
+        self.entries.bytes()
+            + self.distant_dates.bytes()
+            + self.zones.bytes()
+            + self.erasures.bytes()
     }
 }

@@ -1,7 +1,8 @@
 //! Remembers the effective times of transfers that statements by value date have read.
 //!
-//! The ledger knows only bounds on an account's value dates. After a backdated import, any of its transfers may
-//! therefore belong on any page, and each page would read them all. A page leaves what it has read here, sorted, and
+//! The ledger knows only bounds on an account's value dates. After a backdated import whose dates are in no order,
+//! any of its transfers may therefore belong on any page, and each page would read them all.
+//! A page leaves what it has read here, sorted, and
 //! later ones look up only their own lines. The history never changes, so nothing here becomes outdated.
 
 use std::collections::VecDeque;

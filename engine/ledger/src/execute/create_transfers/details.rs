@@ -144,18 +144,25 @@ impl TransferCreation<'_> {
 
     #[inline(always)]
     pub(super) fn widen_spreads(&mut self) {
-        while let Some((row, value_date)) = self.dated.pop() {
-            self.widen_spread(row, value_date);
+        if !self.dated.is_empty() {
+            self.record_value_dates();
         }
     }
 
-    /// Records for both accounts how far a transfer's value date lies from its booking, which bounds the part of
+    /// Records for the accounts of a chain how far its value dates lie from their booking, which bounds the part of
     /// the history that a statement must read.
     #[inline(never)]
-    fn widen_spread(&mut self, row: TransferRow, value_date: u64) {
-        let transfer = self.books.transfers.row(row);
-        for account in [transfer.debit_account_id, transfer.credit_account_id] {
-            (self.books.account_details).cover(account.get(), transfer.timestamp.get(), value_date);
+    fn record_value_dates(&mut self) {
+        let (table, details) = (&self.books.transfers, &mut self.books.account_details);
+        if self.books.features.date_zones {
+            let dated = (self.dated.iter()).map(|(row, date)| (table.row(*row), *date));
+            (details.zones).add(dated, table.counts().transfers, table.last_timestamp());
+        }
+        while let Some((row, value_date)) = self.dated.pop() {
+            let transfer = table.row(row);
+            for account in [transfer.debit_account_id, transfer.credit_account_id] {
+                details.cover(account.get(), transfer.timestamp.get(), value_date);
+            }
         }
     }
 }

@@ -1,0 +1,182 @@
+//! The table of the accounts' [zones](crate::records::date_zone), from format level 7 on.
+//!
+//! - An account's newest zone is open, and takes its next transfer with a distant value date. Readers see only the
+//!   closed zones, which change seldom.
+//! - An account has a bounded number of closed zones. At that bound neighbours are joined, and later zones grow as large.
+//! - The zones of an account are in the order of booking, and leave out no distant date between the first and the last.
+
+use std::collections::BTreeMap;
+
+use zerocopy::little_endian::{U64, U128};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::memory::freezing::Freeze;
+use crate::memory::id_index::IdHasher;
+use crate::records::date_zone::Zone;
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::records::value_dates::Spread;
+use crate::tables::by_account::{ByAccount, OfAccount};
+
+/// The fewest transfers of a closed zone.
+const TRANSFERS_MIN: u64 = 128;
+/// The number of closed zones at which those of an account are joined.
+const ACCOUNT_ZONES_MAX: usize = 512;
+/// The most closed zones of a group, which a snapshot copies at once. Beyond it, the open zones stay open.
+const ZONES_MAX: usize = 1 << 17;
+/// The expected number of accounts with an open zone.
+const OPEN_EXPECTED: usize = 1 << 18;
+
+const _: () = assert!(ACCOUNT_ZONES_MAX * size_of::<Zone>() <= u16::MAX as usize);
+
+/// A zone with its account, in a snapshot and in the table of open zones.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct ZoneRow {
+    account: U128,
+    zone: Zone,
+}
+
+impl Freeze for ZoneRow {}
+
+impl OfAccount for ZoneRow {
+    fn account(&self) -> u128 {
+        self.account.get()
+    }
+}
+
+/// The group's latest run of transfers that all have distant value dates.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct DistantRun {
+    since: U64,
+    /// The number of all the group's transfers at the end of the run, or 0 if there has been none.
+    transfers: U64,
+}
+
+pub(crate) struct DateZones {
+    pub(crate) open: ByAccount<ZoneRow>,
+    closed: BTreeMap<u128, Vec<Zone>>,
+    closed_count: usize,
+    run: DistantRun,
+}
+
+impl DateZones {
+    pub(crate) fn new(hasher: IdHasher) -> Self {
+        Self {
+            open: ByAccount::new(hasher, OPEN_EXPECTED),
+            closed: BTreeMap::new(),
+            closed_count: 0,
+            run: DistantRun::new_zeroed(),
+        }
+    }
+
+    /// Returns the closed zones of an account.
+    pub(crate) fn of(&self, account: u128) -> &[Zone] {
+        self.closed.get(&account).map_or(&[], Vec::as_slice)
+    }
+
+    /// Takes the transfers of a chain that have value dates, in order. With that chain the group has this many
+    /// `transfers`, and its history ends at the time `end`.
+    pub(crate) fn add(
+        &mut self,
+        dated: impl Iterator<Item = (Transfer, u64)> + Clone,
+        transfers: u64,
+        end: u64,
+    ) {
+        let distant = dated.filter(|(one, date)| !Spread::of(one.timestamp.get(), *date).is_near());
+        let count = distant.clone().count() as u64;
+        if count == 0 {
+            return;
+        }
+        if self.run.transfers.get() + count != transfers {
+            self.run.since.set(end + 1);
+        }
+        self.run.transfers.set(transfers);
+        for (transfer, date) in distant {
+            let posts = !(transfer.flags())
+                .has(TransferFlags::PENDING | TransferFlags::VOID_PENDING_TRANSFER);
+            let accounts = [transfer.debit_account_id, transfer.credit_account_id];
+            for (side, account) in accounts.into_iter().enumerate() {
+                let mut zone = Zone {
+                    first: transfer.timestamp,
+                    last: transfer.timestamp,
+                    earliest: date.into(),
+                    latest: date.into(),
+                    only_distant_since: self.run.since,
+                    transfers: U64::new(1),
+                    posted: [U128::ZERO; 2],
+                };
+                zone.posted[side].set(transfer.amount.get() * u128::from(posts));
+                self.extend(account, zone);
+            }
+        }
+    }
+
+    /// Adds the zone of one transfer to an account's open zone, and closes that if it is full.
+    fn extend(&mut self, account: U128, new: Zone) {
+        let open = (self.open.find(account.get())).filter(|row| row.zone.transfers != 0);
+        let mut zone = open.map_or(new, |row| row.zone.joined(new));
+        let is_full = zone.transfers >= TRANSFERS_MIN
+            && self.closed_count < ZONES_MAX
+            && (self.of(account.get()).first()).is_none_or(|one| zone.transfers >= one.transfers);
+        if is_full {
+            let closed = self.closed.entry(account.get()).or_default();
+            self.closed_count -= closed.len();
+            closed.push(std::mem::replace(&mut zone, Zone::new_zeroed()));
+            if closed.len() == ACCOUNT_ZONES_MAX {
+                let pairs = closed.as_chunks::<2>().0.iter();
+                *closed = pairs.map(|[one, next]| one.joined(*next)).collect();
+            }
+            self.closed_count += closed.len();
+        }
+        self.open.put(ZoneRow { account, zone });
+    }
+
+    /// Removes the zones of the accounts for which `keep` is false.
+    pub(crate) fn retain(&mut self, keep: impl Fn(u128) -> bool) {
+        self.open.retain(&keep);
+        self.closed.retain(|account, _| keep(*account));
+        self.closed_count = self.closed.values().map(Vec::len).sum();
+    }
+
+    /// Returns the closed zones of all accounts, for a snapshot.
+    pub(crate) fn all_closed(&self) -> Vec<ZoneRow> {
+        let mut rows = Vec::with_capacity(self.closed_count);
+        for (account, zones) in &self.closed {
+            let account = U128::new(*account);
+            rows.extend(zones.iter().map(|&zone| ZoneRow { account, zone }));
+        }
+        rows
+    }
+
+    /// Returns the latest run, for a snapshot.
+    pub(crate) fn run(&self) -> Option<DistantRun> {
+        Some(self.run).filter(|run| run.transfers != 0)
+    }
+
+    /// Restores the open zones in one frame of a snapshot. Like the next two, it returns `None` if that is malformed.
+    pub(crate) fn restore_open(&mut self, frame: &[u8]) -> Option<()> {
+        let rows = <[ZoneRow]>::ref_from_bytes(frame).ok()?;
+        rows.iter().for_each(|row| self.open.put(*row));
+        Some(())
+    }
+
+    pub(crate) fn restore_closed(&mut self, frame: &[u8]) -> Option<()> {
+        for row in <[ZoneRow]>::ref_from_bytes(frame).ok()? {
+            let closed = self.closed.entry(row.account.get()).or_default();
+            closed.push(row.zone);
+            self.closed_count += 1;
+            (closed.len() < ACCOUNT_ZONES_MAX).then_some(())?;
+        }
+        Some(())
+    }
+
+    pub(crate) fn restore_run(&mut self, frame: &[u8]) -> Option<()> {
+        self.run = DistantRun::read_from_bytes(frame).ok()?;
+        Some(())
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.open.bytes() + self.closed_count * size_of::<Zone>()
+    }
+}
