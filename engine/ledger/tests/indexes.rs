@@ -4,6 +4,7 @@
 use ledger::account::{Account, AccountFlags};
 use ledger::change::{Change, ChangesFilter};
 use ledger::credit_limit::CreditLimit;
+use ledger::directory::{Directory, Step};
 use ledger::filter::{AccountFilter, QueryFilter};
 use ledger::instruction::operation as op;
 use ledger::ledger::Ledger;
@@ -14,7 +15,7 @@ use machine::ids::Index;
 use machine::state_machine::{QuerySlice, StateMachine};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::commands::{apply, attach_due, records};
+use crate::commands::{apply, attach_due, records, restore_pieces, take_snapshot};
 use crate::horizon::{Life, MIB, rising};
 
 const ROWS: u128 = 8_000;
@@ -179,6 +180,44 @@ fn the_changes_of_an_account_include_those_of_its_limit_and_its_attachment() {
     found.retain(|one| !one.is_bookmark());
     assert_eq!((found.len(), found), (1 + 2 + 2 * (8 + 1), expected));
     assert!(cost < 4_000, "{cost}");
+}
+
+#[test]
+fn the_changes_of_an_account_that_a_split_has_moved_are_found_without_a_scan() {
+    let mut ledger = Ledger::new(Limits::default()).expect("sound limits");
+    ledger.raise(u8::MAX);
+    let mut accounts = Vec::from_iter((1..=ROWS).map(account));
+    let (with_limit, without) = (7, 9);
+    for id in [with_limit, without] {
+        let flags = AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS;
+        accounts[id as usize - 1] = Account::new(id, 2, 1).with_flags(flags);
+    }
+    apply(&mut ledger, 1_000, op::CREATE_ACCOUNTS, accounts.as_bytes());
+    for first in [10_000, 20_000] {
+        let others = payments(first).into_iter();
+        let others = Vec::from_iter(others.map(|one| one.between(1, ROWS)));
+        apply(&mut ledger, 2_000, op::CREATE_TRANSFERS, others.as_bytes());
+        let mut limit = CreditLimit::new_zeroed();
+        (limit.id, limit.account_id) = ((first - 1).into(), with_limit.into());
+        (limit.amount, limit.ledger) = (first.into(), 2.into());
+        apply(&mut ledger, 2_000, op::SET_CREDIT_LIMITS, limit.as_bytes());
+    }
+    let next = Directory::new(1).with(&[2], None).expect("a split");
+    let release = next.encode(Step::Release as u8);
+    apply(&mut ledger, 3_000, op::REASSIGN, &release);
+    apply(&mut ledger, 3_000, op::PULSE, &[]);
+    assert!(ledger.account(with_limit).is_none());
+    let mut restored = Ledger::new(Limits::default()).expect("sound limits");
+    let snapshot = take_snapshot(&mut ledger, 1 << 20);
+    restore_pieces(&mut restored, &[], snapshot.chunks(1 << 16)).expect("it is intact");
+    for mut ledger in [ledger, restored] {
+        for (id, expected) in [(with_limit, 2), (without, 0)] {
+            let filter = filters(0, id)[1];
+            let (found, cost) = read::<Change>(&mut ledger, op::GET_CHANGES, filter.as_bytes());
+            assert_eq!(found.iter().filter(|one| names(one, id)).count(), expected);
+            assert!(cost < 4_000, "{cost}");
+        }
+    }
 }
 
 #[test]

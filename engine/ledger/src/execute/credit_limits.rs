@@ -81,8 +81,11 @@ impl Books {
             change: u64::from_le_bytes(*change),
             marks: u32::from_le_bytes(*marks),
         };
-        if limit == VACANT {
+        let has_valid_link = limit.change == NO_CHANGE || limit.change < rows;
+        if (limit.account, limit.marks) == (VACANT.account, 0) && has_valid_link {
+            let row = self.credit_limits.len();
             self.credit_limits.rows.push(limit);
+            self.credit_limits.vacate(row, limit);
             return Ok(());
         }
         let has_limit = (limit.change, limit.amount) != (NO_CHANGE, 0);

@@ -27,7 +27,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::definitions::Definitions;
 use crate::tables::former_accounts::{FormerAccount, FormerAccounts};
-use crate::tables::limit_table::VACANT;
+use crate::tables::limit_table::{LimitState, VACANT};
 use crate::tables::ownership::{Inherited, OwnLedgers};
 use crate::tables::partners::Partners;
 
@@ -315,9 +315,15 @@ impl Books {
                 || new_rows.is_empty() && self.ownership.foreign_pendings > 0;
             if let Some(row) = account.credit_limit.checked_sub(1) {
                 let limit = self.credit_limits.rows.get_mut(row as usize);
-                match is_kept {
-                    true => limit.account = kept,
-                    false => *limit = VACANT,
+                let named = LimitState {
+                    amount: account.id,
+                    change: limit.change,
+                    ..VACANT
+                };
+                match (is_kept, self.features.lean_splits) {
+                    (true, _) => limit.account = kept,
+                    (false, true) => self.credit_limits.vacate(row as usize, named),
+                    (false, false) => self.credit_limits.vacate(row as usize, VACANT),
                 }
             }
             former.extend((keeps_fields && !is_kept).then(|| FormerAccount::of(account)));

@@ -44,17 +44,17 @@ impl OfAccount {
         let Some(account) = account else {
             return own;
         };
-        if books.accounts.find(id).is_none() {
-            // A split has taken the account's credit limit along, and with it the link to its last change.
-            let limited = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS
-                | AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS;
-            if account.flags.has(limited) && books.credit_limits.len() > 0 {
-                own.scanned_end = rows;
-            }
-            return own;
+        let newest = match books.accounts.find(id) {
+            Some(_) => books.credit_limits.of(&account).map(|limit| limit.change),
+            None => books.credit_limits.change_of_moved(id),
+        };
+        let limited = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS
+            | AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS;
+        // A split below format level 7 has dropped the link to the last change of the account's limit.
+        if newest.is_none() && account.flags.has(limited) && books.accounts.find(id).is_none() {
+            own.scanned_end = rows;
         }
         let event = |row| books.transfers.event(TransferRow::new(row));
-        let newest = books.credit_limits.of(&account).map(|limit| limit.change);
         let mut next = newest.filter(|row| *row != NO_CHANGE);
         while let Some(row) = next.map(|row| row as usize)
             && row >= start.max(own.scanned_end)

@@ -1,6 +1,8 @@
 //! The table of credit limits and marks (labels such as `frozen`), with one row for each account that
 //! ever had either.
 
+use std::collections::BTreeMap;
+
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::memory::account_state::AccountState;
@@ -23,7 +25,7 @@ pub(crate) struct LimitState {
 pub(crate) const NO_CHANGE: u64 = u64::MAX;
 
 /// The placeholder row for an account that has left the group. The row is not removed, because
-/// `get_marked` pages by row number.
+/// `get_marked` pages by row number. From format level 7 on, it keeps its `change`, and has the account's id in `amount`.
 pub(crate) const VACANT: LimitState = LimitState {
     amount: 0,
     change: NO_CHANGE,
@@ -42,13 +44,34 @@ const _: () = assert!(LIMIT_BYTES == 32);
 /// plus 1.
 pub(crate) struct CreditLimits {
     pub(crate) rows: Freezing<LimitState>,
+    /// The newest change of each account that has left the group, as far as its placeholder has it.
+    moved: BTreeMap<u128, u64>,
+    /// True if a placeholder does not say whose it was.
+    has_anonymous: bool,
 }
 
 impl CreditLimits {
     pub(crate) const fn new() -> Self {
         Self {
             rows: Freezing::new(),
+            moved: BTreeMap::new(),
+            has_anonymous: false,
         }
+    }
+
+    /// Makes a row the placeholder of an account that has left the group.
+    pub(crate) fn vacate(&mut self, row: usize, placeholder: LimitState) {
+        *self.rows.get_mut(row) = placeholder;
+        self.has_anonymous |= placeholder == VACANT;
+        if placeholder.change != NO_CHANGE {
+            self.moved.insert(placeholder.amount, placeholder.change);
+        }
+    }
+
+    /// Returns the row of the newest change to the limit of an account that has left the group, or [`NO_CHANGE`].
+    /// Returns `None` if that is not known.
+    pub(crate) fn change_of_moved(&self, id: u128) -> Option<u64> {
+        (self.moved.get(&id).copied()).or((!self.has_anonymous).then_some(NO_CHANGE))
     }
 
     /// Returns the number of accounts that ever had a credit limit.
@@ -103,6 +126,6 @@ impl CreditLimits {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.rows.bytes()
+        self.rows.bytes() + self.moved.len() * size_of::<(u128, u64)>()
     }
 }
