@@ -13,6 +13,9 @@
 //!         the last complete row and any bytes after it, unchanged
 //! ```
 //!
+//! The commands in an application's batch have no common length. From level 7 on, such a batch is compressed instead:
+//! the highest bit of `bytes` is set, and one LZ4 block follows.
+//!
 //! - An entry's head says whether its payload is packed. A packed payload is validated once, when
 //!   it arrives from a peer or is read from the log.
 //! - A payload is packed only if that makes it at least a quarter smaller.
@@ -30,13 +33,15 @@ const ROWS_MIN: usize = 4;
 /// The number of leading rows that are sampled to estimate whether packing pays off.
 const ROWS_TRIED: usize = 16;
 
+/// The bit in the field `bytes` which says that an LZ4 block follows.
+const COMPRESSED: u32 = 1 << 31;
+
 /// Packs a payload whose checksum is `crc`. Returns `None` if that would save less than a quarter.
 #[must_use]
 pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
     let (all, _) = plain.as_chunks::<ROW_BYTES>();
     let (_, packed) = all.split_last().filter(|_| all.len() >= ROWS_MIN)?;
     let tried = &packed[..packed.len().min(ROWS_TRIED)];
-    let is_smaller = |bytes: usize, of: usize| bytes <= of / 4 * 3;
     if !is_smaller(
         rows::packed_bytes(tried) - rows::HEADER_BYTES,
         size_of_val(tried),
@@ -45,6 +50,20 @@ pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
     }
     let to = pack_rows(plain, packed, crc)?;
     is_smaller(to.len(), plain.len()).then(|| to.into())
+}
+
+/// Acts as [`pack`] for a payload that has no rows.
+#[must_use]
+pub(crate) fn compress(plain: &[u8], crc: u32) -> Option<Bytes> {
+    let bytes = u32::try_from(plain.len()).ok();
+    let bytes = bytes.filter(|_| plain.len() >= ROWS_MIN * ROW_BYTES)? | COMPRESSED;
+    let block = lz4_flex::block::compress(plain);
+    let to = [&crc.to_le_bytes()[..], &bytes.to_le_bytes(), &block].concat();
+    is_smaller(to.len(), plain.len()).then(|| to.into())
+}
+
+const fn is_smaller(bytes: usize, of: usize) -> bool {
+    bytes <= of / 4 * 3
 }
 
 /// Packs a changed copy of a payload that was packed, however little that saves.
@@ -75,6 +94,7 @@ fn pack_rows(plain: &[u8], packed: &[[u8; ROW_BYTES]], crc: u32) -> Option<Vec<u
 pub struct Packed<'a> {
     crc: u32,
     bytes: usize,
+    is_compressed: bool,
     blocks: &'a [u8],
 }
 
@@ -83,6 +103,10 @@ impl<'a> Packed<'a> {
     #[must_use]
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let packed = Self::trusted(bytes)?;
+        if packed.is_compressed {
+            let is_whole = packed.decompress(&mut vec![0; packed.bytes]);
+            return is_whole.then_some(packed);
+        }
         let mut rest = packed.blocks;
         for rows in packed.rows_of_blocks() {
             rest = &rest[Block::parse(rest, rows)?.bytes()..];
@@ -94,11 +118,19 @@ impl<'a> Packed<'a> {
     fn trusted(bytes: &'a [u8]) -> Option<Self> {
         let (crc, rest) = bytes.split_first_chunk()?;
         let (bytes, blocks) = rest.split_first_chunk()?;
-        let bytes = u32::from_le_bytes(*bytes) as usize;
-        let crc = u32::from_le_bytes(*crc);
-        (ROWS_MIN * ROW_BYTES..=PAYLOAD_BYTES_MAX)
-            .contains(&bytes)
-            .then_some(Self { crc, bytes, blocks })
+        let bytes = u32::from_le_bytes(*bytes);
+        let packed = Self {
+            crc: u32::from_le_bytes(*crc),
+            bytes: (bytes & !COMPRESSED) as usize,
+            is_compressed: bytes & COMPRESSED != 0,
+            blocks,
+        };
+        ((ROWS_MIN * ROW_BYTES..=PAYLOAD_BYTES_MAX).contains(&packed.bytes)).then_some(packed)
+    }
+
+    /// Decompresses the LZ4 block, and returns whether it has filled `plain` exactly.
+    fn decompress(&self, plain: &mut [u8]) -> bool {
+        lz4_flex::block::decompress_into(self.blocks, plain).is_ok_and(|bytes| bytes == self.bytes)
     }
 
     /// Returns the number of rows in each block.
@@ -131,6 +163,10 @@ impl<'a> Packed<'a> {
             to.resize(self.bytes, 0);
         }
         let plain = &mut to[..self.bytes];
+        if self.is_compressed {
+            assert!(self.decompress(plain), "it was checked when it came here");
+            return plain;
+        }
         let (mut from, mut at) = (self.blocks, 0);
         for rows in self.rows_of_blocks() {
             let block = Block::parse(from, rows).expect("it was checked when it came here");
@@ -207,7 +243,7 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use super::{Packed, pack};
+    use super::{Packed, compress, pack};
 
     /// Builds a payload of `rows` rows that differ only in their first two bytes, followed by
     /// `rest` more bytes.
@@ -236,6 +272,23 @@ mod tests {
             let more = [&packed[..], &[0]].concat();
             assert!(Packed::parse(&more).is_none(), "a byte too many");
         }
+    }
+
+    #[test]
+    fn commands_of_any_length_come_back_and_no_damage_causes_a_panic() {
+        let plain = String::from_iter((0..200).map(|number| format!("pay {number} to the bank;")));
+        let packed = compress(plain.as_bytes(), 7).expect("commands that are nearly the same");
+        let (read, mut room) = (Packed::parse(&packed).expect("just packed"), vec![0xAA; 9]);
+        assert_eq!((read.unpack(&mut room), read.crc()), (plain.as_bytes(), 7));
+        for at in 0..packed.len() {
+            assert!(Packed::parse(&packed[..at]).is_none(), "{at} bytes");
+            let mut damaged = packed.to_vec();
+            damaged[at] ^= 0x55;
+            if let Some(read) = Packed::parse(&damaged) {
+                assert_eq!(read.unpack(&mut room).len(), plain.len());
+            }
+        }
+        assert!(compress(&[0; 511], 0).is_none(), "too short");
     }
 
     #[test]

@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 
+use machine::batch::Batch;
 use machine::hooks;
 use machine::ids::Time;
 use machine::levels::Features;
@@ -257,7 +258,12 @@ pub(crate) fn for_log(
         request.payload_crc = crc32fast::hash(&encrypted);
         request.payload = encrypted.into();
     }
-    if let Some(packed) = packing::pack(&request.payload, request.payload_crc) {
+    let is_batch = Batch::of(request.head.operation, &request.payload).is_some();
+    let packed = match is_batch && Features::of(replica.writes).sessions_for_all {
+        true => packing::compress(&request.payload, request.payload_crc),
+        false => packing::pack(&request.payload, request.payload_crc),
+    };
+    if let Some(packed) = packed {
         request.payload_crc = crc32fast::hash(&packed);
         let plain = std::mem::replace(&mut request.payload, packed);
         preparation.keep(&request.payload, plain, request.stamps.received);
