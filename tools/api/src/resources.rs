@@ -361,6 +361,9 @@ impl Exchange {
         let result = tokio::time::timeout_at(self.admitted.deadline, steps).await;
         let result = result.unwrap_or(Err(LedgerClientError::TimedOut));
         match accepted(result.map_err(failed_write)?.put_status(), ledger)? {
+            PutStatus::CurrencyMustNotChange if currency.is_empty() => Err(CONFLICT.because(format!(
+                "ledger {ledger} has a currency, which cannot be removed; give it"
+            ))),
             PutStatus::CurrencyMustNotChange => Err(CONFLICT.because(format!(
                 "ledger {ledger} has another currency, and it has accounts; keep that currency, or use another ledger"
             ))),

@@ -3,12 +3,14 @@
 //! They have tables of their own. As further columns they would give the old and the new files of one folder
 //! different schemas, which most readers refuse.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
 use engine::changes::Source;
 use engine::{GroupId, LedgerDefinition, StoredDetails};
 use ledger::detail_lookup::DetailKey;
+use ledger::ledger_state::LedgerState;
 use ledger::pieces::Subject;
 use parquet::file::reader::SerializedFileReader;
 use parquet::record::RowAccessor;
@@ -157,22 +159,57 @@ const LEDGER_COLUMNS: &[Column<LedgerDefinition>] = &[
     ("scale", ColumnKind::Short, |row| row.scale.into()),
 ];
 
-/// Writes the definitions of the ledgers, if there are any.
-pub(crate) fn update_ledgers(folder: &Folder, source: &mut impl Source) -> Result<(), ExportError> {
-    let (mut all, path) = (Vec::new(), folder.path.join("ledgers/ledgers.parquet"));
+/// The definitions of the ledgers, which group 0 has, and their states, in which their own groups correct currencies.
+#[derive(Debug, Default)]
+pub(crate) struct Ledgers {
+    definitions: Vec<LedgerDefinition>,
+    states: BTreeMap<u32, LedgerState>,
+}
+
+impl Ledgers {
+    /// Reads what a group knows of the ledgers, and writes their file if there are any.
+    pub(crate) fn update(
+        &mut self,
+        folder: &Folder,
+        source: &mut impl Source,
+        group: GroupId,
+    ) -> Result<(), ExportError> {
+        let mut is_due = group.0 == 0;
+        if is_due {
+            self.definitions = definitions(source)?;
+        }
+        let key =
+            |one: &LedgerDefinition| DetailKey::new(Subject::LedgerState, one.ledger.into(), 0);
+        let found = source.details(group, self.definitions.iter().map(key).collect())?;
+        for (one, found) in self.definitions.iter().zip(found) {
+            if let Some(state) = found.and_then(|found| LedgerState::decode(&found.attachment)) {
+                is_due |= self.states.insert(one.ledger, state) != Some(state);
+            }
+        }
+        let path = folder.path.join("ledgers/ledgers.parquet");
+        if !is_due || self.definitions.is_empty() && !path.exists() {
+            return Ok(());
+        }
+        let mut file = folder.begin(LEDGER_COLUMNS)?;
+        for mut one in self.definitions.iter().cloned() {
+            if let Some(state) = self.states.get(&one.ledger) {
+                state.correct(&mut one);
+            }
+            file.push(one)?;
+        }
+        file.finish(&path, &[])
+    }
+}
+
+fn definitions(source: &mut impl Source) -> Result<Vec<LedgerDefinition>, ExportError> {
+    let mut all = Vec::new();
     while all.last().is_none_or(Option::is_some) {
         let keys = (all.len()..2 * all.len() + 64)
             .map(|at| DetailKey::new(Subject::NthLedger, at as u128, 0));
         all.extend(source.details(GroupId(0), keys.collect())?);
     }
-    if all[0].is_none() && !path.exists() {
-        return Ok(());
-    }
-    let mut file = folder.begin(LEDGER_COLUMNS)?;
-    let mut definitions = all
-        .iter()
-        .flatten()
-        .filter_map(|one| LedgerDefinition::take(&mut &one.attachment[..]));
-    definitions.try_for_each(|one| file.push(one))?;
-    file.finish(&path, &[])
+    let found = all.iter().flatten();
+    Ok(found
+        .filter_map(|one| LedgerDefinition::take(&mut &one.attachment[..]))
+        .collect())
 }

@@ -25,6 +25,7 @@ mod rights;
 mod transfers;
 
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use engine::GroupId;
 use engine::changes::Source;
@@ -36,7 +37,7 @@ use crate::losses::Remains;
 
 /// A folder of exported files, which no other export can use meanwhile.
 #[derive(Debug)]
-pub struct Export(Folder);
+pub struct Export(Folder, Mutex<details::Ledgers>);
 
 /// The rows that an update has written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,7 +57,7 @@ impl Export {
     /// # Errors
     /// Returns `File` or `InUse`.
     pub fn open(dir: &Path) -> Result<Self, ExportError> {
-        Folder::open(dir).map(Self)
+        Ok(Self(Folder::open(dir)?, Mutex::default()))
     }
 
     /// Removes the exported accounts of the groups from this number on, because a restore has undone
@@ -131,9 +132,8 @@ impl Export {
         )?;
         // The rules may have changed meanwhile.
         rights::check(&self.0, remains, group)?;
-        if group.0 == 0 {
-            details::update_ledgers(&self.0, remains)?;
-        }
+        let mut ledgers = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        ledgers.update(&self.0, remains, group)?;
         Ok(Written {
             accounts,
             transfers,

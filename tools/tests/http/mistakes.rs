@@ -103,6 +103,33 @@ fn the_currency_of_a_ledger_changes_only_until_it_has_accounts() {
 }
 
 #[test]
+fn only_the_own_group_of_a_ledger_corrects_its_currency() {
+    let (cluster, mut http) = books();
+    let shell = cluster.remote();
+    shell.text("cluster split --ledgers 1,3");
+    let define = |ledger: u32, name: &str, currency: &str| {
+        shell.text(&format!(
+            "account ledger {ledger} --name {name} --currency {currency} --scale 2"
+        ));
+    };
+    define(3, "Dollar", "UDS");
+    define(3, "Dollar", "USD");
+    // Group 0 has none of the accounts of ledger 1, so it cannot tell that this correction was never made.
+    let client = LedgerClient::new(cluster.layout()).expect("a client");
+    let mut events = ledger::pieces::Events::default();
+    let dollar = LedgerDefinition::new(1, "Euro", "USD", 2).expect("it is valid");
+    events.definition(&dollar, true);
+    results_of(client.submit_events(ledger::instruction::operation::PUT_ATTACHMENTS, events));
+    let expected = ["EUR", "JPY", "USD"];
+    assert_eq!(column(&http.get("/v1/ledgers"), "currency"), expected);
+    define(1, "Renamed", "EUR");
+    shell.text("cluster assign --ledgers 3 --group 0");
+    let all = http.get("/v1/ledgers");
+    assert_eq!(column(&all, "currency"), expected);
+    assert_eq!(all[0]["name"], "Renamed");
+}
+
+#[test]
 fn a_ledger_without_a_scale_neither_stops_decimal_readers_nor_passes_for_decimals() {
     let (_cluster, mut http) = books();
     let now = http.get("/v1/changes?after=now")["cursor"].take();

@@ -20,6 +20,7 @@ use crate::records::pieces::{self, AttachmentEvent, Content, PIECE_BYTES, Subjec
 use crate::records::status::{CreateResult, CreateTransferStatus, PutStatus as S};
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
+use crate::tables::definitions::OtherCurrency;
 use crate::tables::digest::Digest;
 use crate::tables::lane::Timestamps;
 
@@ -239,13 +240,17 @@ impl Books {
                 let is_corrected = owner.user_data_64 != 0
                     && (self.ledger_states.of(new.ledger).currency() == new.currency
                         || !self.has_accounts(new.ledger));
-                let keeps_currency = self.features.ledger_states && !is_corrected;
+                let other = match (self.features.ledger_states, is_corrected) {
+                    (false, _) => OtherCurrency::Replaces,
+                    (true, false) => OtherCurrency::IsRefused,
+                    (true, true) => OtherCurrency::CopiesCorrection,
+                };
                 // The leader has put the scale that the ledger has in another region, plus 1, into the amount.
                 let is_stamped = self.features.ledger_states && owner.id == u128::from(new.ledger);
                 let remote_scale = owner.amount.get().checked_sub(1).filter(|_| is_stamped);
                 match remote_scale {
                     Some(scale) if scale != u128::from(new.scale) => S::ScaleMustNotChange,
-                    _ => (self.definitions).put(new, remote_scale.is_none(), keeps_currency),
+                    _ => (self.definitions).put(new, remote_scale.is_none(), other),
                 }
             }
         }

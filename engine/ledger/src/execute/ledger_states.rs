@@ -62,9 +62,8 @@ impl Books {
     ) -> Result<LedgerState, S> {
         let (ledger, closed) = (state.ledger.get(), state.closed_through.get());
         let through = match change {
-            StateChange::Currency(new) if new == state.currency() && !new.is_empty() => {
-                return Err(S::Exists);
-            }
+            StateChange::Currency("") => return Err(S::CurrencyMustNotChange),
+            StateChange::Currency(new) if new == state.currency() => return Err(S::Exists),
             StateChange::Currency(_) if self.has_accounts(ledger) => {
                 return Err(S::CurrencyMustNotChange);
             }

@@ -69,6 +69,11 @@ impl Books {
                     && step == Step::Publish
                 {
                     listing.published = next.clone();
+                    // The former group has proved that these ledgers had no accounts, and has dropped their states.
+                    let last = next.last();
+                    for ledger in last.ledgers.iter().filter(|_| !last.is_split) {
+                        self.definitions.accept_correction(*ledger);
+                    }
                 }
             }
         }
@@ -195,6 +200,7 @@ impl Books {
             return (StepStatus::Busy, next.clone());
         }
         let (first_chapter, volumes) = self.shared_files(last);
+        (self.ledger_states).retain(|ledger| last.is_split || !leaves(ledger));
         let next = next.clone().dated(now, first_chapter, volumes);
         self.ownership.own = Some(OwnLedgers::new(last.from, next.clone()));
         (self.ownership.staying, self.ownership.draining) = (None, None);

@@ -412,7 +412,8 @@ impl Events {
     }
 
     /// Adds the event of `put_attachments` that defines a ledger. It can have another currency than the stored one only
-    /// if it `copies_correction` that the ledger's own group has made in its [state](crate::ledger_state).
+    /// if it `copies_correction` that the ledger's own group has made in its [state](crate::ledger_state). Readers
+    /// take the currency from that state, and never from the copy.
     pub fn definition(&mut self, definition: &LedgerDefinition, copies_correction: bool) {
         let mut owner = Transfer::new(definition.ledger.into(), 0, Subject::Ledger as u16);
         owner.user_data_64.set(copies_correction.into());

@@ -1,4 +1,8 @@
 //! The definitions of ledgers. They stay in memory, because a payment in decimals needs its ledger's scale.
+//!
+//! From format level 7 on, a definition keeps its first currency. Only the ledger's own group can tell whether that may be
+//! corrected, so readers take a correction from there. The copy of a correction in this table cannot be verified, and
+//! serves only to judge later definitions.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +12,20 @@ use crate::records::status::PutStatus;
 /// The most ledgers that can be defined.
 const DEFINITIONS_MAX: usize = 100_000;
 
+/// The meaning of a definition whose currency differs from that of its ledger.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OtherCurrency {
+    Replaces,
+    IsRefused,
+    CopiesCorrection,
+}
+
 #[derive(Default)]
 pub(crate) struct Definitions {
     /// The definitions, in the order in which their ledgers were first defined.
     pub(crate) all: Vec<LedgerDefinition>,
     positions: BTreeMap<u32, usize>,
+    corrections: BTreeMap<u32, String>,
 }
 
 impl Definitions {
@@ -22,38 +35,67 @@ impl Definitions {
 
     pub(crate) fn put(
         &mut self,
-        new: LedgerDefinition,
+        mut new: LedgerDefinition,
         keeps_scale: bool,
-        keeps_currency: bool,
+        other: OtherCurrency,
     ) -> PutStatus {
-        let is_redenominated = |known: &LedgerDefinition| {
-            keeps_currency && !known.currency.is_empty() && known.currency != new.currency
-        };
-        match self.positions.get(&new.ledger).map(|at| &mut self.all[*at]) {
-            Some(known) if *known == new => return PutStatus::Exists,
-            Some(known) if keeps_scale && known.scale != new.scale => {
-                return PutStatus::ScaleMustNotChange;
+        let Some(known) = self.positions.get(&new.ledger).map(|at| &mut self.all[*at]) else {
+            if self.positions.len() == DEFINITIONS_MAX {
+                return PutStatus::Full;
             }
-            Some(known) if is_redenominated(known) => return PutStatus::CurrencyMustNotChange,
-            Some(known) => *known = new,
-            None if self.positions.len() == DEFINITIONS_MAX => return PutStatus::Full,
-            None => {
-                self.positions.insert(new.ledger, self.all.len());
-                self.all.push(new);
+            self.positions.insert(new.ledger, self.all.len());
+            self.all.push(new);
+            return PutStatus::Created;
+        };
+        if keeps_scale && known.scale != new.scale {
+            return PutStatus::ScaleMustNotChange;
+        }
+        let mut is_corrected = false;
+        if other != OtherCurrency::Replaces && !known.currency.is_empty() {
+            let given = std::mem::replace(&mut new.currency, known.currency.clone());
+            is_corrected = given != *self.corrections.get(&new.ledger).unwrap_or(&new.currency);
+            if is_corrected && (other == OtherCurrency::IsRefused || given.is_empty()) {
+                return PutStatus::CurrencyMustNotChange;
+            } else if is_corrected {
+                self.corrections.insert(new.ledger, given);
             }
         }
+        if *known == new && !is_corrected {
+            return PutStatus::Exists;
+        }
+        *known = new;
         PutStatus::Created
     }
 
+    /// Makes the copy of a correction part of the definition, for a ledger that is known to have no accounts.
+    pub(crate) fn accept_correction(&mut self, ledger: u32) {
+        if let Some((currency, at)) =
+            (self.corrections.remove(&ledger)).zip(self.positions.get(&ledger))
+        {
+            self.all[*at].currency = currency;
+        }
+    }
+
+    /// Encodes all definitions, and then once more each that has a correction, with that currency.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        self.all.iter().flat_map(LedgerDefinition::encode).collect()
+        let mut bytes = Vec::from_iter(self.all.iter().flat_map(LedgerDefinition::encode));
+        for (ledger, currency) in &self.corrections {
+            let mut corrected = self.all[self.positions[ledger]].clone();
+            corrected.currency.clone_from(currency);
+            bytes.extend(corrected.encode());
+        }
+        bytes
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut table = Self::default();
         while !bytes.is_empty() {
-            (table.put(LedgerDefinition::take(&mut bytes)?, true, false) == PutStatus::Created)
-                .then_some(())?;
+            let one = LedgerDefinition::take(&mut bytes)?;
+            if table.positions.contains_key(&one.ledger) {
+                table.corrections.insert(one.ledger, one.currency);
+            } else if table.put(one, true, OtherCurrency::IsRefused) != PutStatus::Created {
+                return None;
+            }
         }
         Some(table)
     }

@@ -126,6 +126,7 @@ impl LedgerClient {
         definition: &LedgerDefinition,
     ) -> Result<CreateResult, LedgerClientError> {
         let stored = self.ledger_definitions(&[definition.ledger]).await?;
+        let is_in_force = (stored.iter().flatten()).any(|old| old.currency == definition.currency);
         let is_correction = stored.into_iter().flatten().any(|old| {
             old.scale == definition.scale
                 && !["", definition.currency.as_str()].contains(&old.currency.as_str())
@@ -141,6 +142,8 @@ impl LedgerClient {
         let result = self.change_state(definition.ledger, correction)?.await?[0];
         let is_corrected = match result.put_status() {
             Some(PutStatus::Created | PutStatus::Exists) => true,
+            // Group 0 has the copy of a correction that was never made.
+            Some(PutStatus::CurrencyMustNotChange) if is_in_force => true,
             // Below format level 7, group 0 alone decides.
             Some(PutStatus::MalformedDetails) => false,
             _ => return Ok(result),
