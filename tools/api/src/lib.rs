@@ -91,7 +91,7 @@ use crate::stopping::{Stop, Stopper};
 pub use crate::testing::TestApi;
 pub use crate::tokens::Tokens;
 pub use crate::tokens::file as token_file;
-pub use crate::transactions::successors::follow_holds;
+pub use crate::transactions::successors::{follow_holds, name_successors};
 
 /// Returns the HTTP status of a write that was sent and has ended with this error, for the simulator's
 /// checks.

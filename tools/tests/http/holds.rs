@@ -215,6 +215,41 @@ fn a_post_or_a_void_that_names_a_changed_hold_ends_it_as_it_is_now() {
 }
 
 #[test]
+fn the_commands_judge_a_post_by_the_hold_as_it_is_now() {
+    let (cluster, mut http) = books();
+    let shell = cluster.remote();
+    for (name, amount) in [
+        ("@one", 2_000),
+        ("@two", 2_000),
+        ("@up", 2_000),
+        ("@down", 500),
+    ] {
+        reserve(&mut http, name, 1_000);
+        let change = json!({ "id": format!("{name}-changed"), "amount": amount });
+        let changed = http.post(&format!("/v1/holds/{name}/changes"), &change);
+        assert_eq!(changed["status"], "booked");
+    }
+    for expected in ["created", "exists"] {
+        shell.ends(&with_ids("transfer post @one @two --id 1"), 0, &[expected]);
+    }
+    let another = with_ids("transfer post @one @up --id 1");
+    shell.ends(&another, 1, &["exists_with_different_chain"]);
+    let write = |hold: &str, amount: u64| {
+        let rows = format!("id,pending_id,amount,flags\n7,{hold},{amount},post_pending_transfer\n");
+        std::fs::write(cluster.path("posts.csv"), rows).expect("a file");
+    };
+    let load = "transfer load posts.csv --ledger 1";
+    write("@down", 800);
+    shell.refused(
+        &format!("{load} --dry-run"),
+        &["exceeds_pending_transfer_amount"],
+    );
+    write("@up", 1_500);
+    shell.text(load);
+    assert_eq!(http.get("/v1/holds/@up")["captured_amount"], "1500");
+}
+
+#[test]
 fn concurrent_captures_and_their_copies_stay_within_the_hold() {
     let (cluster, mut http) = books();
     reserve(&mut http, "@card", 1_000);

@@ -90,6 +90,22 @@ pub(crate) fn may_be_outdated(result: &CreateResult) -> bool {
 
 /// Makes the posts and voids at these positions name the newest successors of their holds. Returns the positions of
 /// those that have changed.
+///
+/// # Errors
+/// Fails if a read does.
+pub async fn name_successors(
+    client: &LedgerClient,
+    transfers: &mut [Transfer],
+    positions: &[usize],
+) -> Result<BTreeSet<usize>> {
+    let mut changed = BTreeSet::new();
+    for part in positions.chunks(PART_ROWS_MAX) {
+        changed.extend(redirect(client, transfers, part).await?);
+    }
+    Ok(changed)
+}
+
+/// Acts as [`name_successors`], for as many positions as one request takes.
 async fn redirect(
     client: &LedgerClient,
     transfers: &mut [Transfer],
@@ -137,10 +153,10 @@ pub async fn follow_holds(
         let outdated = Vec::from_iter((0..results.len()).filter(|at| {
             may_be_outdated(&results[*at]) && transfers[*at].flags().has(TransferFlags::RESOLVING)
         }));
-        let mut changed = BTreeSet::<usize>::new();
-        for part in outdated.chunks(PART_ROWS_MAX) {
-            changed.extend(redirect(reader, transfers.to_mut(), part).await?);
+        if outdated.is_empty() {
+            return Ok(());
         }
+        let changed = name_successors(reader, transfers.to_mut(), &outdated).await?;
         if changed.is_empty() {
             return Ok(());
         }

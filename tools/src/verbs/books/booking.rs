@@ -1,6 +1,6 @@
 //! Sends accounts or transfers, and derives each chain's outcome from its events' statuses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use engine::{LedgerClient, LedgerClientError, Pending};
@@ -306,16 +306,16 @@ pub(super) fn send<T: Booked>(
         .filter(|(_, outcome)| *outcome == Outcome::Exists);
     let unchecked = repeated.flat_map(|(chain, _)| chain.clone().skip(1));
     let differing = with_other_details(ledger, events, details, unchecked.clone())?;
-    let ids = Vec::from_iter(unchecked.map(|at| events[at].id()));
+    let ids = Vec::from_iter(unchecked.clone().map(|at| events[at].id()));
     if ids.is_empty() {
         return Ok(outcomes);
     }
     let stored = ledger.request(|client| T::lookup(client, &ids))?;
     let stored = BTreeMap::from_iter(stored.into_iter().map(|one| (one.id(), one)));
+    let of_successors = ending_successors(ledger, unchecked.map(|at| &events[at]), &stored)?;
     let agrees = |event: &T| {
-        stored
-            .get(&event.id())
-            .is_some_and(|one| event.agrees_with(one))
+        of_successors.contains(&event.id())
+            || (stored.get(&event.id())).is_some_and(|one| event.agrees_with(one))
     };
     for (chain, outcome) in outcomes
         .iter_mut()
@@ -330,6 +330,25 @@ pub(super) fn send<T: Booked>(
         }
     }
     Ok(outcomes)
+}
+
+/// Returns the ids of the posts and the voids that are stored as they were given, but for the successor of their hold.
+fn ending_successors<'e, T: Booked + 'e>(
+    ledger: &Ledger,
+    events: impl Iterator<Item = &'e T>,
+    stored: &BTreeMap<u128, T>,
+) -> Result<BTreeSet<u128>, Failure> {
+    let stored_as = |event: &Transfer| stored.get(&event.id.get()).and_then(T::as_transfer);
+    let ends_another = |event: &Transfer| {
+        event.flags().has(TransferFlags::RESOLVING)
+            && stored_as(event).is_some_and(|one| one.pending_id != event.pending_id)
+    };
+    let transfers = events.filter_map(T::as_transfer).copied();
+    let mut posts = Vec::from_iter(transfers.filter(ends_another));
+    let all = Vec::from_iter(0..posts.len());
+    ledger.read(async |client| api::name_successors(client, &mut posts, &all).await)?;
+    posts.retain(|post| stored_as(post).is_some_and(|one| post.agrees_with(one)));
+    Ok(posts.iter().map(|post| post.id.get()).collect())
 }
 
 /// Returns whether the user has given no details. A name does not count as a detail here, because it is only another

@@ -307,7 +307,7 @@ impl Books<'_> {
         } else {
             "pending_transfer_already_posted"
         };
-        let status = match self.ended.entry((id, pending.ledger.get())) {
+        let status = match self.ended.entry((pending.id.get(), pending.ledger.get())) {
             _ if !pending.flags().has(TransferFlags::PENDING) => "pending_transfer_not_pending",
             _ if ![0, pending.ledger.get()].contains(&event.ledger.get()) => {
                 "pending_transfer_has_different_ledger"

@@ -73,8 +73,30 @@ impl Pendings {
         }
     }
 
+    /// Looks up the named transfers. A hold that has been changed is replaced by its newest successor, which a post or a
+    /// void would end.
     pub(super) fn look_up(&mut self, ledger: &Ledger) -> Result<(), Failure> {
         self.stored = lookup(ledger, self.named.iter().copied())?;
+        let mut holds = Vec::<&mut Transfer>::from_iter(self.stored.values_mut().flatten());
+        for holds in holds.chunks_mut(IDS_AT_ONCE) {
+            let post =
+                |hold: &Transfer| Transfer::new(0, hold.ledger.get(), 0).posting(hold.id.get());
+            let mut posts = Vec::from_iter(holds.iter().map(|hold| post(hold)));
+            let all = Vec::from_iter(0..posts.len());
+            let changed =
+                ledger.read(async |client| api::name_successors(client, &mut posts, &all).await)?;
+            let ids = changed.iter().map(|at| posts[*at].pending_id.get());
+            let successors = lookup::<Transfer>(ledger, ids)?;
+            for at in changed {
+                let mut same_id = successors
+                    .get(&posts[at].pending_id.get())
+                    .into_iter()
+                    .flatten();
+                if let Some(successor) = same_id.find(|one| one.ledger == posts[at].ledger) {
+                    *holds[at] = *successor;
+                }
+            }
+        }
         Ok(())
     }
 
