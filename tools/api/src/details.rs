@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::{Account, HoldState, LedgerClient, LedgerClientError, StoredDetails, Transfer};
+use futures_lite::future::try_zip;
 use ledger::detail_lookup::DetailKey;
 use ledger::pieces::Subject;
 use serde::{Serialize, Serializer};
@@ -223,8 +224,8 @@ impl Additions {
     ) -> Result<Self, LedgerClientError> {
         if of.name == TRANSFER.name {
             let transfers = firsts(entries);
-            let names = names_in(client, &transfers).await?;
-            let found = client.transfer_details(&transfers).await?;
+            let read = client.transfer_details(&transfers);
+            let (names, found) = try_zip(names_in(client, &transfers), read).await?;
             return Ok(Self::Transfers(
                 transfers.into_iter().zip(found).collect(),
                 names,

@@ -81,6 +81,24 @@ impl<'a> Writer<'a> {
         self.out.push(b':');
     }
 
+    /// Appends an object with the members that `write` adds.
+    pub(crate) fn object(&mut self, write: impl FnOnce(&mut Self)) {
+        self.out.push(b'{');
+        write(self);
+        self.out.push(b'}');
+    }
+
+    /// Adds a member with a list of elements, each of which `write` appends.
+    pub(crate) fn elements<T>(
+        &mut self,
+        name: &str,
+        elements: impl IntoIterator<Item = T>,
+        write: impl FnMut(&mut Self, T),
+    ) {
+        self.name(name);
+        self.joined(b"[]", elements, write);
+    }
+
     pub(crate) fn json(&mut self, name: &str, value: &impl serde::Serialize) {
         self.name(name);
         self.serialize(value);

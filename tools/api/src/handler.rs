@@ -48,6 +48,7 @@ use crate::response::{self, Body, JSON, Reply, Response};
 use crate::routes::{Form, ROUTES, Route, Statuses};
 use crate::stopping::{REQUEST_GRACE, Stop};
 use crate::timing::Timing;
+use crate::transactions::account_ledgers::AccountLedgers;
 use crate::{encode, openapi, rules};
 use crate::{extras, page};
 
@@ -60,6 +61,7 @@ pub(crate) struct Handler {
     pub(crate) scales: Arc<Scales>,
     pub(crate) turns: Turns,
     pub(crate) dates: Arc<DateIndex>,
+    pub(crate) account_ledgers: AccountLedgers,
     front_ends: FrontEnds,
     description: Bytes,
     reads: Arc<Budget>,
@@ -102,6 +104,7 @@ impl Handler {
             stop,
             turns: Turns::default(),
             dates: Arc::default(),
+            account_ledgers: AccountLedgers::default(),
             front_ends,
             description: format!("{:#}\n", openapi::description(has_tokens)).into(),
             reads: Budget::new(

@@ -173,6 +173,10 @@ impl Exchange {
         if !resource.has_body() && !matches!(body.trim_ascii(), b"" | b"{}") {
             return Err(MALFORMED.because("this request takes no body; leave it out"));
         }
+        if resource == Resource::CreateTransaction {
+            let text = Box::pin(self.create_transaction_as_text(body)).await?;
+            return Ok(Reply::new(self.into_share()).finish_with(text));
+        }
         let Some(reply) = self.reply(resource, body).await? else {
             return self.list_ledgers().await;
         };

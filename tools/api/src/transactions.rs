@@ -14,6 +14,7 @@
 //!   the request can still be booked.
 //! - Every step can be repeated at any node, and nothing is held between two steps.
 
+pub(crate) mod account_ledgers;
 mod holds;
 mod listing;
 mod outcome;
@@ -22,7 +23,7 @@ mod refused;
 mod reversal;
 pub(crate) mod successors;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use engine::{Details, Transfer, TransferFlags};
@@ -34,7 +35,10 @@ use tables::notation::derived_id;
 use zerocopy::{FromBytes, IntoBytes};
 
 use self::reversal::Original;
+use crate::clients::caller_of;
 use crate::decode::{self, Parsed};
+use crate::details;
+use crate::encode::Writer;
 use crate::extras::{self, Given};
 use crate::handler::outcome_unknown;
 use crate::limits::{DETAILED_ROW_BYTES, ROWS_MAX};
@@ -45,6 +49,9 @@ use crate::resources::Exchange;
 
 /// The most legs of a transaction. Even with the longest attachments they fit into one request.
 pub(crate) const LEGS_MAX: usize = 128;
+
+/// About as many bytes as a leg takes in a reply.
+const CREATED_ROW_BYTES: usize = 384;
 
 /// The kinds of id that are derived from a transaction's id. These texts are part of the stored format.
 const LEG: &str = "quorate transaction leg";
@@ -294,18 +301,45 @@ impl Exchange {
     }
 
     pub(crate) async fn create_transaction(&self, body: &[u8]) -> Result<Value, Problem> {
+        let (chain, refusal) = self.book_body(body).await?;
+        self.show(&chain, refusal).await
+    }
+
+    /// Acts as [`Self::create_transaction`], and returns the text of the reply in the chosen forms.
+    pub(crate) async fn create_transaction_as_text(&self, body: &[u8]) -> Result<Vec<u8>, Problem> {
+        let (chain, refusal) = self.book_body(body).await?;
+        let (options, scales) = (&self.admitted.parameters.options, &*self.handler.scales);
+        let is_plain = refusal.is_none() && options.details == 0 && chain.note.remote.is_empty();
+        let Some(legs) = chain.stored_legs().filter(|_| is_plain) else {
+            let mut reply = Box::pin(self.show(&chain, refusal)).await?;
+            options.present(&self.reader, scales, &mut reply).await?;
+            return Ok(details::to_text(&reply));
+        };
+        let mut text = Vec::with_capacity(CREATED_ROW_BYTES * (1 + legs.len()));
+        let mut out = Writer::new(&mut text, options.forms(scales));
+        reading::write_created(&mut out, chain.id, &legs, &chain.details[0]);
+        out.finish()?;
+        Ok(text)
+    }
+
+    /// Books the transaction in a body, and returns it with the reason if it is refused.
+    async fn book_body(&self, body: &[u8]) -> Result<(Chain, Option<Refusal>), Problem> {
         let (id, head, legs) = self.parse(body)?;
         self.reserve(legs.records.len() / NEW_LEG.bytes * DETAILED_ROW_BYTES)?;
         let conflict = match self.prepare(id, head, legs).await {
             // The hold of a booked post may be lost, and with it the ledger that the request leaves out.
             Err(problem) if *problem.kind == IMPLAUSIBLE => problem,
-            chain => match self.book_and_show(&chain?).await {
+            Err(problem) => return Err(problem),
+            Ok(chain) => match self.book_for_reply(&chain).await {
                 Err(problem) if *problem.kind == CONFLICT => problem,
-                outcome => return outcome,
+                outcome => return Ok((chain, outcome?)),
             },
         };
         match Box::pin(self.prepare_as_first_time(body)).await {
-            Ok(chain) => Box::pin(self.book_and_show(&chain)).await,
+            Ok(chain) => {
+                let refusal = Box::pin(self.book_for_reply(&chain)).await?;
+                Ok((chain, refusal))
+            }
             Err(problem) if [BUSY, UNAVAILABLE].contains(problem.kind) => Err(problem),
             Err(_) => Err(conflict),
         }
@@ -395,17 +429,15 @@ impl Exchange {
             .zip(&ledgers)
             .filter(|(_, ledger)| **ledger == 0);
         let ids = Vec::from_iter(unknown.map(|(leg, _)| leg.debit_account_id.get()));
-        let accounts = if ids.is_empty() {
-            Vec::new()
-        } else {
-            self.reader.lookup_accounts(&ids)?.await?
-        };
-        let of_accounts =
-            BTreeMap::from_iter(accounts.iter().map(|one| (one.id, one.ledger.get())));
+        let (known, caller) = (
+            &self.handler.account_ledgers,
+            caller_of(self.admitted.holder),
+        );
+        let of_accounts = known.look_up(&self.reader, caller, ids).await?;
         for (index, (leg, ledger)) in view(records).iter_mut().zip(ledgers).enumerate() {
             let found = Some(ledger)
                 .filter(|ledger| *ledger != 0)
-                .or(of_accounts.get(&leg.debit_account_id).copied());
+                .or(of_accounts.get(&leg.debit_account_id.get()).copied());
             let Some(found) = found else {
                 let cause = self.why_without_ledger(leg).await?;
                 return Err(IMPLAUSIBLE.because(format!("/legs/{index} {cause}")));
@@ -499,6 +531,11 @@ impl Exchange {
     }
 
     async fn book_and_show(&self, chain: &Chain) -> Result<Value, Problem> {
+        let refusal = self.book_for_reply(chain).await?;
+        self.show(chain, refusal).await
+    }
+
+    async fn book_for_reply(&self, chain: &Chain) -> Result<Option<Refusal>, Problem> {
         // The reply must not fail for lack of a scale once the transaction is booked.
         if self.admitted.parameters.options.has_decimals() {
             self.handler
@@ -511,7 +548,11 @@ impl Exchange {
                 .iter()
                 .try_for_each(|ledger| self.handler.scales.of(*ledger).map(drop))?;
         }
-        let refusal = self.book(chain).await?;
+        self.book(chain).await
+    }
+
+    /// Returns the reply to a request that has got this outcome.
+    async fn show(&self, chain: &Chain, refusal: Option<Refusal>) -> Result<Value, Problem> {
         let shown = async {
             let legs = if refusal.is_some() {
                 let first = &chain.details[0];

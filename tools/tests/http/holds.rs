@@ -382,3 +382,24 @@ fn the_commands_change_holds_and_book_refund_and_list_transactions() {
     ];
     assert_eq!(names("--ledger 1"), all);
 }
+
+#[test]
+fn the_first_reply_to_a_transaction_equals_that_to_its_repetition() {
+    let (_cluster, mut http) = books();
+    let leg = json!({ "debit_account_id": "@bank", "credit_account_id": "@shop", "amount": "7" });
+    let mut hold = leg.clone();
+    hold["flags"] = json!(["pending"]);
+    for (nth, query) in ["", "?amounts=decimal&times=iso&ids=uuid"]
+        .into_iter()
+        .enumerate()
+    {
+        let body = json!({
+            "id": format!("@order-{nth}"), "legs": [leg, hold], "description": "A \"b\"",
+            "metadata": { "id": "1", "amount": "2" }, "value_date": "2026-06-30",
+        });
+        let [first, second] =
+            [(); 2].map(|()| http.post(&format!("/v1/transactions{query}"), &body));
+        assert_eq!(first["status"], "booked");
+        assert_eq!(first, second);
+    }
+}

@@ -13,7 +13,8 @@ use zerocopy::IntoBytes;
 
 use super::reversal::Original;
 use super::{REFUSAL_NOTE, REQUEST_NOTE, Refusal, RequestNote, derived, leg_id};
-use crate::details;
+use crate::details::{self, Object};
+use crate::encode::Writer;
 use crate::limits::DETAILED_ROW_BYTES;
 use crate::problem::{CONFLICT, FORBIDDEN, Problem};
 use crate::records::TRANSFER;
@@ -84,6 +85,30 @@ pub(super) fn as_created(legs: Vec<Transfer>, details: &[Details]) -> Vec<(Trans
         (leg, row)
     };
     legs.into_iter().zip(details).map(with_value).collect()
+}
+
+/// Writes a new transaction with the members that [`to_value`] gives it. `first` has the details of its first leg. A
+/// tree of values would cost a quarter as much as the rest of the request.
+pub(super) fn write_created(out: &mut Writer<'_>, id: u128, legs: &[Transfer], first: &Details) {
+    let mut attachment = Attachment::decode(&first.attachment);
+    attachment.transaction_id = None;
+    out.object(|out| {
+        out.number("id", id);
+        out.text("status", "booked");
+        details::add_attachment(out, &attachment);
+        if first.value_date != 0 {
+            out.number("value_date", first.value_date.into());
+        }
+        out.number("timestamp", legs[0].timestamp.get().into());
+        out.elements("legs", legs, |out, leg| {
+            out.entry(&TRANSFER, leg.as_bytes(), |out| {
+                out.number("transaction_id", id);
+                if leg.flags().has(TransferFlags::PENDING) {
+                    out.text("state", HoldState::Open.name());
+                }
+            });
+        });
+    });
 }
 
 pub(super) async fn read_notes<T: DeserializeOwned>(
