@@ -56,21 +56,20 @@ fn bare(value: &str) -> &str {
 /// `--nodes a,b`.
 pub(crate) fn join_lists(line: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut words: Vec<OsString> = Vec::new();
-    let mut lists = None;
-    let mut in_list = false;
+    let mut lists: Option<Vec<String>> = None;
+    let mut flag = String::new();
     for word in line {
-        let last = words
-            .last_mut()
-            .filter(|last| in_list && goes_on(last, &word));
+        let last = words.last_mut().filter(|last| {
+            goes_on(last, &word)
+                && (lists.get_or_insert_with(|| list_flags(&Cli::command()))).contains(&flag)
+        });
         if let Some(last) = last {
             last.push(word);
             continue;
         }
         let text = word.to_str().unwrap_or_default();
         if text.starts_with("--") {
-            let flag = text.split('=').next().unwrap_or(text);
-            let lists = lists.get_or_insert_with(|| list_flags(&Cli::command()));
-            in_list = lists.iter().any(|list| list == flag);
+            text.split('=').next().unwrap_or(text).clone_into(&mut flag);
         }
         words.push(word);
     }

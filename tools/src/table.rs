@@ -176,28 +176,43 @@ impl Table {
 
     /// Aligns the columns of numbers right, and the others left.
     pub(crate) fn to_text(&self) -> String {
-        let column = |at: usize| self.rows().map(move |row| &row[at]);
-        let layout = |at: usize| {
-            let widths = column(at).map(|cell| cell.to_string().chars().count());
-            let width = widths.fold(self.columns[at].len(), usize::max);
-            (width, column(at).any(Cell::is_number))
-        };
-        let (layouts, mut text) = (Vec::from_iter((0..self.shown).map(layout)), String::new());
-        let header = Vec::from_iter(self.columns.iter().map(|name| name.replace('_', " ")));
-        let rows = self.rows().map(|row| {
-            Vec::from_iter(
-                row.iter()
-                    .map(|cell| admin::words::printable(&cell.to_string())),
-            )
-        });
-        for row in [header].into_iter().chain(rows) {
-            for (cell, &(width, is_number)) in row.iter().zip(&layouts) {
-                _ = match is_number {
-                    true => write!(text, "{cell:>width$}  "),
-                    false => write!(text, "{cell:<width$}  "),
+        // Each cell is formatted once, into `cells`. `sizes` has its end there, and its width.
+        let (mut cells, mut sizes) = (String::new(), Vec::new());
+        let mut layouts = vec![(0_usize, false); self.shown];
+        let header = Vec::from_iter(
+            self.columns
+                .iter()
+                .map(|name| Cell::Text(name.replace('_', " "))),
+        );
+        for row in [&header[..]].into_iter().chain(self.rows()) {
+            for (cell, (width, is_number)) in row.iter().zip(&mut layouts) {
+                let start = cells.len();
+                match cell {
+                    Cell::Empty => {}
+                    Cell::Word(word) => cells.push_str(word),
+                    Cell::Text(text) => cells.push_str(&admin::words::printable(text)),
+                    other => _ = write!(cells, "{other}"),
+                }
+                let own = match cell.is_number() {
+                    true => cells.len() - start,
+                    false => cells[start..].chars().count(),
                 };
+                (*width, *is_number) = (own.max(*width), *is_number || cell.is_number());
+                sizes.push((cells.len(), own));
             }
-            text.truncate(text.trim_end().len());
+        }
+        let widest = layouts.iter().map(|(width, _)| *width).max();
+        let (spaces, mut start) = (" ".repeat(widest.unwrap_or(0)), 0);
+        let mut text = String::new();
+        for row in sizes.chunks(self.shown) {
+            for (&(end, own), &(width, is_number)) in row.iter().zip(&layouts) {
+                let (cell, padding) = (&cells[start..end], &spaces[..width - own]);
+                text.push_str(if is_number { padding } else { cell });
+                text.push_str(if is_number { cell } else { padding });
+                text.push_str("  ");
+                start = end;
+            }
+            text.truncate(text.trim_ascii_end().len());
             text.push('\n');
         }
         text

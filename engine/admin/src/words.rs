@@ -86,8 +86,17 @@ pub fn printable_json(json: &str) -> String {
 }
 
 fn escaped(text: &str, kept: &[char], escape: fn(char) -> String) -> String {
+    // Most texts are plain ASCII, and the tables of some commands have many megabytes of it.
+    let (mut rest, keeps_lines) = (text.as_bytes(), kept.contains(&'\n'));
+    while let [byte, later @ ..] = rest
+        && (matches!(*byte, b' '..=b'~') || keeps_lines && *byte == b'\n')
+    {
+        rest = later;
+    }
+    let (plain, rest) = text.split_at(text.len() - rest.len());
     let mut result = String::with_capacity(text.len());
-    for letter in text.chars() {
+    result.push_str(plain);
+    for letter in rest.chars() {
         match is_active(letter) && !kept.contains(&letter) {
             true => result += &escape(letter),
             false => result.push(letter),

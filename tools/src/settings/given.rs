@@ -88,6 +88,10 @@ impl Settings {
     /// Collects the settings for a command line with `start`. The result is empty for other
     /// subcommands, and for a line that clap will reject or answer with help.
     pub(crate) fn of(line: &[OsString]) -> Result<Self, Failure> {
+        // Building the definitions of all flags takes milliseconds, which other subcommands need not pay.
+        if line.iter().all(|word| word != "start") {
+            return Ok(Self::default());
+        }
         let table = table::all();
         let Some(given) = typed(line, &table) else {
             return Ok(Self::default());

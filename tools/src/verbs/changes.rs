@@ -190,6 +190,7 @@ fn print_group(
     };
     let mut left = arguments.count.unwrap_or(u64::MAX);
     let mut next = cursor.map_or(arguments.first, Cursor::next);
+    let mut lines = Vec::new();
     while left > 0 {
         let overlap = u64::from(next > 0);
         let page = feed.read(next - overlap, left.saturating_add(overlap))?;
@@ -219,7 +220,7 @@ fn print_group(
             // The page has only served to find the cursor of the change before `--first`.
             continue;
         }
-        let mut lines = Vec::new();
+        lines.clear();
         for change in changes {
             let position = Cursor::advance(&mut anchor, change);
             cursor = Some(position);
