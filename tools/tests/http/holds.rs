@@ -389,7 +389,7 @@ fn the_first_reply_to_a_transaction_equals_that_to_its_repetition() {
     let leg = json!({ "debit_account_id": "@bank", "credit_account_id": "@shop", "amount": "7" });
     let mut hold = leg.clone();
     hold["flags"] = json!(["pending"]);
-    for (nth, query) in ["", "?amounts=decimal&times=iso&ids=uuid"]
+    for (nth, query) in ["", "?amounts=decimal&times=iso&id_form=uuid"]
         .into_iter()
         .enumerate()
     {

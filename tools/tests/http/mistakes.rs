@@ -119,7 +119,9 @@ fn only_the_own_group_of_a_ledger_corrects_its_currency() {
     let mut events = ledger::pieces::Events::default();
     let dollar = LedgerDefinition::new(1, "Euro", "USD", 2).expect("it is valid");
     events.definition(&dollar, true);
-    results_of(client.submit_events(ledger::instruction::operation::PUT_ATTACHMENTS, events));
+    let sent = client.submit_events(ledger::instruction::operation::PUT_ATTACHMENTS, events);
+    let results: Vec<engine::CreateResult> = results_of(sent);
+    assert_eq!(results[0].put_status(), Some(PutStatus::Created));
     let expected = ["EUR", "JPY", "USD"];
     assert_eq!(column(&http.get("/v1/ledgers"), "currency"), expected);
     define(1, "Renamed", "EUR");

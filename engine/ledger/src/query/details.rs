@@ -167,15 +167,7 @@ impl Found {
             // end of the list.
             Subject::NthLedger => definition(books.definitions.all.get(usize::try_from(id).ok()?)?)
                 .unwrap_or_default(),
-            Subject::Note if is_first_group => {
-                let row = books.transfers.row_of(note_id(id))?;
-                let event = books.transfers.event(row);
-                event
-                    .note_ledger()
-                    .filter(|ledger| id >= CLUSTER_NOTE_KEY_MIN || may_use(*ledger))?;
-                found.part.timestamp.set(event.as_trail_key()?.1);
-                books.transfers.pieces_at(row.0 as usize + 1).1
-            }
+            Subject::Note if is_first_group => found.read_note(books, id, may_use)?,
             Subject::LastReplacement if books.features.details => {
                 found.part.timestamp.set(books.account_details.changed_at);
                 Vec::new()
@@ -242,6 +234,20 @@ impl Found {
         if state != HoldState::Open && self.part.key.wants_ending != 0 {
             self.end = Some(EndSearch::new(books, row, &transfer, state));
         }
+    }
+
+    /// Copies a note's timestamp into the result, and returns its bytes.
+    fn read_note(
+        &mut self,
+        books: &Books,
+        key: u128,
+        may_use: impl Fn(u32) -> bool,
+    ) -> Option<Vec<u8>> {
+        let row = books.transfers.row_of(note_id(key))?;
+        let event = books.transfers.event(row);
+        (event.note_ledger()).filter(|ledger| key >= CLUSTER_NOTE_KEY_MIN || may_use(*ledger))?;
+        self.part.timestamp.set(event.as_trail_key()?.1);
+        Some(books.transfers.pieces_at(row.0 as usize + 1).1)
     }
 
     /// Returns an account's closed zones. The end of the last one tells a reader whether they have changed between two
