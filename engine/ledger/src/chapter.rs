@@ -191,7 +191,7 @@ impl Chapter {
         balances.extend(decoded.into_iter().flatten().take(count));
     }
 
-    /// Passes a range of the chapter's rows to `take`, each with the balances after it.
+    /// Passes a range of the chapter's rows to `take`, each with the balances of its accounts after that row.
     pub(crate) fn read_whole(
         &self,
         positions: Range<usize>,

@@ -104,7 +104,7 @@ pub struct Ledger {
     last_split: Option<(Index, u64)>,
     digest: Digest,
     undo_log: UndoLog,
-    /// True during a request of several batches that an expiry could make wait.
+    /// True during a request of several batches, if an expiry between two of them could force a later batch to wait.
     postpones_expiries: bool,
     snapshot: Option<Box<Snapshot>>,
     pub(crate) restore: Option<Box<Restore>>,
@@ -123,7 +123,7 @@ pub struct Ledger {
     growth: Option<TableRows>,
     /// The number of groups that the node knows; see [`Self::share_memory_among`].
     node_groups: Option<Arc<AtomicU64>>,
-    /// The rows to a multiple of which a new group pads those that it inherits. They are those of a chapter.
+    /// A group that is split off pads its inherited rows to a multiple of this number, which is the size of a chapter.
     padded_rows: usize,
     barriers: Marks,
     /// The page cache for old history, if `read_through` has supplied one.
@@ -1014,7 +1014,7 @@ impl Ledger {
 }
 
 impl hooks::Admitting for Ledger {
-    /// An event that is repeated has an id that exists.
+    /// The ledger recognizes a repeated event by its id.
     fn recognises_repetitions(&self) -> bool {
         true
     }

@@ -81,8 +81,9 @@ macro_rules! describe {
                 }
             }
 
-            /// Returns the two numbers under which a session executes this write exactly once. With
-            /// the second one, the client's identity follows the body.
+            /// Returns the two operation numbers that this write has within a client session, which
+            /// executes it exactly once. With the second number, the client's identity follows the
+            /// body.
             #[must_use]
             pub const fn session_numbers(&self) -> Option<[u8; 2]> {
                 match self.number {

@@ -117,7 +117,7 @@ impl Aged {
         });
     }
 
-    /// Proposes a command after its prefetch, and then does a random amount of other work.
+    /// Proposes a command after the entry with the old rows that it needs, and then does a random amount of other work.
     pub(crate) fn propose(&mut self, time: u64, operation: u8, payload: &[u8]) -> Result<(), Busy> {
         self.resume(time, operation, payload, None)
     }

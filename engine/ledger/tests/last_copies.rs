@@ -608,7 +608,7 @@ fn unsaved_evictions_stay_known_if_a_restart_interrupts_fetching_them_back() {
     life.aged.pass(100);
     assert!(life.aged.report().is_unconfirmed);
 
-    // The first volume is back when the node crashes again.
+    // The chapters of the first index volume are on the disk again when the node crashes a second time.
     life.aged.disk.extend(evicted.into_iter().take(8));
     life.aged.restart();
     life.aged.pass(100);

@@ -140,7 +140,7 @@ struct Applied {
 /// A group whose leader encrypts requests before it has applied the earlier ones.
 struct Group {
     ledger: Ledger,
-    /// A ledger that gets the same requests in clear.
+    /// A second ledger that gets the same requests without encryption.
     twin: Ledger,
     /// The operation, the request and the encrypted request of each unapplied entry.
     proposed: VecDeque<(u8, Vec<u8>, Vec<u8>)>,
@@ -307,7 +307,8 @@ fn history(seed: u64) -> ([Group; 2], Directory, usize) {
     let mut child = Group::of(ledger, twin, !seed);
     child.transactions = 1_000;
     child.propose(op::REASSIGN, next.encode(Step::Adopt as u8));
-    // The account 4 keeps what it had in the parent, which still gets requests for the child's accounts.
+    // Account 4 is not changed after the split, so it keeps its attachment from the parent. The parent still receives
+    // requests for the child's accounts.
     child.run(&[2, 6, 10, 12]);
     parent.run(&ids);
     parent.erase(1);

@@ -1,4 +1,4 @@
-//! Tests that the transactions which an old level has left behind keep their promises after the rise.
+//! Tests that transactions which were prepared at an old format level still end correctly after an upgrade.
 
 use ledger::Ledger;
 use ledger::account::Account;
@@ -43,7 +43,8 @@ fn reserve(ledger: &mut Ledger, event: Transfer) -> (State, u32) {
     )
 }
 
-/// Returns a ledger that was asked to reserve the event at level 4 and has risen since, with its answer.
+/// Returns a ledger that was asked to reserve the event at format level 4 and was then upgraded, together with its
+/// answer.
 fn risen_after(event: Transfer) -> (Ledger, (State, u32)) {
     let mut ledger = Ledger::new(ROOMY).expect("sound limits");
     ledger.raise(SPARSE_LEVEL);

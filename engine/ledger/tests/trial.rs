@@ -69,7 +69,7 @@ fn expected(postings: &[ChangeEvent], trial: &TrialBalance) -> Lines {
     lines
 }
 
-/// A late cut is reached by taking rows back, and an early one by searching old history.
+/// The balances at a recent time are computed by undoing rows, and those at an early time by searching old history.
 #[test]
 fn any_cut_has_the_balances_of_its_rows_wherever_they_are_stored() {
     let mut life = Life::new(rising, MIB, Some(0));

@@ -50,7 +50,7 @@ pub struct Party {
 }
 
 impl Party {
-    /// Describes an account.
+    /// Creates the view of an account that rules are evaluated on.
     #[inline]
     #[must_use]
     pub const fn new(id: u128, owner: u128, ledger: u32, code: u16, marks: u32) -> Self {

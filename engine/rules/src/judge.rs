@@ -161,7 +161,7 @@ impl Judge {
         }
     }
 
-    /// Returns the policy.
+    /// Returns the compiled rules that this judge applies.
     #[inline]
     #[must_use]
     pub const fn policy(&self) -> &Policy {

@@ -44,7 +44,8 @@ impl Numbers {
         starts_in(self, other) || starts_in(other, self)
     }
 
-    /// Returns whether the set has every number except perhaps 0, which is no ledger and no code.
+    /// Returns whether the set has every number except perhaps 0, which is not a valid ledger or
+    /// code.
     #[must_use]
     pub fn is_all(&self) -> bool {
         matches!(self.0[..], [(0 | 1, u32::MAX)])

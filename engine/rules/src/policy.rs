@@ -61,7 +61,7 @@ pub struct Approver {
 }
 
 impl Approver {
-    /// Describes an approver.
+    /// Creates an approver from a name and a public Ed25519 key.
     #[must_use]
     pub fn new(name: &str, key: [u8; 32]) -> Self {
         let name = name.to_owned();
@@ -136,7 +136,7 @@ pub struct Total {
 }
 
 impl Total {
-    /// Describes a total.
+    /// Creates a limit of `most` on the sum of the field `of`, for each customer and period.
     #[must_use]
     pub const fn new(of: Field, per: Per, calendar: Calendar, most: u128) -> Self {
         let sum = Sum { of, per, calendar };

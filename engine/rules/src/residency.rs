@@ -36,7 +36,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// Describes a site.
+    /// Creates a permitted site. An empty list of networks permits any address.
     #[must_use]
     pub fn new(name: &str, networks: Vec<Network>) -> Self {
         let name = name.to_owned();

@@ -1,5 +1,5 @@
-//! Measures a ledger as a follower runs it under sustained load: at the newest format level, with
-//! chapters, and with a horizon that trails the newest rows as a leader would move it.
+//! Measures a ledger as a follower runs it under sustained load: at the newest format level, with chapters, and with
+//! old rows leaving memory at the pace that a leader would set.
 //!
 //! The first half of the transfers is a warm-up, in which the indexes reach their steady size. The
 //! digest at the end shows whether two builds have done the same work.
@@ -23,7 +23,7 @@ use crate::{BATCH, Chapter, Hand, Seen, nanos_since, write_chapters};
 
 const CHAPTER_ROWS: usize = 1 << 16;
 const VOLUME_ROWS: usize = 8 * CHAPTER_ROWS;
-/// The operation of the entry that moves the horizon.
+/// The operation of the log entry that moves the horizon, below which rows leave memory.
 const MOVE_HORIZON: u8 = 226;
 /// The number of clients, each of which posts its own holds.
 const SESSIONS: usize = 8;
@@ -45,9 +45,11 @@ pub(crate) struct Load {
     accounts: u64,
     batch: usize,
     timeout: u32,
-    /// True if an exchange leaves the group, so that intents are open during every request.
+    /// True if each currency exchange also involves another group, so that prepared transactions are open during every
+    /// request.
     has_intents: bool,
-    /// If not 0, only repetitions are timed, each of the request that came this many requests before.
+    /// If this is n > 0, the benchmark times only retries, each of which repeats the request that was sent n requests
+    /// earlier.
     repeats: usize,
 }
 
@@ -83,7 +85,7 @@ pub(crate) const LOADS: &[Load] = &[
     Load { name: "sustained repeats, random", ids: Ids::Random, repeats: 2, ..PLAIN },
 ];
 
-/// The requests of a load, which depend on nothing else.
+/// The generator of a load's requests, which are the same in every run.
 struct Requests {
     load: Load,
     draws: u128,
@@ -191,7 +193,7 @@ impl Requests {
     }
 }
 
-/// Returns a ledger with the load's accounts. In the mix they have a limit, and funds that last.
+/// Returns a ledger with the load's accounts. In the mix they have a balance limit, and enough money for the whole run.
 fn open(load: &Load, hand: &mut Hand) -> Ledger {
     let last = u128::from(load.accounts) + 3;
     let limits = Limits {
@@ -220,7 +222,7 @@ fn open(load: &Load, hand: &mut Hand) -> Ledger {
     ledger
 }
 
-/// Keeps the horizon two index volumes behind the attached chapters.
+/// Moves old rows out of memory, except for the newest ones, which would fill two index volumes.
 fn move_horizon(ledger: &mut Ledger, hand: &mut Hand, id_max: u128, horizon: &mut usize) {
     let attached = ledger.chapters() as usize * CHAPTER_ROWS;
     if attached >= *horizon + 3 * VOLUME_ROWS {

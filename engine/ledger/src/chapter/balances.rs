@@ -147,7 +147,7 @@ impl BalanceLines {
         all.filter_map(move |(row, both)| rows.contains(row).then_some(both))
     }
 
-    /// Lends the balances of a chapter's rows; see [`Pages::lend`].
+    /// Shares the balances of a chapter's rows with the thread that writes it; see [`Pages::lend`].
     pub(crate) fn lend(&mut self, rows: Range<usize>) -> LentBalances {
         let first = rows.start as u64;
         let blocks = self.wide.blocks(first..rows.end as u64);
@@ -202,7 +202,7 @@ pub(crate) struct LentBalances {
 }
 
 impl LentBalances {
-    /// Returns the lines at these positions, or `None` if a wide row may be among them.
+    /// Returns the 64-bit balances at these positions, or `None` if one of the rows may need more bits.
     pub(crate) fn narrow(&self, positions: Range<usize>) -> Option<&[[u64; 8]]> {
         let rows = self.first + positions.start as u64..self.first + positions.end as u64;
         let is_narrow = self.wide.blocks(rows).next().is_none();
@@ -215,11 +215,11 @@ impl LentBalances {
     }
 }
 
-/// The numbers and the full balances of a block's wide rows, in ascending order.
+/// The numbers and the full balances of a block's rows that need more than 64 bits, in ascending order.
 type WideBlock = Arc<Vec<(u64, Both)>>;
 
-/// The wide rows, keyed by the number of their block. A loan shares whole blocks, so it is quick even if
-/// every row is wide.
+/// The rows whose balances need more than 64 bits, keyed by the number of their block. Other threads share whole
+/// blocks, so handing them over is quick even if every row is in this map.
 struct Wide(BTreeMap<u64, WideBlock>);
 
 impl Wide {

@@ -87,7 +87,7 @@ impl ChapterSet {
         self.shape.indexed = chapters;
     }
 
-    /// Returns whether every index that the group will ever write is attached.
+    /// Returns whether all upper-tier indexes that the group will ever write have been added to the set.
     pub(crate) fn has_all_indexes(&self) -> bool {
         let indexed = self.shape.indexed;
         indexed != u64::MAX && self.shape.count() >= self.shape.after(indexed).count()

@@ -170,7 +170,8 @@ impl EventRow {
         is_key.then(|| (self.0.credit_account_id.get(), self.0.user_data_64.get()))
     }
 
-    /// Returns whether the row belongs to the audit trail, to details or to a note.
+    /// Returns whether the row is internal, because it holds a part of the audit trail, of a record's details, or of a
+    /// note (a write-once value under a key).
     pub(crate) fn is_hidden(&self) -> bool {
         self.has(TransferFlags::TRAIL) && self.has(TransferFlags::SPENT)
     }
@@ -187,7 +188,7 @@ impl EventRow {
         row
     }
 
-    /// Returns the content of a piece and whether it is the last one, or `None` for any other row.
+    /// If the row holds a piece of a record's details, returns its bytes and whether it is the last piece.
     pub(crate) fn as_piece(&self) -> Option<(Content, bool)> {
         (self.is_hidden() && self.has(PIECE) && !self.has_id()).then_some(())?;
         Some((

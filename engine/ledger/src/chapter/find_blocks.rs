@@ -28,7 +28,7 @@ use crate::chapter::event_row::{EventRow, RowKind, RowRef};
 use crate::memory::id_index;
 use crate::memory::prefetch::prefetch;
 
-/// The number of blocks after a search whose rows are indexed at once.
+/// After a search, the rows of this many further blocks are indexed as soon as they are written.
 const BLOCKS_FOLLOWED: usize = 16;
 
 /// The prefetch distance, in rows.
@@ -97,7 +97,7 @@ impl Unsorted {
         &self.keys
     }
 
-    /// Returns the rows that must be pushed, so that these rows of one block have their keys.
+    /// Returns the rows whose keys must still be added, so that the cache covers these rows of one block.
     fn missing(&mut self, rows: Range<usize>) -> Range<usize> {
         let is_same_block = self.rows.start / BLOCK == rows.start / BLOCK;
         if !(is_same_block && (self.rows.start..=self.rows.end).contains(&rows.start)) {
@@ -123,7 +123,7 @@ pub(crate) struct FindBlocks {
     given_up: usize,
     /// The keys of the newest rows that have been indexed.
     newest: RefCell<Unsorted>,
-    /// The first block whose rows are not indexed at once, unless another search comes.
+    /// The block from which new rows are indexed only on demand. Each search moves it further ahead.
     followed_until: Cell<usize>,
 }
 

@@ -1,7 +1,9 @@
-//! Lets the last agent of a transaction show its ids to the other groups' writes before it has validated anything.
+//! Lets the group that decides a cross-group transaction lock the transaction's ids before it has validated anything,
+//! so that writes to other groups see them.
 //!
-//! A write must announce its ids before it [checks](crate::id_check) them. An ordinary intent does that, but costs a
-//! validation, a rollback and escrows. An *announcement* is an intent that holds only the ids.
+//! A write must announce its ids before it [checks](crate::id_check) them. An *intent* (a prepared part of a two-phase
+//! commit) does that, but must validate its events and hold their amounts. An *announcement* is an intent that holds
+//! only the ids.
 //!
 //! - It counts as failed, so it can only be voided, and no read waits for it.
 //! - The request to reserve its transaction replaces it within one command, so the ids are never free in between.
@@ -52,7 +54,7 @@ impl Transacting<'_> {
         }
     }
 
-    /// Ends the announcement that a request to reserve replaces, and returns it.
+    /// Removes and returns a transaction's announcement, because its request to reserve has arrived.
     pub(super) fn take_announcement(&mut self, request: &Reserve) -> Option<Intent> {
         let number = request.number.get();
         let head = self.books.transactions.intents.get(number)?.head;

@@ -104,7 +104,8 @@ impl Books {
         } else if account.is_none_or(|account| account.ledger != ledger) {
             S::AccountNotFound
         } else if !is_lost && self.has_attachment(id, own) {
-            // The version advances even so, or a delayed change that demands it could still undo this one.
+            // The attachment's version advances although its content is the same. Otherwise a delayed change that
+            // expects the old version could still undo this one.
             if demanded == version {
                 entry.changed_at.set(at);
                 self.account_details.put(entry);
@@ -141,7 +142,8 @@ impl Books {
         count
     }
 
-    /// Returns the seal of an account's pieces, if the leader has encrypted them.
+    /// Returns the encryption key and the fingerprint that the leader has added to an account's attachment, if it is
+    /// encrypted.
     pub(crate) fn seal_of<'a>(&self, piece: &'a Transfer) -> Option<&'a Seal> {
         Seal::of(piece).filter(|_| self.features.encrypted_attachments)
     }
@@ -158,7 +160,7 @@ impl Books {
         }
     }
 
-    /// Returns the key of an account's attachment, or of the one that an open intent would give it.
+    /// Returns the encryption key of an account's attachment, or the key that a prepared transaction would give it.
     pub(crate) fn key_of(&self, id: u128) -> Option<Key> {
         let (entry, intents) = (self.account_details.of(id), &self.transactions.intents);
         let key = match entry.position.get() {
@@ -268,8 +270,8 @@ impl Books {
         self.change_state(digest, ledger, change, at)
     }
 
-    /// Returns whether the group has the note with this key and fingerprint, and has never lost a row. What the note
-    /// announces might otherwise have been booked and lost.
+    /// Returns whether the group has the note with this key and fingerprint, and has never lost a row. After a loss,
+    /// the transaction that the note describes might have been booked and then lost.
     pub(super) fn has_note(&self, key: u128, fingerprint: u128) -> bool {
         let row = self.transfers.event_of(note_id(key));
         let known = row.and_then(|row| row.as_trail_key());

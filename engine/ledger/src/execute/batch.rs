@@ -79,8 +79,8 @@ pub(crate) trait Creation {
     /// later events.
     fn look_ahead(&mut self, index: usize);
 
-    /// May execute several events from the index `first` on, if they succeed, are not imported, and
-    /// leave no chain open. Appends their results to `reply`, and returns their number.
+    /// Tries to execute several events at once, from the index `first` on. It takes only events that succeed, are not
+    /// imported, and leave no chain open. Appends their results to `reply`, and returns their number.
     fn create_several(&mut self, _first: usize, _times: Timestamps, _reply: &mut Vec<u8>) -> usize {
         0
     }

@@ -46,11 +46,11 @@ use crate::tables::outcomes::Ended;
 use crate::tables::pending::Reservation;
 use crate::tables::transfer_table::Known;
 
-/// The number of rows by which the prefetching of the transfer table's unused memory is ahead.
+/// How many rows ahead the loop prefetches the memory into which new transfers will be written.
 const ROWS_AHEAD: usize = 16;
 
-/// The number of events by which the second pass prefetches accounts once more. Some processors drop many of
-/// the first pass's prefetches, because they come in quick succession.
+/// How many events ahead the second pass prefetches accounts again. Some processors drop many of the first pass's
+/// prefetches, because they come in quick succession.
 const ACCOUNTS_AHEAD: usize = 6;
 
 /// The status of an event whose outcome depends on an open cross-group transaction. The event's id
@@ -74,8 +74,8 @@ pub(crate) struct TransferCreation<'a> {
     has_rules: bool,
     /// True once the rules have refused an imported transfer of the command.
     is_import_stopped: bool,
-    /// The length of `rules.releases` when the open chain began, to which a rollback truncates that
-    /// list.
+    /// The length of `rules.releases` (the posts that the audit trail must record) when the open chain began. A
+    /// rollback truncates the list to this length.
     releases_before_chain: usize,
     /// The number of pieces of details directly before the current event.
     pieces: usize,
@@ -152,8 +152,8 @@ impl<'a> TransferCreation<'a> {
         }
     }
 
-    /// Prefetches the bytes of the event one window after this index, the accounts of a nearer one, and the
-    /// memory of a later row.
+    /// Prefetches three things for later iterations: the event that is one window ahead, the accounts of an event a few
+    /// places ahead, and the memory for a future row.
     #[inline(always)]
     fn prefetch_after(&self, index: usize) {
         if let Some(later) = self.events.get(index + WINDOW) {
@@ -168,7 +168,7 @@ impl<'a> TransferCreation<'a> {
     }
 }
 
-/// Returns the events of the window that has the one at this index.
+/// Returns the events of the window that contains this index.
 #[inline(always)]
 fn window_at(events: &[Transfer], index: usize) -> &[Transfer] {
     let first = index - index % WINDOW;

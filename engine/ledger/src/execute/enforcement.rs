@@ -48,7 +48,7 @@ pub(crate) fn own_facts(event: &Transfer) -> Facts {
     facts
 }
 
-/// Returns the facts for the refusal of an event that concerns one account.
+/// Returns what the audit trail records about a refused event that concerns one account.
 pub(crate) fn account_facts(id: u128, account: u128, ledger: u32, amount: u128) -> Facts {
     let mut facts = Facts::default();
     (facts.id, facts.debit.id, facts.ledger, facts.amount) = (id, account, ledger, amount);
@@ -117,8 +117,8 @@ impl Books {
         !may_pay || is_by_rules && event.flags().has(TransferFlags::IMPORTED)
     }
 
-    /// Returns whether a key row must be added so that this refusal's audit record can be looked
-    /// up. That requires that no row or open transaction uses the key yet.
+    /// Returns whether this refusal's audit record needs a key row, by whose id it can be looked up. It gets one only
+    /// if no row or open transaction uses that id yet.
     pub(crate) fn is_new_key(&self, refusal: &Refusal) -> bool {
         // These refusals get no key row, because that row would use up the transfer's id. Only
         // `keeps_id` decides whether an id is used up.

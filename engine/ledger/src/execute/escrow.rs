@@ -153,18 +153,18 @@ pub(crate) struct Escrow<'a> {
     /// True if pending transfers may expire before the events are executed.
     follows_expiries: bool,
     bounds: IdMap<Bounds>,
-    /// While a linked chain of a batch is examined, the bounds that its accounts had before the chain began.
+    /// While a linked chain of a batch is examined, this has the bounds that its accounts had before the chain began.
     before_chain: Option<IdMap<Bounds>>,
     /// The account for which the first blocked event must queue, or `None` if it waits only for an
     /// id.
     pub(crate) line: Option<u128>,
-    /// The most that the events checked so far add to a customer's sum in a rule's total, for each such
-    /// sum that an open intent changes.
+    /// For each customer's running total that an open intent changes, the most that the events checked so far can add
+    /// to it.
     added: BTreeMap<(u32, u128), u128>,
 }
 
 impl<'a> Escrow<'a> {
-    /// Begins the check of a batch, whose events succeed or fail independently.
+    /// Begins to check a batch, whose events succeed or fail independently.
     pub(crate) fn of_batch(books: &'a Books) -> Self {
         Self {
             books,
@@ -179,7 +179,7 @@ impl<'a> Escrow<'a> {
         }
     }
 
-    /// Begins the check of validated events that are executed all or none.
+    /// Begins to check a chain of events that have already been validated.
     pub(crate) fn of_chain(books: &'a Books) -> Self {
         Self {
             has_final_amounts: true,
@@ -187,7 +187,7 @@ impl<'a> Escrow<'a> {
         }
     }
 
-    /// Begins the check of events that are executed all or none, as the client has sent them.
+    /// Begins to check a chain of events as the client has sent them, before their validation.
     pub(crate) fn of_unvalidated_chain(books: &'a Books) -> Self {
         Self {
             is_chain: true,

@@ -62,8 +62,8 @@ fn as_accounts(events: &[Transfer]) -> impl Iterator<Item = Account> {
 }
 
 impl Transacting<'_> {
-    /// Makes an intent for events whose transaction this group does not know yet. `all` has the group's
-    /// own events, followed by the transfers for other regions.
+    /// Prepares the events of a transaction that is new to this group. `all` has the group's own events, followed by
+    /// the transfers for other regions.
     pub(super) fn intend(&mut self, request: &Reserve, all: &[Transfer]) -> Answer {
         let (own, outgoing) = all.split_at(request.own_events());
         let (context, number, now) = (request.context(), request.number.get(), self.at.first);
@@ -447,8 +447,7 @@ fn kind_of(context: &Context, status: u32) -> (bool, bool) {
 }
 
 impl IntentHead {
-    /// Creates the head of an intent from a request to reserve the group's `own` events at the time
-    /// `now`.
+    /// Creates an intent's header from a request to reserve the group's `own` events at the time `now`.
     pub(super) fn new(books: &Books, request: &Reserve, own: &[Transfer], now: u64) -> Self {
         Self {
             number: request.number,
@@ -461,8 +460,8 @@ impl IntentHead {
         }
     }
 
-    /// Records the decision that follows from a request to post, void or withdraw. `held` are the
-    /// events that the intent holds. `is_checked` says that coordinators look for them in the other groups.
+    /// Records the decision that follows from a request to post, void or withdraw. `held` are the events of the intent.
+    /// `is_checked` is true if coordinators also check events against the other groups.
     fn decide(&mut self, request: &Resolve, held: &[Transfer], is_checked: bool) -> Decision {
         let is_blamed =
             || request.fingerprint() == hash_of(held) || is_planted(Mutant::EveryObjectionSpends);
@@ -472,7 +471,8 @@ impl IntentHead {
         } else {
             request.status
         };
-        // The debit account that this group lacks may be in another group, and the credit account in none.
+        // This group has refused the event for its missing debit account, but that account may exist in another group.
+        // The coordinator then reports that the credit account is the missing one.
         let is_sharpened = is_checked
             && self.objection[1] == CreateTransferStatus::DebitAccountNotFound.number()
             && status == CreateTransferStatus::CreditAccountNotFound.number();

@@ -18,8 +18,8 @@ use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 
 impl StateChange<'_> {
-    /// Returns the right that the change needs, and its subject in the audit trail. Closing restricts a ledger as a mark
-    /// restricts an account, so it has the same pair of rights.
+    /// Returns the right that the change needs, and its subject in the audit trail. Closing and reopening a period need
+    /// the same rights as freezing and unfreezing an account.
     pub(super) const fn right(self) -> (Right, Subject) {
         match self {
             Self::Close(_) => (Right::Mark, Subject::Closing),
@@ -106,7 +106,8 @@ impl Books {
             .any(|intent| intent.events.iter().any(|event| event.ledger == ledger))
     }
 
-    /// Returns whether an open intent may still book a transfer of this ledger that takes effect until `through`.
+    /// Returns whether a prepared transaction may still book a transfer in this ledger whose effective date is
+    /// `through` or earlier.
     fn intends_transfers(&self, ledger: u32, through: u64) -> bool {
         let is_inside = |run: &[Transfer]| {
             let (transfer, own) = run.split_last().expect("no run is empty");

@@ -7,8 +7,8 @@
 //!                                +-- a ledger has accounts, and it is no split --> group 0: withdraw
 //! ```
 //!
-//! If the new group of a split gets its timestamps from the lane of a third group, that group narrows its lane
-//! before the release.
+//! Each group may assign only certain timestamps, called its *lane*. If the new group of a split takes over timestamps
+//! of a third group, that group gives them up before the release.
 //!
 //! Every step can be repeated at any later time. A group that refuses to give up a ledger because it
 //! has accounts need not record that refusal: accounts never leave their ledger, so a retry is refused
@@ -80,11 +80,11 @@ impl Books {
         (StepStatus::Done, next.clone())
     }
 
-    /// Gives up the timestamps of all members of the group's family that `next` has. Returns `next` with a time
-    /// after which the group uses none of them.
+    /// Stops using the timestamps that `next` assigns to groups which were split off the same original group. Returns
+    /// `next` with a time after which this group uses none of them.
     fn narrow_lane(&mut self, next: &Directory, now: u64) -> (StepStatus, Directory) {
         let table = &mut self.ownership;
-        // A group that knows of no split has lost one, and must repeat that first.
+        // If this group knows of no split, it has lost one, and must repeat that split first.
         let own = (table.own.as_ref()).filter(|own| own.member.members > 1);
         let Some(own) = own.filter(|_| self.features.exclusive_lanes) else {
             return (StepStatus::Busy, next.clone());
@@ -132,7 +132,7 @@ impl Books {
         {
             return StepStatus::PartsTotal;
         }
-        // The shared files are known only if this repeats a split that the group has lost.
+        // The proposal names the files that both groups share only if it repeats a split that this group has lost.
         let proposed = Some(next.clone().dated(
             now,
             next.last().first_chapter,
@@ -210,8 +210,8 @@ impl Books {
         (StepStatus::Done, next)
     }
 
-    /// Returns the first chapter that a new group does not share with this one, and the number of volumes before it.
-    /// A repeated split keeps those of the original.
+    /// Returns the first chapter that a new group does not share with this one, and the number of index volumes before
+    /// it. A repeated split keeps the values of its first execution.
     fn shared_files(&self, split: &Reassignment) -> (u64, u64) {
         let table = self.transfers.rows();
         match split.volumes {
@@ -300,7 +300,7 @@ impl Books {
     /// Lowers the limits on accounts and on pending transfers to the group's share of those that its parent had
     /// `before` the split, but not below `first`. The two groups' tables are then as full as the parent's were.
     fn divide_limits(&mut self, first: &Limits, before: [usize; 2], is_parent: bool) {
-        // The parent counts one more row, so that it keeps the limit of an empty table.
+        // The parent counts one row more than it has, so that it keeps the whole limit if the table is empty.
         let share = |most: usize, kept: usize, before: usize| {
             most * (kept + usize::from(is_parent)) / (before + 1)
         };
@@ -310,7 +310,8 @@ impl Books {
         self.pendings.set_limit(pendings.max(first.pendings_max));
     }
 
-    /// With `keeps_fields`, the constant fields of the removed accounts stay, for the group's stream of changes.
+    /// Removes the accounts that a split has given to the other group. With `keeps_fields`, their constant fields stay,
+    /// because the group's stream of changes still shows them.
     fn remove_foreign_accounts(&mut self, own: &OwnLedgers, keeps_fields: bool) {
         let (mut former, mut new_rows, mut kept) =
             (self.former_accounts.rows().to_vec(), Vec::new(), 0);
@@ -376,8 +377,8 @@ impl Books {
 
     /// Returns whether a transaction with these events must wait for a split, and go to the new group.
     ///
-    /// That answer is final only for the transaction that has recorded it. So the ledgers can take
-    /// transactions again if the split has to wait longer, and never refuse any other write.
+    /// The answer binds only the transaction for which it is recorded. If the split is delayed, the ledgers can
+    /// therefore accept transactions again. Other writes are never refused for this reason.
     #[inline]
     pub(crate) fn is_draining(&self, events: &[Transfer], are_accounts: bool) -> bool {
         let ledger = |event: &Transfer| match are_accounts {

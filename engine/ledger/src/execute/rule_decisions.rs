@@ -311,7 +311,7 @@ impl Transacting<'_> {
         match before.or(of_intent(self.books)) {
             _ if !(has_happened || matches!(state, Some(State::Reserved | State::Posted))) => {}
             Some(sites) => self.books.rules.sites = earlier.max(sites),
-            // The last agent has judged and posted its events without an intent.
+            // The deciding group has checked and committed its events in one step, so it has no intent.
             None if is_new && state == Some(State::Posted) => {
                 self.books.rules.sites = earlier.max(judged)
             }

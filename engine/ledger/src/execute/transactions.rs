@@ -201,7 +201,7 @@ impl Transacting<'_> {
 }
 
 impl Books {
-    /// Returns the value of [`Answer::skipped`] for an open intent.
+    /// Returns the value of [`Answer::skipped`] for a transaction that is prepared but not yet decided.
     pub(super) fn siblings(&self) -> u32 {
         match self.ownership.own.is_some() && self.features.unique_transfer_ids {
             true => HAS_SIBLINGS,
@@ -209,9 +209,9 @@ impl Books {
         }
     }
 
-    /// Returns whether `is_foreign` holds for a group's events of a chain, without those that must fail wherever they
-    /// are executed. A coordinator sends an event to the group of an earlier one if it repeats or resolves that
-    /// event's id in another ledger, because only that group can tell its status.
+    /// Returns whether `is_foreign` holds for any of this group's events in a chain, ignoring the events that would
+    /// fail in every group. If an event repeats, posts or voids an earlier event's id in another ledger, the
+    /// coordinator sends it to the earlier event's group, because only that group can tell its status.
     #[inline]
     fn any_of_own(
         &self,

@@ -72,7 +72,7 @@ impl Books {
         Answer::new(State::Busy, now).because(position, HELD)
     }
 
-    /// Returns the id of the first of these new accounts that must wait, and the account of its queue.
+    /// Returns the id of the first of these new accounts that must wait, and the account in whose queue it waits.
     pub(crate) fn first_account_in_line(&self, events: &[Account]) -> Option<(u128, u128)> {
         let id = events
             .iter()

@@ -1,4 +1,4 @@
-//! Finds the open intents for which a read must wait.
+//! Finds the *intents* (prepared parts of two-phase commits) for which a read must wait.
 //!
 //! Another group may have posted its part of such a transaction, and a client may have seen that part. A read that
 //! passed the intent would then show half a chain. Payments between regions are left out, because their intents stay
@@ -12,7 +12,7 @@ use crate::records::cut::CutStep;
 use crate::records::filter::QueryFilter;
 use crate::tables::intents::Intent;
 
-/// What a read shows.
+/// The data that a read returns.
 enum Subject {
     Accounts(Vec<u128>),
     Transfers(Vec<u128>),
@@ -65,7 +65,8 @@ impl Subject {
         }
     }
 
-    /// Returns whether posting the intent would change the subject, whose ids must be sorted.
+    /// Returns whether committing the intent would change the data that the read returns. The ids in `self` must be
+    /// sorted.
     fn is_changed_by(&self, intent: &Intent) -> bool {
         match self {
             Self::Accounts(ids) => {
@@ -94,7 +95,7 @@ impl Ledger {
             Ok(Request::Read(read)) => Subject::of(&read, self.timestamp),
             _ => None,
         };
-        // Most reads name nothing that an intent holds, and need no pass over the intents.
+        // Most reads concern no account or id that an intent uses, and then need not scan the intents.
         match &mut subject {
             Some(Subject::Accounts(ids)) => ids.retain(|id| intents.escrow(*id).is_some()),
             Some(Subject::Transfers(ids) | Subject::Transactions(ids)) => {

@@ -1,7 +1,8 @@
 //! Encrypts the attachments of accounts in a request before it enters the log.
 //!
 //! The entry has each attachment's key too, so that a backup is complete in itself. After an erasure, a
-//! [redaction](crate::redaction) zeroes that key. A request that an earlier erasure makes fail gets no key at all.
+//! [redaction](crate::redaction) zeroes that key. If a request must fail because of an earlier erasure, its key is not
+//! written at all.
 
 use std::sync::Arc;
 
@@ -26,12 +27,14 @@ impl Ledger {
         self.secret = Some(secret);
     }
 
-    /// Lets this replica learn of the erasures of accounts that have left its group, whose keys its log still has.
+    /// Tells this replica about erased attachments of accounts that a split has moved away, because its log still has
+    /// their keys.
     pub fn follow_erasures(&mut self, moved: Arc<MovedErasures>) {
         self.moved_erasures = Some(moved);
     }
 
-    /// Returns a number that rises with those erasures, or 0 if no account has left the group.
+    /// Returns a counter of the erasures of accounts that splits have moved away, or 0 if no account has left the
+    /// group.
     pub(super) fn moved_discards(&self) -> u64 {
         let count = self.moved_erasures.as_ref().map_or(0, |all| all.count());
         let own = self.books.ownership.own.as_ref().filter(|_| count > 0);
@@ -51,7 +54,8 @@ impl Ledger {
                 let (pieces, _) = <[Transfer]>::mut_from_prefix_with_elems(bytes, own.len())
                     .expect("the original has them");
                 let (id, details) = (own[0].id.get(), &self.books.account_details);
-                // A fingerprint under the key of another text would let a reader of that key test a guess.
+                // A different text needs a different key. Otherwise somebody who has the old key could test guesses of
+                // the new text against its fingerprint.
                 let may_be_same =
                     details.of(id).position == 0 || self.books.has_attachment(id, own);
                 let known = self.books.key_of(id).filter(|_| may_be_same);
@@ -87,12 +91,12 @@ impl Ledger {
     }
 }
 
-/// The pieces of one account in a request.
+/// The events that carry one account's attachment within a request.
 pub(crate) struct Attachment<'a> {
-    /// Their position in the request's body.
+    /// The position of these events in the request's body.
     pub(crate) at: usize,
     pub(crate) own: &'a [Transfer],
-    /// The request cannot store them if the account's attachment has changed after this time.
+    /// The request fails if the account's attachment has changed after this time.
     pub(crate) version: u64,
 }
 
@@ -121,7 +125,7 @@ impl<'a> Part<'a> {
             RESERVE => {
                 for (head, events) in Reserves::parse(body).unwrap_or_default() {
                     start += size_of::<Reserve>();
-                    // Without a fingerprint, the group takes the events for transfers.
+                    // A request without a fingerprint is always executed as transfers, so it has no accounts.
                     if head.context().has(Context::ACCOUNTS) && head.context().fingerprint != 0 {
                         parts.push(part(start, &events[..head.own_events()]));
                     }
@@ -133,7 +137,7 @@ impl<'a> Part<'a> {
         parts
     }
 
-    /// Returns the pieces of each account that has some.
+    /// Returns the attachment of each account that has one.
     pub(crate) fn attachments(&self) -> impl Iterator<Item = Attachment<'a>> {
         let mut end = self.start;
         pieces::runs(self.events).filter_map(move |run| {

@@ -14,8 +14,8 @@ impl Ledger {
         self.node_groups = Some(groups);
     }
 
-    /// Makes a reference ledger pad its inherited rows as one with chapters of this size does, so that both give
-    /// their later rows the same numbers.
+    /// Makes a ledger without chapters pad its inherited rows like a ledger with chapters of this size, so that tests
+    /// can compare their row numbers.
     #[cfg(feature = "testing")]
     pub const fn pad_as_with_chapters_of(&mut self, rows: usize) {
         self.padded_rows = rows;
@@ -35,8 +35,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the memory that a new group has needed for its inherited rows, if the last of them has just gone into a
-    /// chapter. A group usually keeps such memory for its next rows, but this one may stay idle.
+    /// Frees the memory that a new group has needed for its inherited rows, once the last of them is in a chapter. A
+    /// group usually keeps such memory for its next rows, but this one may stay idle.
     pub(super) fn release_inherited_rows(&mut self) {
         let rows = self.books.transfers.rows_mut();
         if rows.attached() as u64 == self.books.ownership.inherited.rows {

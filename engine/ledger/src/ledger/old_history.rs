@@ -37,7 +37,7 @@ impl Ledger {
         self.limits.chapter_rows > 0 && self.books.features.horizon
     }
 
-    /// Returns the highest horizon that the log is known to have.
+    /// Returns the highest end of old history that any known log entry sets, even one that is not applied yet.
     fn horizon_ahead(&self) -> Horizon {
         let applied = self.books.transfers.rows().old().horizon;
         core::cmp::max_by_key(applied, self.expected, |horizon| horizon.rows.get())
@@ -113,7 +113,8 @@ impl Ledger {
         prefetch
     }
 
-    /// Runs a function that sees the old history itself, and not only the prefetched rows.
+    /// Runs a function that may read old history from its files, and not only the rows that the leader has copied into
+    /// the log.
     pub(super) fn reading<T>(&self, read: impl FnOnce() -> T) -> T {
         let old = self.books.transfers.rows().old();
         let was_reading = old.is_reading.replace(true);

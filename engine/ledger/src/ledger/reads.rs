@@ -33,7 +33,7 @@ use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
 /// The state of a read between two time slices. `Index` is the applied log index at its first
 /// slice.
 enum Paused {
-    /// The `u32` counts the renumberings of the accounts. If it has changed, the read starts again.
+    /// The `u32` counts how often splits have renumbered the account rows. If it has changed, the read starts again.
     Cursor(Index, u32, Box<dyn Cursor>),
     Parked(Index, Table, Ticket),
     /// The read needs several slices, but this table has its maximum of paused cursors. The read starts

@@ -1,11 +1,12 @@
 //! Finds the keys of erased attachments in a ledger's log entries and snapshots.
 //!
-//! - In a log, an erasure is bounded by its entry's index. The time of an entry is the leader's clock, which may run
-//!   backwards, so a bound by time could zero a live key.
-//! - It also covers a later entry that creates the account or demands an earlier version, which must fail.
-//! - In a snapshot, it is bounded by the ledger's time, which only rises.
-//! - Below format level 7 nothing is redacted, because applying an entry there needs the texts and the keys. Those of
-//!   an account with any erasure are reported, and can be blanked in a log that nobody replays.
+//! - In a log, an erasure applies to the entries before its own index. The time of an entry is the leader's clock,
+//!   which may run backwards, so a bound by time could zero a live key.
+//! - It also applies to a later entry that must fail, because it creates the account again or expects an earlier
+//!   version of the attachment.
+//! - In a snapshot, an erasure applies to the keys from before its timestamp, because timestamps only rise.
+//! - Below format level 7 nothing is redacted, because applying an entry there needs the texts and the keys. Such
+//!   entries are reported if their account has any erasure, and their texts can be zeroed in a log that nobody replays.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,10 +35,11 @@ pub struct Redaction {
     /// For each group and account, the index before which its keys are erased, and the fingerprint of the attachment
     /// whose key stays in the last of these entries.
     indexes: BTreeMap<(u64, u128), (u64, Fingerprint)>,
-    /// The ledger's time before which they are erased, for each founding group and account. It holds for all groups
-    /// that descend from that one, because a new group's first snapshot has all accounts of its parent.
+    /// For each account and each of the cluster's original groups, the timestamp before which the account's keys are
+    /// erased. It holds for all groups that were split off that one, because a new group's first snapshot has all
+    /// accounts of its parent.
     times: BTreeMap<(u64, u128), u64>,
-    /// The founding group from which each group descends.
+    /// For each group, the original group of the cluster from which it was split off, directly or indirectly.
     founders: BTreeMap<u64, u64>,
 }
 
@@ -83,10 +85,12 @@ impl Redaction {
     }
 }
 
-/// The bound for the log of a group that an account has left. The account never returns there.
+/// The bound that erases an account's keys in a whole log. It is used for a group that the account has left, because an
+/// account never returns.
 const WHOLE_LOG: (u64, Fingerprint) = (u64::MAX, [0; 8]);
 
-/// If an erasure is inherited, an ancestor's log may have a later key that is live.
+/// Returns whether an erasure also applies to the logs of the groups from which this one was split off. An erasure from
+/// before the split does not, because those logs may have a later key that is still in use.
 fn covers_ancestors(erasure: &Erasure) -> bool {
     erasure.log_end != 0
 }
@@ -131,7 +135,7 @@ impl MovedErasures {
     }
 }
 
-/// Describes the pieces of an attachment from below format level 7, which have no key.
+/// Describes an attachment that was logged below format level 7, and is therefore not encrypted.
 fn in_clear(at: usize, own: &[Transfer]) -> KeyPlace {
     KeyPlace {
         owner: own[0].id.get(),
@@ -189,7 +193,8 @@ impl Redactor for Redaction {
                     let bytes = &mut copy.get_or_insert_with(|| command.payload.to_vec())[at..];
                     let (own, _) = <[Transfer]>::mut_from_prefix_with_elems(bytes, own.len())
                         .expect("the original has them");
-                    // The client's secret goes too, because it would let a reader of the history test a guess.
+                    // Zero the client's secret too, because a reader of the history could use it to test guesses of the
+                    // text.
                     pieces::blank(own);
                 }
             }
@@ -227,7 +232,7 @@ struct Frames<'a> {
     founder: u64,
     /// The bytes of the frame that is not complete yet.
     partial: Vec<u8>,
-    /// The number and the bytes of the frames before that one.
+    /// The number of complete frames so far, and their total size.
     frames: u64,
     offset: u64,
     has_details: bool,

@@ -42,8 +42,8 @@ impl Ledger {
             (find(one.debit_account_id), find(one.credit_account_id))
         };
         let facts = if !flags.has(TransferFlags::RESOLVING) {
-            // This gives the amount of a balancing transfer, and leaves out a transfer that would fail.
-            // The check of an import's timestamp could read old history.
+            // Validating the event gives the real amount of a balancing transfer, and skips a transfer that would fail.
+            // An import's timestamp is not checked, because that could read old history.
             let plain = Transfer {
                 flags: (flags.0 & !TransferFlags::IMPORTED.0 & !TransferFlags::OF_ROW.0).into(),
                 ..*event

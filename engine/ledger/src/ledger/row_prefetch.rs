@@ -5,8 +5,8 @@
 //! the write will do. The search therefore finds every row that the write can read, whatever those
 //! entries do:
 //!
-//! - the rows with the ids of its events, of the pending transfers that they name, and of the witness
-//!   rows that an import has left for them ([`crate::imported`]),
+//! - the rows with the ids of its events, of the pending transfers that they name, and of the rows in which an import
+//!   has recorded their original form ([`crate::imported`]),
 //! - the record of each transaction, and the reservations and the void that belong to it,
 //! - the row that any of those rows names in its `pending_id`, and the details of those transfers,
 //! - the keys under which the audit trail would record a refusal, and
@@ -198,8 +198,8 @@ fn refusal_keys(request: &Write<'_>, mut key: impl FnMut(Subject, U128)) {
 }
 
 impl Books {
-    /// Returns whether a row above the horizon may refer to a transaction's reservation below it. That
-    /// is so only while coordinators of older versions are at work, or shortly after.
+    /// Returns whether a row in memory may refer to a transaction's reservation in old history. That is possible only
+    /// while coordinators below format level 5 are at work, or shortly after.
     fn has_recent_promises(&self) -> bool {
         let old = self.transfers.rows().old();
         !old.has_never_promised && old.promised_at + 1 >= old.rows() as u64

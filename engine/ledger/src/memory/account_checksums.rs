@@ -13,13 +13,13 @@ use core::ops::Range;
 
 use crate::memory::account_state::AccountState;
 
-/// The rows of a block in memory, as a power of two. The checksums of a million accounts then fit into
-/// the processor's cache.
+/// The base-2 logarithm of the number of rows in a block in memory. With this size, the checksums of a million accounts
+/// fit into the processor's cache.
 const MEMORY_BLOCK_BITS: u32 = 5;
-/// The rows of a block in a spill file, as a power of two. Each access verifies its whole block.
+/// The base-2 logarithm of the number of rows in a block of a spill file. Each access verifies its whole block.
 const SPILLED_BLOCK_BITS: u32 = 1;
 
-/// The constant of each word of a row. They are the powers of one odd number.
+/// The factor for each 64-bit word of a row. The factors are the powers of one odd number.
 const FACTORS: [u64; 16] = {
     let (mut factors, mut word) = ([0x9E37_79B9_7F4A_7C15_u64; 16], 1);
     while word < factors.len() {
@@ -55,7 +55,7 @@ impl AccountChecksums {
         };
     }
 
-    /// Includes the table's newest row.
+    /// Adds the table's newest row to the checksums.
     pub(crate) fn push(&mut self, row: usize, account: &AccountState) {
         if row >> self.block_bits == self.sums.len() {
             self.sums.push(0);
@@ -63,12 +63,13 @@ impl AccountChecksums {
         self.add(row, combine(&words(account)));
     }
 
-    /// Excludes a row that was removed.
+    /// Subtracts a removed row from the checksums.
     pub(crate) fn pop(&mut self, row: usize, account: &AccountState) {
         self.add(row, combine(&words(account)).wrapping_neg());
     }
 
-    /// Includes an amount that was added to the posted balances of two rows, which still fit into 64 bits.
+    /// Updates the checksums after an amount was added to the posted balances of two rows. Those balances must still
+    /// fit into 64 bits.
     #[inline(always)]
     pub(crate) fn post(&mut self, debit: usize, credit: usize, amount: u64) {
         let low = |offset: usize| FACTORS[offset / 8 + usize::from(cfg!(target_endian = "big"))];
@@ -78,7 +79,7 @@ impl AccountChecksums {
         self.add(credit, amount.wrapping_mul(credits));
     }
 
-    /// Lets `write` change a row, and includes the changes.
+    /// Lets `write` change a row, and updates the row's checksum.
     #[inline(always)]
     pub(crate) fn change(
         &mut self,

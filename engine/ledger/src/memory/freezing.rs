@@ -142,7 +142,7 @@ impl<T: Freeze> Freezing<T> {
         }
     }
 
-    /// Acts as [`Self::retain`], with one mark for each row.
+    /// Removes rows like [`Self::retain`], but takes one flag for each row in place of a function.
     pub(crate) fn retain_marked(&mut self, marks: &[bool]) {
         let mut marks = marks.iter();
         self.retain(|_| marks.next() == Some(&true));

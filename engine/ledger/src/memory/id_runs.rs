@@ -96,7 +96,7 @@ impl IdRun {
         self.len() > STRAYS_MAX
     }
 
-    /// Returns the largest id that is not far beyond the run.
+    /// Returns the largest id that the run accepts without widening its range by more than [`WIDENING_MAX`].
     fn reach(&self) -> u128 {
         let range = (self.last - self.first).saturating_mul(WIDENING_MAX);
         match self.is_long() {

@@ -1,4 +1,4 @@
-//! An index over the rows of a table that only searches build, so that a write pays at most one store for it.
+//! A secondary index that is built lazily by searches, so that it costs a write at most one store to memory.
 //!
 //! Each segment of 2,048 rows has a sorted list of entries, which consist of 21 bits of a key's hash and
 //! a row's position. A write discards the list of its segment. The next search leaves that segment to its

@@ -62,9 +62,9 @@ macro_rules! operation_table {
                     by [Client];
                 /// Accepts the loss of old rows that no node and no store has.
                 235 ACCEPT_LOSS AcceptLoss [LostRows; LOSSES_MAX] => () {} by [Operator];
-                /// Gives group 0 the next version of the directory.
+                /// Gives group 0 the next version of the directory, which says which group has each ledger.
                 222 PROPOSE_REASSIGNMENT ProposeReassignment {NextVersion} => (u8) {} by [Operator];
-                /// Takes one of the further steps to the next version of the directory.
+                /// Takes the next step in moving ledgers to another group.
                 244 REASSIGN Reassign {NextVersion} => (u8) {} by [];
                 /// Replaces the attachments of accounts, defines ledgers and writes notes.
                 192 PUT_ATTACHMENTS PutAttachments [AttachmentEvent; EVENTS_MAX] => (CreateResult) {}
@@ -163,7 +163,7 @@ macro_rules! operation_table {
                 /// Returns one byte for each of the given account ids: 0 if the id is free,
                 /// [`crate::transaction::ID_INTENDED`] or [`crate::transaction::ID_EXISTS`].
                 238 CHECK_ACCOUNT_IDS CheckAccountIds [U128; EVENTS_MAX] => (u8) {} by [Client];
-                /// Returns those ids, accounts and holds of a write that a closer look needs; see
+                /// Returns the ids, accounts and holds of another group's write that may conflict with this group; see
                 /// [`crate::id_check`].
                 183 CHECK_TRANSFER_IDS CheckTransferIds [U128; QUESTION_MAX] => (U128) {} by [Client];
                 /// Returns what the group knows of each transfer's id, accounts and pending transfer.

@@ -1,4 +1,4 @@
-//! The incremental writer that turns lent rows or lower-tier indexes into a chapter file.
+//! The incremental writer that turns finished rows or lower-tier indexes into a chapter file.
 //!
 //! The writer does not access the ledger, so it can run on any thread.
 //!
@@ -23,8 +23,7 @@ use self::room::Room;
 use crate::chapter::balance_stream;
 use crate::persist::gathering::{Gathered, Pool};
 
-/// The number of rows that one step writes, and the number whose balances it writes. Either usually
-/// makes about 50 KB.
+/// The number of rows, or of rows' balances, that one step writes. Either usually makes about 50 KB.
 const STEP_ROWS: usize = 2 * BLOCK_ROWS;
 const STEP_BALANCES: usize = 4 * BLOCK_ROWS;
 

@@ -1,7 +1,7 @@
 //! Gathers the input of a chapter (an immutable file of history), so that another thread can write the
 //! chapter.
 //!
-//! Finished rows never change, so the ledger lends them. Its thread neither reads nor copies them.
+//! Finished rows never change, so that thread reads them in place, and the ledger's thread copies nothing.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -82,7 +82,7 @@ impl Gathered {
         }
     }
 
-    /// Returns the rows of a tier-0 chapter.
+    /// Returns the rows that the writer reads. Only a tier-0 chapter has any.
     pub(crate) const fn lent(&self) -> &LentRows {
         self.rows.as_ref().expect("only tier 0 reads its own rows")
     }

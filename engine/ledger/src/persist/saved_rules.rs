@@ -25,7 +25,7 @@ struct SavedEdition {
     serials: Vec<u32>,
 }
 
-/// The rules of a group as a snapshot has them.
+/// A group's rules in the form in which a snapshot stores them.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct SavedRules {
     /// The version of the rules in force, and the one that awaits activation.

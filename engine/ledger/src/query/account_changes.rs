@@ -16,17 +16,18 @@ use crate::tables::books::Books;
 use crate::tables::cursors::Slice;
 use crate::tables::limit_table::NO_CHANGE;
 
-/// The most changes of a credit limit that are followed. The rows before them are scanned.
+/// The maximum number of changes of a credit limit that are found through their links. The rows before them are
+/// scanned.
 const LINKS_MAX: usize = 64;
 
 #[derive(Clone)]
 pub(super) struct OfAccount {
     id: u128,
-    /// False if the reader can be shown no change of the account.
+    /// False if the reader may see no change of the account.
     is_known: bool,
-    /// The row up to which every row must be read.
+    /// The rows before this one must be scanned, because no index or link finds the account's changes there.
     scanned_end: usize,
-    /// The rows of the later changes of its credit limit, newest first.
+    /// The rows of the credit limit's changes from `scanned_end` on, newest first.
     limits: Vec<usize>,
 }
 
@@ -75,8 +76,8 @@ impl OfAccount {
             || has_one_account && event.fields().debit_account_id == self.id
     }
 
-    /// Moves the start of `rows` to the next row that may name the account, or else to their last one, at
-    /// which the reader's cursor can rest. Returns false if the slice is over.
+    /// Advances the start of `rows` to the next row that may name the account. If there is none, it advances to the
+    /// last row, so that the reader gets a cursor there. Returns false if the time slice is used up.
     pub(super) fn skip(&self, slice: &mut Slice<'_>, rows: &mut Range<usize>) -> bool {
         let limit = self.limits.iter().rfind(|row| **row >= rows.start);
         let end = limit.map_or(rows.end - 1, |row| *row);
@@ -97,7 +98,7 @@ impl OfAccount {
             ControlFlow::Break(())
         });
         rows.start = found.unwrap_or(walk.rows.start);
-        // A search may end together with its slice.
+        // A search may finish just as its time slice runs out.
         found.is_some() || is_done && (slice.spend)(1)
     }
 }

@@ -175,7 +175,8 @@ struct Query {
     /// began. Only the first `left` of them in scan order are kept, because the reply has no room for
     /// more.
     copies: BTreeMap<usize, AccountState>,
-    /// The segment in which the index of user data was searched last. What is left of it must be scanned.
+    /// The segment of rows for which the index of user data was last consulted. The rest of that segment must be
+    /// scanned.
     searched_segment: Option<usize>,
 }
 

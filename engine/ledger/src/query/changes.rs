@@ -66,11 +66,12 @@ pub(crate) fn of_period(
     })
 }
 
-/// A run of rows that a reader is not shown is long once it has `LONG_RUN` rows. A long run gives the reader a bookmark,
-/// and is cached if all its rows are placeholders. The cache is cleared when it holds more than `RUNS_MAX` runs.
+/// A run of at least `LONG_RUN` rows that a reader may not see is long. It gives the reader a bookmark (an empty change
+/// that only advances the cursor), and is cached if all its rows are internal. The cache is cleared when it holds more
+/// than `RUNS_MAX` runs.
 const LONG_RUN: usize = 256;
 const RUNS_MAX: usize = 1_024;
-/// The length at which a run ends the reply with a bookmark, so that the request does not time out.
+/// After skipping this many rows, a scan ends its reply with a bookmark, so that the request does not time out.
 const RUN_ROWS_MAX: usize = 1 << 16;
 
 fn numbered(
@@ -93,8 +94,8 @@ fn is_placeholder(event: &EventRow) -> bool {
     event.ends_intent() || event.is_hidden() && !event.is_attachment_change()
 }
 
-/// Returns the bookmark of a row that has a time of its own. The other rows repeat the time of the row before them.
-/// There is none below level 6, because the next leader might not know it.
+/// Returns a bookmark (an empty change that only advances the reader's cursor) at this row. Only a row with a timestamp
+/// of its own can have one, and only from format level 6 on, because an older leader would not understand it.
 fn bookmark(books: &Books, row: usize) -> Option<Change> {
     books.features.details.then_some(())?;
     let event = books.transfers.event(TransferRow::new(row));
@@ -109,7 +110,7 @@ fn bookmark(books: &Books, row: usize) -> Option<Change> {
     Some(Change::bookmark(row as u64, time))
 }
 
-/// Returns the last bookmark of these rows, if it is near their end.
+/// Returns a bookmark at the last of these rows that can have one, if that row is near their end.
 fn last_bookmark(books: &Books, rows: Range<usize>) -> Option<Change> {
     let near = rows.rev().take(2 * PIECES_MAX);
     near.take_while(|row| !books.transfers.is_lost(*row))
@@ -187,7 +188,7 @@ impl Scan {
         let reader = &slice.books.transfers.rows().old().reader;
         let misses = reader.misses();
         let (is_done, found) = (self.scan(slice), std::mem::take(&mut self.long_runs));
-        // After a miss, the steps before it are taken again. They must not skip further than they did the first time.
+        // After a cache miss, the earlier steps are repeated. They must not skip further than they did the first time.
         if reader.misses() == misses && !found.is_empty() {
             let mut cached = slice.books.placeholders.borrow_mut();
             if cached.len() > RUNS_MAX {

@@ -1,4 +1,4 @@
-//! A group's answers to `get_cut`; see [`crate::records::cut`].
+//! Answers `get_cut`, with which a reader gets a consistent snapshot of several groups; see [`crate::records::cut`].
 
 mod creators;
 
@@ -63,7 +63,7 @@ fn candidates(books: &Books, time: u64, permit: Permit) -> Box<dyn Cursor> {
         let is_shown = (intent.transfers().iter()).any(|one| permit.shows(one.ledger.get()));
         intent.may_post() && has_local_parts(&intent.head.record()) && is_shown
     });
-    // The table's order depends on the seed of its hashes, and an answer must not.
+    // Sort the numbers, because the table's order depends on this replica's hash seed.
     let mut numbers = Vec::from_iter(open.map(|intent| intent.head.number));
     numbers.sort_unstable();
     let rows = rows_after(books, time);
@@ -96,7 +96,7 @@ fn is_linked(event: &EventRow) -> bool {
 #[derive(Clone)]
 struct Scan {
     rows: Range<usize>,
-    /// The time, moved on to the end of the group's own chain that it falls into.
+    /// The time of the cut. If that falls inside a chain of this group, it is moved to the end of the chain.
     end: u64,
     is_in_chain: bool,
     /// The timestamp of the latest transfer that the reader may see.
@@ -214,7 +214,8 @@ fn parts() -> Box<dyn Cursor> {
     })
 }
 
-/// Returns accounts without the effects of the rows after `time`, except for those of the late parts.
+/// Returns accounts as they were at `time`, plus the effects of the later transactions that other groups had committed
+/// by then.
 fn accounts(books: &Books, time: u64, permit: Permit) -> Box<dyn Cursor> {
     let (first, mut done) = (rows_after(books, time).start, 0);
     let mut current: Option<(Account, Walk)> = None;
@@ -253,7 +254,7 @@ fn accounts(books: &Books, time: u64, permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// Takes the effect of a row on an account back.
+/// Undoes the effect of a row on a copy of an account.
 fn undo(books: &Books, event: &EventRow, account: &mut Account) {
     let Some(side) = side(event, account.id.get()) else {
         return;

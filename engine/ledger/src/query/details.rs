@@ -113,7 +113,7 @@ struct Found {
 }
 
 impl Found {
-    /// Gives a definition the scale that its ledger has in the other region that keeps it.
+    /// If another region keeps the ledger, replaces the definition's scale by the one that the ledger has there.
     fn take_remote_scale(&mut self, scale_of: &RemoteScales) {
         let subject = Subject::of(self.part.key.subject.get());
         if matches!(subject, Some(Subject::Ledger | Subject::NthLedger))
@@ -275,7 +275,7 @@ impl Found {
         shows(ledger_of(books, id)?).then_some(())?;
         (self.part.timestamp, self.part.value_date_spread) =
             (entry.changed_at, entry.value_date_spread);
-        // A state that was replayed from a redacted log lacks the key until it reaches the erasure.
+        // When a backup is replayed, an erased key is already missing before the replay reaches the erasure.
         let is_wanted = self.part.key.skips_attachment == 0 && entry.key != Key::default();
         let first = entry.position.get().checked_sub(1).filter(|_| is_wanted);
         let mut attachment =

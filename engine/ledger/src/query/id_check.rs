@@ -58,8 +58,8 @@ pub(crate) fn check(permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// Adds those of the ids to the reply that are used or promised, and counts each id in `done`. Returns false if the
-/// slice is over.
+/// Adds to the reply those ids that are used, or that a prepared transaction holds, and counts each checked id in
+/// `done`. Returns false if the time slice is used up.
 fn check_step(slice: &mut Slice<'_>, ids: &[u128], done: &mut usize) -> bool {
     let (books, transfers) = (slice.books, &slice.books.transfers);
     let (sieve, mut recent) = (transfers.sift_ids(ids), 0);

@@ -163,8 +163,8 @@ impl LastChange {
     }
 }
 
-/// Returns whether the rows from this one on are worth reading in place of earlier ones, because they
-/// are on this node or because earlier ones are lost.
+/// Returns whether it is better to search the rows from this one on than the earlier ones, because these are on this
+/// node or the earlier ones are lost.
 pub(super) fn is_near(books: &Books, row: usize) -> bool {
     let table = books.transfers.rows();
     row >= table.chapter_set().first_row() || table.old().is_after_all_losses(row)

@@ -136,7 +136,8 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
         }
         reader.limit_misses(None);
         if done >= ids.len() {
-            // A reply that waits for its client must not keep the room of the ids that were not found.
+            // Free the space that was reserved for ids that were not found, because the reply may wait long for its
+            // client.
             slice.reply.shrink_to(2 * slice.reply.len());
         }
         done >= ids.len()
@@ -168,7 +169,8 @@ struct RowsAhead<'a> {
 }
 
 impl<'a> RowsAhead<'a> {
-    /// The most rows that are unpacked together. A packed block has a multiple of it, or a whole chapter.
+    /// The maximum number of rows that are unpacked together. A packed block has a multiple of this number, unless the
+    /// whole chapter is smaller.
     const ROWS: usize = 64;
 
     /// Returns the transfer in a row, unless the row is of another kind, is lost or is not cached. With

@@ -1,7 +1,8 @@
 //! A page of the trial balance; see [`crate::records::trial`].
 //!
-//! The read copies the posted sums of the page's accounts, takes them back to the cut, and adds them up.
-//! Each copy notes how many rows there were, so writes need not notify the read, and keep their fast path.
+//! The read copies the posted sums of the page's accounts, undoes the transfers after the requested instant (the
+//! *cut*), and adds up the results. Each copy records the length of the history when it was made, so writes need not
+//! notify the read, and keep their fast path.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +22,10 @@ use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 
-/// The number of copies at which a page by code ends. They take 13 MiB.
+/// The maximum number of accounts that one page of a trial balance by code covers. Their copies take 13 MiB.
 const COPIES_MAX: usize = 1 << 18;
 
-/// The number of rows that can be taken back in the time of one search for an account's balances.
+/// Undoing this many rows takes as long as one search for an account's past balances.
 const ROWS_PER_SEARCH: usize = 16;
 
 /// Begins `get_trial_balance`.
@@ -61,17 +62,17 @@ struct Posted {
     rows: usize,
 }
 
-/// The way in which the copies are taken back to the time of the cut.
+/// The method by which the copied balances are turned into those at the time of the cut.
 #[derive(Clone)]
 enum WayBack {
     /// These rows are still to be subtracted.
     Undo(Walk),
-    /// The history of each account is searched. This has the next copy, and its search.
+    /// Each account's past balances are searched for. The fields are the index of the next copy, and its search.
     Search(usize, Option<LastChange>),
 }
 
-/// The cursor is too large to be forked. After a cache miss it goes on only to find further pages to
-/// load, and keeps nothing.
+/// A trial balance in progress. It is too large to be copied for a rollback. After a cache miss it therefore continues
+/// only to find further pages to load, and discards the results.
 struct Trial {
     request: RequestHead,
     cut: GroupCut,
@@ -84,9 +85,10 @@ struct Trial {
     /// The number of the history's rows up to the time of the cut.
     cut_rows: usize,
     way_back: Option<WayBack>,
-    /// The rows that may belong to the cut's late parts, and have not been added.
+    /// The rows after the cut that are still to be examined. Those of transactions that another group had committed by
+    /// then count too.
     late: Walk,
-    /// The number of copies that count in the lines.
+    /// The number of copied accounts that have been added to the result.
     summed: usize,
     lines: BTreeMap<(u32, u16, u128), TrialLine>,
 }

@@ -26,7 +26,7 @@ pub(super) const STEP_ROWS: usize = 128;
 #[derive(Clone)]
 pub(super) struct Left {
     results: usize,
-    /// The number of rows that the search has read in vain.
+    /// The number of rows that the search has read and that did not match.
     rejected: usize,
 }
 
@@ -137,7 +137,7 @@ impl Walk {
         reader.limit_misses(Some(left.worth_loading()));
         let is_done = self.by_key(slice, key, |row, reply| {
             let is_result = take(row, reply);
-            // After a miss, a row may only seem to be rejected.
+            // After a cache miss, a row that seems not to match may just have been unreadable.
             if is_result || reader.misses() == misses {
                 left.count(is_result)?;
                 reader.limit_misses(Some(left.worth_loading()));

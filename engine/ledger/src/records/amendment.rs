@@ -20,7 +20,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::customers::Name;
 
-/// The subjects that an amendment may have, in the order of their numbers.
+/// What an amendment does, for each value of its field `kind` from 1 on.
 const KINDS: [Subject; 5] = [
     Subject::Mark,
     Subject::Unmark,

@@ -322,9 +322,9 @@ impl Change {
         self.reserved.get() & 1 == 1
     }
 
-    /// Returns a *bookmark*, which is a placeholder at which a cursor can rest. A reader thus gets past the rows that it is
-    /// not shown, and need not scan them at every poll. `time` is the row's own time, which no row with this number has
-    /// after a restore.
+    /// Returns a *bookmark*, which is an empty change that only advances a reader's cursor. The reader thus gets past
+    /// the rows that it may not see, and need not scan them at every poll. `time` is the row's own timestamp, which
+    /// lets the reader detect that a restore has replaced the row.
     #[must_use]
     pub fn bookmark(number: u64, time: u64) -> Self {
         let mut bookmark = Self::placeholder(number);

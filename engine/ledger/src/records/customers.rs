@@ -40,7 +40,7 @@ impl Name {
 #[repr(C)]
 #[non_exhaustive]
 pub struct MarkedFilter {
-    /// The mark.
+    /// The name of the mark to search for, such as `frozen`.
     pub mark: Name,
     /// The position at which the page begins: 0, or the `next` of the page before.
     pub position: U32,
@@ -138,7 +138,7 @@ pub struct TotalUsage {
     pub customer: U128,
     /// The customer's sum, which includes its open pending transfers.
     pub used: U128,
-    /// The limit.
+    /// The most that the rule allows the sum to reach.
     pub most: U128,
     /// The start of the time window whose transfers are in the sum.
     pub since: U64,

@@ -54,8 +54,9 @@ fn body(step: u32, time: u64, spans: &[Span], numbers: &[u128]) -> Vec<u8> {
     [head.as_bytes(), spans.as_bytes(), numbers.as_bytes()].concat()
 }
 
-/// Returns the body that asks for the transactions which may be late parts of a cut at this time. The time 0 asks only
-/// for the group's last timestamp, and that of its last transfer or expiry.
+/// Returns the request for the transactions that this group may commit after this time, although another group has
+/// committed them before it. The time 0 asks only for the group's last timestamp, and that of its last transfer or
+/// expiry.
 #[must_use]
 pub fn candidates(time: u64) -> Vec<u8> {
     body(CANDIDATES, time, &[], &[])
@@ -67,8 +68,8 @@ pub fn parts(numbers: &[u128]) -> Vec<u8> {
     body(PARTS, 0, &[], numbers)
 }
 
-/// Acts as [`parts`], but a group answers a linearizable read only when those of the transactions have ended that
-/// stay within its cluster.
+/// Returns a request like [`parts`]. If it is linearizable, the group answers only when the transactions have ended,
+/// except for those that involve another region.
 #[must_use]
 pub fn ended_parts(numbers: &[u128]) -> Vec<u8> {
     body(ENDED_PARTS, 0, &[], numbers)
@@ -127,7 +128,8 @@ impl Span {
 pub struct GroupCut {
     /// All rows up to this timestamp belong to the cut.
     pub time: u64,
-    /// The timestamps of the late parts, in ascending order.
+    /// The timestamps of the later rows that belong to the cut too, because another group had committed their
+    /// transactions by `time`. They are in ascending order.
     pub late: Vec<Span>,
 }
 

@@ -64,7 +64,7 @@ impl DetailKey {
         }
     }
 
-    /// Also asks for the end of a pending transfer, which takes a search through later transfers.
+    /// Also asks when and by which transfer a pending transfer has ended, which takes a search through later transfers.
     #[must_use]
     pub const fn with_ending(self) -> Self {
         Self {

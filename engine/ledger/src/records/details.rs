@@ -67,9 +67,10 @@ pub struct StoredDetails {
     pub ended_by: u128,
     /// The time at which a pending transfer has ended, or 0.
     pub ended_at: u64,
-    /// The balances that the transfer has left in its debit account and in its credit account.
+    /// The balances of the debit account and of the credit account directly after the transfer.
     pub balances: Option<[AccountBalance; 2]>,
-    /// Upper bounds on the nanoseconds by which a near value date on this account lies before its booking, and after it.
+    /// The furthest that a value date on this account lies before its booking, and after it, in nanoseconds. Value
+    /// dates that are more than a few days away are tracked separately.
     pub value_date_spread: [u64; 2],
 }
 

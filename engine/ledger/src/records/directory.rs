@@ -151,7 +151,8 @@ impl Directory {
         versions.map(|(_, version)| self.reassignments[*version as usize - 1].to)
     }
 
-    /// Returns the group that had this group's data in a version. That is the group itself, if it existed.
+    /// Returns the group that held this group's data in an earlier version: the group itself if it existed then, and
+    /// otherwise the one from which it was later split off.
     #[must_use]
     pub fn ancestor_at(&self, mut group: u64, version: u32) -> u64 {
         while (self.groups_at(version)..self.groups()).contains(&group) {
@@ -358,8 +359,8 @@ impl Directory {
         self.dated(time, 0, 0)
     }
 
-    /// Returns the directory with fewer shared files for each split for which `other` has fewer, or `None` if there
-    /// is no such split.
+    /// Returns a copy in which each split shares no more files of old history than it does in `other`. Returns `None`
+    /// if that changes nothing.
     #[must_use]
     pub fn sharing_at_most(&self, other: &Self) -> Option<Self> {
         let is_less = |own: &Reassignment, other: &Reassignment| {
@@ -451,8 +452,8 @@ pub enum Step {
     Withdraw,
     /// Any group learns that a repeated split shares fewer files of old history than the original did.
     ShareLess,
-    /// A group gives half of its lane (its set of timestamps) to a new group; see [`Directory::lane_donors`].
-    /// This precedes the release, which is dated after it.
+    /// A group gives half of its lane (its set of timestamps) to a new group; see [`Directory::lane_donors`]. This step
+    /// comes before `Release`, which gets a later timestamp.
     NarrowLane,
 }
 

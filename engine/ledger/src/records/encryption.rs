@@ -1,7 +1,7 @@
 //! The encryption of an account's attachment, in rows and in the pieces of a log entry.
 //!
-//! Encrypted pieces have the same bytes of content as the rows that they become. Their piece of terms has a [`Seal`]
-//! in place of the client's secret:
+//! An attachment travels in extra events, called *pieces*, which are stored as rows without being decrypted. The first
+//! piece holds no text, and the leader replaces the client's secret in it by a [`Seal`]:
 //!
 //! ```text
 //! offset  bytes
@@ -26,22 +26,22 @@ use crate::records::transfer::Transfer;
 /// The key of one attachment. It is all zeros after a redaction.
 pub(crate) type Key = [u8; 16];
 
-/// A keyed hash of an attachment. Without the key, it allows no test of a guess.
+/// A keyed hash of an attachment. Without the key, it cannot be used to test guesses of the text.
 pub(crate) type Fingerprint = [u8; 8];
 
-/// What the leader adds to the pieces that it encrypts.
+/// The key and the hashes that the leader adds to an attachment when it encrypts it.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Seal {
     pub(crate) fingerprints: [Fingerprint; 2],
     value_date: U64,
     pub(crate) key: Key,
-    /// It is 0 in a client's request. The hash covers the client's secret, which the log lacks, so it allows no test
-    /// of a guess.
+    /// The hash of the unencrypted events, or 0 in a client's request. It covers the client's secret, which is not
+    /// logged, so it cannot be used to test guesses of the text.
     pub(crate) events_hash: U64,
 }
 
-/// The places of the seal and of its key in a piece of terms.
+/// The offsets of the seal and of its key within an attachment's first piece.
 const SEAL_AT: usize = 16 + offset_of!(Terms, secret);
 pub(crate) const KEY_AT: Range<usize> = 88..104;
 
@@ -49,7 +49,7 @@ const _: () = assert!(KEY_AT.start == SEAL_AT + offset_of!(Seal, key));
 const _: () = assert!(SEAL_AT + size_of::<Seal>() == offset_of!(Transfer, ledger));
 
 impl Seal {
-    /// Returns the seal in an event of an account's chain, if it is an encrypted piece of terms.
+    /// Returns the seal in an event, if that is the first piece of an account's encrypted attachment.
     pub(crate) fn of(event: &Transfer) -> Option<&Self> {
         pieces::terms_of(event).filter(|_| pieces::is_piece(event))?;
         let (seal, _) = Self::ref_from_prefix(&event.as_bytes()[SEAL_AT..]).ok()?;
@@ -57,7 +57,7 @@ impl Seal {
     }
 }
 
-/// Zeroes the key in an event of an account's chain, if it is an encrypted piece of terms.
+/// Zeroes the key in an event, if that is the first piece of an account's encrypted attachment.
 pub(crate) fn zero_key(event: &mut Transfer) {
     if Seal::of(event).is_some() {
         event.as_mut_bytes()[KEY_AT].fill(0);
@@ -101,8 +101,8 @@ pub(crate) fn apply_keystream(key: &Key, bytes: &mut [u8]) {
     }
 }
 
-/// Encrypts the pieces of one account, whatever they have in the place of the seal. `secret` is the leader's, and
-/// `known` is the key of the attachment with which they will be compared.
+/// Encrypts one account's attachment in place, and writes its seal. `secret` is the leader's, and `known` is the key of
+/// the stored attachment with which this one will be compared.
 pub(crate) fn encrypt(
     own: &mut [Transfer],
     secret: Option<&[u8; 16]>,

@@ -3,8 +3,9 @@
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The operation with which a restore repeats the erasures that came after its time. Its body is an array of
-/// [`Erasure`]. It also forgets all positions in the old cluster's log. No request can have this operation, so it is in no log.
+/// The operation with which a restore repeats the erasures that came after the restored time. Its body is an array of
+/// [`Erasure`]. It also clears the log indexes of all erasures, because they refer to the old cluster's log. Clients
+/// cannot send it, so it never appears in a log.
 pub const REPEAT_ERASURES: u8 = 199;
 
 /// The latest erasure of an account's attachment.
@@ -22,7 +23,7 @@ pub struct Erasure {
     pub log_end: U64,
     /// The fingerprint of the attachment that the same entry has stored after the erasure, or zeros.
     pub kept: [u8; 8],
-    /// The size of a table's row is a power of two.
+    /// Padding, because the size of a table's row must be a power of two.
     zero: [u8; 24],
 }
 
@@ -85,7 +86,8 @@ impl ErasureLookup {
     pub fn answered(&mut self, reply: &[u8]) -> Option<()> {
         let (page, rest) = ErasurePage::read_from_prefix(reply).ok()?;
         (self.erasures).extend_from_slice(<[Erasure]>::ref_from_bytes(rest).ok()?);
-        // An erasure between two pages may lie in a page that was read before it.
+        // Keep the first page's time. An erasure that arrives during the listing may belong to a page that was already
+        // read.
         self.newest.get_or_insert(page.newest.get());
         self.position = Some(page.next.get()).filter(|next| *next != 0);
         Some(())

@@ -1,8 +1,8 @@
 //! The wire format of the check that keeps a transfer's id unique in a cluster with several groups.
 //!
-//! A write first announces its ids in its own group, by a *claim* of its session, by an intent, or by an
-//! [`Announcement`]. It then asks the other groups about them, and is executed only afterwards. Of two writes
-//! that race for an id, at least one therefore sees the other.
+//! A write first makes its ids visible in its own group: its session *claims* them, or a prepared transaction or an
+//! [`Announcement`] holds them. It then asks the other groups about them, and is executed only afterwards. Of two
+//! writes that race for an id, at least one therefore sees the other.
 //!
 //! ```text
 //! operation                  request                                reply
@@ -44,15 +44,15 @@ pub const fn is_check(operation: u8) -> bool {
     matches!(operation, CLAIM_IDS..=184 | 187..=189)
 }
 
-/// The transfers whose ids are checked against all groups.
+/// The setting that says which transfers have their ids checked against all groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 #[non_exhaustive]
 pub enum UniqueIds {
-    /// All transfers.
+    /// The ids of all transfers are checked.
     #[default]
     All = 0,
-    /// Only those of requests with details, which include every transfer that is created with a name.
+    /// Only the ids in requests with details are checked. That includes every transfer that is created with a name.
     Names = 1,
 }
 
@@ -98,15 +98,16 @@ pub struct Finding {
     /// The status that the event gets here because its id is used. It is
     /// [`HELD`](crate::transaction::HELD) if an intent has the id, and 0 if the id is free.
     pub id_status: U32,
-    /// The result of comparing a post or a void with its pending transfer, or 0 if none of the group's ledgers has
-    /// that transfer. It is `created` if they match.
+    /// The result of comparing a post or a void with its pending transfer, which is `created` if they match. It is 0 if
+    /// this group does not have that transfer.
     pub pending_status: U32,
     /// The ledgers of the debit account and of the credit account, each 0 if the group lacks that account. The account
     /// of a credit limit counts as the debit account.
     pub ledgers: [U32; 2],
 }
 
-/// The ids that the deciding group of a transaction holds for it, until the group is asked to reserve.
+/// A request that makes a transaction's deciding group lock the transaction's ids until it is asked to prepare the
+/// events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announcement {
     /// The transaction's number.
@@ -145,8 +146,8 @@ impl Announcement {
     }
 }
 
-/// Returns the body of `check_transfer_ids`. A group answers with those of the `ids` that it has used or holds in an
-/// intent, those of the `accounts` that it lacks, and those of the `holds` that are not open in it. The `ids` must
+/// Returns the body of `check_transfer_ids`. The group answers with three lists: the `ids` that it has used or that a
+/// prepared transaction holds, the `accounts` that it lacks, and the `holds` that are not open in it. The `ids` must
 /// ascend.
 #[must_use]
 pub fn question(ids: &[u128], accounts: &[u128], holds: &[u128]) -> Vec<u8> {

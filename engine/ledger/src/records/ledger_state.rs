@@ -34,7 +34,7 @@ pub struct ClosedPeriod {
 #[repr(C)]
 pub struct LedgerState {
     pub(crate) ledger: U32,
-    /// The length of the corrected currency, or 0 if that of the definition holds.
+    /// The length of the corrected currency, or 0 if the currency in the ledger's definition still applies.
     currency_bytes: U32,
     pub(crate) closed_through: U64,
     pub(crate) changed_at: U64,
@@ -112,7 +112,8 @@ pub enum StateChange<'a> {
 }
 
 impl<'a> StateChange<'a> {
-    /// Returns the event that makes this change in a ledger. That of too long a currency is malformed.
+    /// Returns the event that makes this change in a ledger. If the currency is too long, the ledger will refuse the
+    /// event as malformed.
     #[must_use]
     pub fn event(self, ledger: u32) -> Transfer {
         let mut event = Transfer::new(ledger.into(), ledger, Subject::LedgerState as u16);

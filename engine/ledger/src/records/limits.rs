@@ -77,8 +77,9 @@ const _: () = assert!(EVENT_ROWS_MAX <= HISTORY_ROWS_MAX);
 /// [`PACKING_LEVEL`] on it is treated as [`ROWS_MAX`], because transfers are then stored on disk.
 pub(crate) const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
 
-/// The most lanes (disjoint sets of timestamps) that are so wide that no group can use up its own. Each has 15
-/// million timestamps per second, which is more than a core can apply. Below level 7, further groups share them.
+/// The number of lanes (disjoint sets of timestamps) up to which no group can run out of timestamps. Each lane then has
+/// 15 million timestamps per second, which is more than a core can apply. Below level 7, further groups share these
+/// lanes.
 pub const LANES_MAX: u64 = 64;
 
 /// The maximum number of nanoseconds by which a timestamp in a transaction request may move a

@@ -65,8 +65,9 @@ pub(crate) const MUST_NOT_LEAVE: T = T::PendingTransferHasDifferentLedger;
 )]
 #[repr(C)]
 pub struct Terms {
-    /// The debit account and the credit account, each only if it has a condition. Without any version, these may be
-    /// the key and the fingerprint of a [note](Events::transfer_after_note).
+    /// The debit account and the credit account, each only if it has a condition on its version. If neither has one,
+    /// the two values may instead be the key and the fingerprint of a [note](Events::transfer_after_note) that must
+    /// exist.
     pub accounts: [U128; 2],
     pub(crate) versions: [U64; 2],
     /// Random bytes, from which the key of an account's attachment is derived.
@@ -75,7 +76,8 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Returns the key and the fingerprint of the note that the transfer demands.
+    /// Returns the key and the fingerprint of the note (a write-once value) that must exist for the transfer to be
+    /// accepted.
     pub(crate) fn note(&self) -> Option<[u128; 2]> {
         let is_note = self.versions == [U64::ZERO; 2] && !self.accounts.contains(&U128::ZERO);
         is_note.then(|| self.accounts.map(U128::get))
@@ -154,7 +156,7 @@ pub fn is_piece(event: &Transfer) -> bool {
             == TransferFlags::LINKED.0
 }
 
-/// Returns the terms that a piece holds, or `None` if it holds a part of an attachment.
+/// Returns the value date and the conditions that a piece holds, or `None` if it holds a part of an attachment.
 #[inline]
 #[must_use]
 pub fn terms_of(piece: &Transfer) -> Option<&Terms> {
@@ -187,13 +189,14 @@ pub(crate) fn blank(pieces: &mut [Transfer]) {
     pieces.iter_mut().for_each(|piece| zeros.copy_to(piece));
 }
 
-/// Returns whether these are valid pieces of `owner` that demand no note.
+/// Returns whether these are valid pieces of details for `owner`, and require no note to exist.
 #[inline]
 pub(crate) fn are_valid(pieces: &[Transfer], owner: &Transfer) -> bool {
     are_valid_with(pieces, owner, |_, _| false)
 }
 
-/// Returns whether these are valid pieces of `owner`. `has_note` gets the key and the fingerprint of a demanded note.
+/// Returns whether these are valid pieces of details for `owner`. If they require a note to exist, `has_note` is called
+/// with its key and fingerprint.
 #[inline]
 pub(crate) fn are_valid_with(
     pieces: &[Transfer],
@@ -251,8 +254,8 @@ pub enum Subject {
     Readable,
     /// The timestamp of the newest row of the group whose loss an operator has accepted.
     LastLoss,
-    /// The [stretches](crate::value_dates) of the account with this id, in place of an attachment. They are not found
-    /// if it has no distant value date.
+    /// The [ranges of history](crate::value_dates) in which the account with this id has value dates far from their
+    /// booking. They are returned in place of an attachment, and are not found if there are none.
     DistantDates,
     /// A hash of the set of ledgers that the caller may read, in place of a timestamp. It is 0 for all ledgers.
     ReadRights,
@@ -345,8 +348,8 @@ impl Events {
         );
     }
 
-    /// Adds an event of `create_transfers` that fails as malformed unless its group has this note already. The two can
-    /// then be sent together. The conditions on versions are left out.
+    /// Adds an event of `create_transfers` that fails as malformed unless its group already has this note. The note and
+    /// the transfer can therefore be sent without waiting in between. Conditions on versions are left out.
     pub fn transfer_after_note(
         &mut self,
         transfer: &Transfer,
@@ -447,7 +450,7 @@ pub fn cluster_note_key(purpose: &str, subject: u128) -> u128 {
 /// The keys from this one on are those of [`cluster_note_key`].
 pub(crate) const CLUSTER_NOTE_KEY_MIN: u128 = u128::MAX << 64;
 
-/// Returns the transfer that was given to [`Events::note`], as far as the note's event has it.
+/// Returns the fields that a note's event has kept of the transfer that was given to [`Events::note`].
 pub(crate) fn noted_transfer(note: &Transfer) -> Transfer {
     let code = note.user_data_64.get() as u16;
     Transfer::new(note.pending_id.get(), note.user_data_32.get(), code)

@@ -65,8 +65,8 @@ impl Record {
         self.events_hash != 0
     }
 
-    /// Returns whether the transaction is no payment between regions. Coordinators of older versions name no home
-    /// group in such a payment, but the address of its decider always has a cluster.
+    /// Returns whether the transaction involves only this cluster. It checks the decider's address too, because older
+    /// coordinators record no home group in a payment between regions.
     pub(crate) const fn is_within_cluster(&self) -> bool {
         self.gate == 0 && self.first_group >> 32 == 0
     }

@@ -179,12 +179,13 @@ pub const ID_INTENDED: u8 = 1;
 /// The answer of `check_account_ids` for the id of an account.
 pub const ID_EXISTS: u8 = 2;
 
-/// A chain states the start of its wait in ticks of 2^25 ns, or 34 ms. The count wraps after `TICKS`.
+/// A chain reports when it began to wait in ticks of 2^25 ns, or 34 ms. The count wraps after `TICKS`.
 const TICK_BITS: u32 = 25;
 const TICKS: u64 = (1 << 10) - 1;
 
 impl Context {
-    /// This group is the home group, and another cluster decides.
+    /// This group is the chain's first group in the client's region (its home group), and another cluster decides the
+    /// outcome.
     pub const GATE: u16 = 1;
     /// The group is in the client's region. Below format level 5 such a group refuses the request,
     /// whereas a group in another region falls back to reservations. Only with this flag may events
@@ -501,8 +502,8 @@ const _: () = assert!(size_of::<Reserve>() == 64 && size_of::<Resolve>() == 48);
 const _: () = assert!(size_of::<Answer>() == 32 && size_of::<OpenFilter>() == 32);
 const _: () = assert!(size_of::<OpenTransaction>() == 32);
 
-/// The value of [`Answer::skipped`] with which a group that has taken part in a split reports an intent. A
-/// coordinator that knows of only one group thus learns that it has to check the ids in the others.
+/// The value of [`Answer::skipped`] for a prepared transaction in a group that has taken part in a split. A coordinator
+/// that knows of only one group thus learns that it has to check the ids in the others.
 pub const HAS_SIBLINGS: u32 = 1;
 
 /// The value of [`Resolve::posts`] that only returns the state and changes nothing.

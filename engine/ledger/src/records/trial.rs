@@ -19,7 +19,8 @@ pub const LINES_MAX: u32 = 16_000;
 /// A trial balance that is read page by page from one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrialBalance {
-    /// The rows that count. The first page lowers a time in the future to that of the group's last row.
+    /// The instant whose balances are added up. If it lies in the future, the first page lowers it to the time of the
+    /// group's last row.
     pub cut: GroupCut,
     /// The ledger, or 0 for all.
     pub ledger: u32,

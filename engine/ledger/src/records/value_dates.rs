@@ -14,9 +14,10 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use crate::records::date_zone::{Zone, first_outside};
 use crate::records::transfer::NANOS_PER_SECOND;
 
-/// The most seconds between a booking and a value date that is near. It covers a settlement after a long weekend.
+/// A value date counts as near if it is at most this many seconds from its booking. That covers a settlement after a
+/// long weekend.
 const NEAR_SECONDS: u32 = 6 * 24 * 3_600;
-/// The most stretches of one account, which with its id fill a row of 256 bytes.
+/// The maximum number of stretches for one account. Together with the account's id, they fill a row of 256 bytes.
 const STRETCHES_MAX: usize = 10;
 
 /// Upper bounds on the seconds by which value dates lie before their booking, and after it. `u32::MAX` means that
@@ -54,8 +55,8 @@ impl Spread {
     }
 }
 
-/// The booking times from `first` to `last`, and the spread of some transfers that were booked then. It is unused if
-/// `last` is 0.
+/// A range of booking times, from `first` to `last`, and a bound on how far the value dates of its transfers lie from
+/// them. It is unused if `last` is 0.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Stretch {
@@ -87,7 +88,8 @@ impl Stretch {
 pub(crate) struct Stretches([Stretch; STRETCHES_MAX]);
 
 impl Stretches {
-    /// Covers a further transfer. If no stretch is unused, the two are joined whose union adds the least cost.
+    /// Extends the stretches to cover another transfer. If all are in use, it merges the two whose union causes the
+    /// fewest needless reads.
     pub(crate) fn add(&mut self, booked: u64, spread: Spread) {
         let new = Stretch {
             first: booked.into(),
@@ -111,7 +113,7 @@ impl Stretches {
     }
 }
 
-/// All that is known of where an account's value dates lie.
+/// The bounds that tell in which parts of the history an account's transfers with given value dates can be.
 #[derive(Clone, Debug, Default)]
 pub struct ValueDates {
     /// The spread of the near value dates, in nanoseconds.
@@ -121,8 +123,8 @@ pub struct ValueDates {
 }
 
 impl ValueDates {
-    /// Takes the spread in the details of [`Subject::Account`](crate::pieces::Subject::Account), and the attachment in
-    /// those of [`Subject::DistantDates`](crate::pieces::Subject::DistantDates).
+    /// Builds the bounds from two lookups: the spread of [`Subject::Account`](crate::pieces::Subject::Account), and the
+    /// attachment of [`Subject::DistantDates`](crate::pieces::Subject::DistantDates).
     #[must_use]
     pub fn new(near: [u64; 2], distant: &[u8]) -> Self {
         let stretches = <[Stretch]>::ref_from_bytes(distant).unwrap_or_default();

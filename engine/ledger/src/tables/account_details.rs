@@ -32,7 +32,7 @@ pub(crate) struct AccountEntry {
     /// A keyed hash of the attachment. It lets a write compare a new attachment with this one without reading old rows.
     pub(crate) fingerprint: Fingerprint,
     pub(crate) changed_at: U64,
-    /// The spread of the account's near value dates.
+    /// How far the account's value dates lie from their booking, not counting the distant ones.
     pub(crate) value_date_spread: Spread,
 }
 
@@ -44,7 +44,8 @@ impl OfAccount for AccountEntry {
     }
 }
 
-/// The stretches of an account that has had a distant value date. Few accounts have, so they are kept apart.
+/// The ranges of history in which an account has value dates far from their booking. Few accounts have any, so they are
+/// kept in a separate table.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct DistantDates {
@@ -113,8 +114,8 @@ impl AccountDetails {
         self.erased_at = self.erased_at.max(erasure.time.get());
     }
 
-    /// Notes that the log entry at `index` has changed an account's attachment. An erasure covers the keys in its own
-    /// entry too, apart from that of the attachment which the entry leaves.
+    /// Notes that the log entry at `index` has changed an account's attachment. An erasure also applies to the keys in
+    /// its own entry, except for the key of the attachment that is in force after the entry.
     pub(crate) fn bound_erasure(&mut self, account: u128, index: u64) {
         let entry = self.of(account);
         if let Some(mut erasure) = self.erasures.find(account)
@@ -125,14 +126,15 @@ impl AccountDetails {
         }
     }
 
-    /// Forgets the positions of all erasures, because the state continues with another log.
+    /// Clears the log indexes of all erasures, because the state continues with another log.
     pub(crate) fn leave_log(&mut self) {
         for row in 0..self.erasures.rows.len() {
             self.erasures.rows.get_mut(row).log_end = U64::ZERO;
         }
     }
 
-    /// Records the erasures from below the level that records them, as far as the accounts have no new attachments.
+    /// Records the erasures from before the format level that keeps such records. Only those of accounts that have no
+    /// newer attachment can be recognized.
     pub(crate) fn record_earlier_erasures(&mut self) {
         for row in 0..self.entries.rows.len() {
             let entry = *self.entries.rows.get(row);

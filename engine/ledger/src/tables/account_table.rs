@@ -34,7 +34,7 @@ use crate::tables::cursors::Parked;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AccountRow(pub(crate) u32);
 
-/// The rows for direct writes, each of which the writer must report to the checksums.
+/// Mutable access to the rows that bypasses the checksums, so the writer must update those itself.
 pub(crate) struct Unwatched<'a> {
     pub(crate) accounts: &'a mut Pages<AccountState>,
     pub(crate) checksums: &'a mut AccountChecksums,
@@ -387,7 +387,8 @@ impl AccountTable {
         if self.is_elsewhere() {
             self.rows.fetch_frozen(count);
         }
-        // The present rows vouch for their copies, because a write hides no earlier damage.
+        // Verifying the current rows also verifies the snapshot's copies of them, because a write preserves any earlier
+        // mismatch of the checksum.
         self.verify(self.verified..self.verified + count);
         self.verified += count;
         self.rows

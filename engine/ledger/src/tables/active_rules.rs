@@ -53,7 +53,7 @@ impl Edition {
 /// The rights that one caller has under the version in force.
 #[derive(Clone, Default)]
 pub(crate) struct Permit {
-    /// It is `None` if the caller may do everything.
+    /// The rules that restrict the caller, or `None` if it may do everything.
     restricted: Option<(Arc<Edition>, Caller)>,
     /// The right and the ledger of the last check that passed, as a cache.
     granted: Cell<Option<(Right, u32)>>,

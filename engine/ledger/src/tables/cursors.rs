@@ -58,8 +58,8 @@ pub(crate) trait Cursor: Send {
         View::History
     }
 
-    /// Returns a copy, from which the read continues if this cursor has a cache miss in old history. A
-    /// cursor needs none if it reads no history, or itself keeps nothing that follows a miss.
+    /// Returns a copy from which the read can be repeated if this cursor misses the cache of old history. A cursor
+    /// needs no copy if it reads no history, or discards by itself whatever follows a miss.
     fn fork(&self) -> Option<Box<dyn Cursor>> {
         None
     }

@@ -280,7 +280,7 @@ mod tests {
                 digest.begin_rows(FIRST);
             }
             let (mut row, mut both) = ([number as u8; 128], Both([number as u128; 8]));
-            // Some rows are wide from the start.
+            // Some rows have balances of more than 64 bits even before `change` runs.
             both.0[3] |= u128::from(number % 50 == 20) << 70;
             change(number, &mut row, &mut both);
             table.restore(&EventRow::of_bytes(row), &both);

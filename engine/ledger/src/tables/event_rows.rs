@@ -32,7 +32,7 @@ use crate::tables::horizon::OldRows;
 use crate::volumes::old_chapter::OldEvents;
 use crate::volumes::searches::OldSearches;
 
-/// A chapter that is filled to less than one part in this many gets no padding, because its rows take little memory.
+/// A chapter is not padded if less than this fraction of it is filled (1/64), because its rows then take little memory.
 const PADDED_FROM: usize = 64;
 
 /// A row that is aligned so that it occupies exactly two cache lines.
@@ -255,7 +255,7 @@ impl EventRows {
         &self.balances
     }
 
-    /// Lends the rows of a chapter that is complete and not yet attached.
+    /// Shares the rows of a complete chapter with the thread that writes its file.
     pub(crate) fn lend(&mut self, rows: Range<usize>) -> LentRows {
         LentRows {
             rows: self.rows.lend(rows.clone()),
@@ -339,9 +339,9 @@ impl EventRows {
         }
     }
 
-    /// Lets `write` fill unused rows with transfers between open accounts, and unused lines with the
-    /// balances after each. It gets `wanted` of both or more, unless a chunk ends before, and returns how
-    /// many are to be appended. This function returns the same number.
+    /// Lets `write` fill unused rows with transfers, and the matching entries with the balances after each. No account
+    /// may be closed. `write` gets space for at least `wanted` rows, unless a chunk of memory ends earlier, and returns
+    /// how many it has filled. This function appends them and returns that number.
     #[inline(always)]
     pub(crate) fn append(
         &mut self,

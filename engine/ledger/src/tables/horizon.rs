@@ -41,7 +41,8 @@ pub(crate) struct OldRows {
     /// The group's row count at the time when a reservation of a cross-group transaction was last made
     /// or ended. It is meaningful only once the group has a horizon.
     pub(crate) promised_at: u64,
-    /// True if this replica has applied the group's whole log, and has seen no reservation in it.
+    /// True if this replica has applied the group's whole log, and no cross-group transaction in it has used
+    /// reservations.
     pub(crate) has_never_promised: bool,
     prefetched: BTreeMap<usize, PrefetchedRow>,
     ids: BTreeMap<u128, usize>,

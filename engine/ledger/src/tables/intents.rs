@@ -18,7 +18,7 @@ use crate::records::transaction::{ANNOUNCED, Context};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::RuleDecision;
 
-/// The number of an announcement's ids that take the place of one event, in a snapshot and in the limits.
+/// The number of ids that count as one event, in a snapshot and in the limits, if an intent holds only ids.
 pub(crate) const IDS_PER_ELEMENT: usize = size_of::<Transfer>() / size_of::<u128>();
 
 /// The fixed-size header of an intent. A snapshot stores it as it is, followed by the intent's events
@@ -109,13 +109,13 @@ pub(crate) struct AccountEscrow {
     pub(crate) given: u128,
 }
 
-/// An open part of a transaction.
+/// This group's prepared part of a cross-group transaction.
 pub(crate) struct Intent {
     pub(crate) head: IntentHead,
     /// The events as they will be stored, apart from their timestamps. Accounts have the same size,
     /// and are kept in this form too.
     pub(crate) events: Vec<Transfer>,
-    /// The ids that the intent holds in place of events, if it is an announcement.
+    /// The locked ids, if the intent holds only ids because its events have not been validated yet.
     pub(crate) announced: Vec<u128>,
     pub(crate) escrows: Vec<(u128, AccountEscrow)>,
     /// It is `None` if the group had no rules when it made the intent.

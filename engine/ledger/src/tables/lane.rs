@@ -12,8 +12,8 @@ use crate::records::mutants::{Mutant, is_planted};
 /// An upper bound on the full batches that a leader proposes with the same wall-clock time.
 const BURST: u64 = 64;
 
-/// The nanoseconds by which the timestamps of a narrow lane may run ahead of the clock. This exceeds the usual
-/// difference between the nodes' clocks, which requests carry from group to group.
+/// The nanoseconds by which a group with few timestamps may run ahead of the clock before its writes wait. This exceeds
+/// the usual difference between the nodes' clocks, which requests carry from group to group.
 const OVERDRAFT_NS: u64 = 250_000_000;
 
 /// The set of timestamps that leave `remainder` when divided by `step`.
@@ -23,7 +23,7 @@ pub(crate) struct Lane {
     step: u64,
 }
 
-/// Successive timestamps of a lane.
+/// An ascending sequence of the timestamps that one group may assign.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timestamps {
     pub(crate) first: u64,
@@ -42,8 +42,8 @@ impl Lane {
         Self::exclusive(Member::founder(group, groups), 0)
     }
 
-    /// Returns a group's lane from format level 7 on, which is a part of [`Self::shared`]. `halvings` counts
-    /// also for the members of the family that the group's own directory lacks.
+    /// Returns a group's lane from format level 7 on, which is a subset of [`Self::shared`]. `halvings` says how often
+    /// it has been halved, also for new groups that this group's directory does not list yet.
     pub(crate) fn exclusive(member: Member, halvings: u8) -> Self {
         if is_planted(Mutant::LanesShared) {
             return Self::ALL;

@@ -70,8 +70,7 @@ pub(crate) struct OwnershipTable {
     /// The ledgers that the group will keep, while a split waits for the open transactions in the ledgers
     /// that leave. Only these ledgers may begin transactions meanwhile.
     pub(crate) draining: Option<Arc<OwnLedgers>>,
-    /// Takes the place of `draining` at format level 6, where the other ledgers refuse all writes until
-    /// the split.
+    /// Like `draining`, but for format level 6, where the ledgers that leave refuse all writes until the split.
     pub(crate) staying: Option<Arc<OwnLedgers>>,
     /// The ledgers that the group will keep, while a split waits for open payments with other regions.
     /// Only these ledgers may begin such payments meanwhile.
@@ -89,8 +88,8 @@ pub(crate) struct OwnershipTable {
     /// The number of open pending transfers in ledgers that other groups own. It can be recomputed from
     /// the tables. From format level 7 on, the next write removes them.
     pub(crate) foreign_pendings: u64,
-    /// How often the group's lane is halved for new groups that `own` may lack. A snapshot has it as the tag of
-    /// that directory.
+    /// How often the group has given half of its timestamps to new groups that `own` may not list. A snapshot stores it
+    /// in the tag byte of that directory.
     pub(crate) lane_halvings: u8,
 }
 

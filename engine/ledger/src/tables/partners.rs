@@ -68,8 +68,8 @@ impl PartnerPayment {
     /// The status that makes the group forget all payments with this partner so far. It occurs only
     /// in requests.
     pub const DISMISSED: u64 = 2;
-    /// The status of a record that is no payment. It says that an operator has settled by hand all
-    /// payments up to its timestamp that the partner's cluster has lost.
+    /// The status of a record that stands for a settlement. It says that an operator has settled by hand all payments
+    /// up to its timestamp that the partner's cluster has lost.
     pub const SETTLED: u64 = 3;
 
     /// Returns the same payment with this status.
@@ -85,7 +85,7 @@ impl PartnerPayment {
         self.mark.get() == Self::MISSING
     }
 
-    /// Returns true if this is the record of a settlement by hand, and no payment.
+    /// Returns true if this record stands for an operator's settlement by hand.
     #[must_use]
     pub fn is_settlement(&self) -> bool {
         self.mark.get() == Self::SETTLED

@@ -349,7 +349,8 @@ impl Totals {
         marks
     }
 
-    /// Keeps only the rows that [`Self::rows_of`] has marked, and the marked slots of pending transfers.
+    /// Keeps only the rows for which [`Self::rows_of`] has returned true, and the totals of the pending transfers that
+    /// remain.
     pub(crate) fn retain(&mut self, rows: &[Vec<bool>], slots: &[bool]) {
         self.pendings.retain_marked(slots);
         for (table, marks) in self.tables.iter_mut().zip(rows) {

@@ -184,7 +184,8 @@ impl TransferTable {
         self.find_older(id, hash, sifted)
     }
 
-    /// Returns true for most unused ids that are in no run, and never for a used one. It reads no row.
+    /// A quick check that an id is unused, for an id that is not in the index of increasing ids. It may return false
+    /// for an unused id, but never returns true for a used one. It reads no row.
     #[inline(always)]
     pub(crate) fn lacks(&self, id: u128, hash: u64, sifted: Sifted) -> bool {
         sifted == Sifted::No
@@ -316,7 +317,7 @@ impl TransferTable {
         self.runs.may_have(least, most)
     }
 
-    /// Returns false if an id from `least` to `most` that is in no run and in no chapter is surely unused.
+    /// Returns false if the hash index of out-of-order ids certainly has no id from `least` to `most`.
     #[inline(always)]
     pub(crate) fn may_have_strays(&self, least: u128, most: u128) -> bool {
         !self.strays.is_empty() || self.rows.old().has_prefetched_ids(least..=most)

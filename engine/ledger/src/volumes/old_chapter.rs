@@ -15,8 +15,8 @@ use crate::chapter::event_row::EventRow;
 use crate::chapter::find_blocks::{Field, Key};
 use crate::chapter::packed_rows::{PackedRows, block_rows};
 
-/// The number of a block's rows that are read singly before the block is copied. A lookup by id reads its row, and
-/// may try the next one.
+/// After this many single reads from one block, the whole block is copied. A lookup by id stays below it, because it
+/// reads only its row and perhaps the next one.
 const ROWS_BEFORE_COPY: usize = 2;
 
 /// The positions of the sections in a footer.
@@ -153,7 +153,7 @@ fn row_of_block(chapter: &OldChapter<'_>, row: usize, earlier: usize) -> Option<
     let (is_worthwhile, bytes) = (last.moves >= earlier, &mut last.bytes);
     if bytes.is_empty() {
         let block = block_range(chapter, number)?;
-        // A row never waits for the pages of others.
+        // Copy the block only if all its pages are cached, so that one row never waits for the pages of other rows.
         if !(is_worthwhile && chapter.is_cached(ROWS, &block)) {
             return single_row(chapter, block, nth);
         }

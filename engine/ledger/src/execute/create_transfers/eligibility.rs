@@ -1,4 +1,5 @@
-//! Selects the events of a window that the short path may try, by all that does not depend on balances.
+//! Selects the events that the fast path (`short_path`) may execute, using every check that does not depend on
+//! balances. A *window* is a run of events that are prefetched together.
 //!
 //! The selection is made once for a window, while no chain is open. It stays true while the window's events
 //! are executed by either path, because an event is not eligible if an earlier one names the same id.
@@ -10,16 +11,17 @@ use crate::records::transfer::{NANOS_PER_SECOND, Transfer, TransferFlags as F};
 use crate::tables::books::Books;
 use crate::tables::lane::Timestamps;
 
-/// The number of used ids after which the rest of a window counts as a repetition. The general code then
-/// searches for each further id, and nothing else does.
+/// Once this many ids of a window turn out to be used, the request is probably a retry. The remaining ids are then left
+/// to the general code, so that none is looked up twice.
 const REPEATS_MAX: usize = 2;
 
-/// The number of bits that record the hashes of a window's ids. One event in 200 shares its bit by chance.
+/// The size of the bitmap that detects repeated ids within a window. About one event in 200 collides with another by
+/// chance.
 const SEEN_BITS: usize = 1 << 13;
 
 impl Window {
-    /// Returns the eligible events among `events`, which are those of the window and get the timestamps
-    /// `times`. It also replaces the guesses for eligible posts and voids by facts.
+    /// Returns which of a window's `events` the fast path may execute at the timestamps `times`. For eligible posts and
+    /// voids, it also replaces the guessed rows by verified ones.
     #[inline(always)]
     pub(super) fn select(
         &mut self,
@@ -82,7 +84,7 @@ impl Window {
         candidates
     }
 
-    /// Returns the events that may share an id, their own or that of a pending transfer, with an earlier one.
+    /// Returns the events whose `id` or `pending_id` may also occur in an earlier event of the window.
     #[inline(always)]
     fn repeating(&self, count: usize) -> Positions {
         let (mut seen, mut repeating) = ([0_u64; SEEN_BITS / 64], 0);
@@ -100,8 +102,8 @@ impl Window {
     }
 }
 
-/// Returns whether an event is a valid payment or hold of less than 2^64 if its accounts are valid, or a post
-/// or a void that [`resolution::judge`] alone can refuse. It has no branch.
+/// Returns whether an event's own fields suit the fast path. That holds for a well-formed payment or hold of less than
+/// 2^64, and for a post or a void that only [`resolution::judge`] can refuse. The function has no branch.
 #[inline(always)]
 fn has_usual_fields(event: &Transfer, timeout_max: u64) -> bool {
     let flags = event.flags();

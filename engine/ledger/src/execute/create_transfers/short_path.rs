@@ -44,7 +44,7 @@ impl TransferCreation<'_> {
             let stretch = self.eligible_stretch(first, times);
             let count = self.execute_stretch(first, stretch, times.after(first));
             if let Some(eligible) = &mut self.window.eligible {
-                // The general code gets the event or the chain at which the short path has stopped.
+                // Leave the event or the chain at which the fast path has stopped to the general code.
                 *eligible &= !first_positions(first % WINDOW + count + 1);
             }
             let (start, created) = (reply.len(), CreateTransferStatus::Created.number());
@@ -126,8 +126,8 @@ impl TransferCreation<'_> {
         count
     }
 
-    /// Adds the transfers in these new rows to a digest below format level 7. `nth` is the position of the
-    /// first row's event in the window.
+    /// Adds the transfers in these new rows to the digest one by one, as format levels below 7 do. `nth` is the
+    /// position of the first row's event in the window.
     #[inline(always)]
     fn digest_each(&mut self, rows: Range<usize>, nth: usize) {
         let (table, accounts) = (self.books.transfers.rows(), &self.books.accounts);
@@ -187,7 +187,7 @@ struct Amounts {
 struct Stretch<'a> {
     events: &'a [Transfer],
     ahead: &'a [Ahead],
-    /// The events from one window later on, which are prefetched.
+    /// The events one window ahead, which are prefetched.
     later: &'a [Transfer],
     times: Timestamps,
     accounts: Unwatched<'a>,
@@ -230,7 +230,7 @@ impl Stretch<'_> {
         kept
     }
 
-    /// Prefetches a later event and the accounts of a nearer one.
+    /// Prefetches the event that is one window ahead, and the accounts of an event a few places ahead.
     #[inline(always)]
     fn prefetch_after(&self, at: usize) {
         self.later.get(at).into_iter().for_each(prefetch);

@@ -70,7 +70,7 @@ impl Ahead {
 /// What the first pass has found out about the events of one window.
 pub(super) struct Window {
     pub(super) ahead: [Ahead; WINDOW],
-    /// The events that name their accounts, which are all but posts, voids and pieces.
+    /// The events that name their own accounts, which excludes posts, voids and pieces of details.
     pub(super) moving: Positions,
     pub(super) resolving: Positions,
     pub(super) pending: Positions,
@@ -79,9 +79,9 @@ pub(super) struct Window {
     pub(super) is_rising: bool,
     /// True if the range of the ids shows that none was used before the window.
     pub(super) is_new: bool,
-    /// False if no id was in a sorted run before the window.
+    /// False if none of the window's ids can be in the index of increasing ids.
     pub(super) may_be_in_runs: bool,
-    /// The events that the short path may try, once it has examined the window.
+    /// The events that the fast path may execute, or `None` until they have been selected.
     pub(super) eligible: Option<Positions>,
 }
 
@@ -150,7 +150,8 @@ impl Window {
         let transfers = &books.transfers;
         self.is_rising = is_rising;
         self.may_be_in_runs = transfers.may_have_in_runs(least, most);
-        // One random id raises the highest id for ever, but leaves the other indexes at the horizon.
+        // A single random id raises the highest id for good. Comparing only with that id would disable this shortcut,
+        // although the random id leaves the other indexes once its row is old.
         self.is_new = least > transfers.id_max()
             || !(self.may_be_in_runs || has_suspects || transfers.may_have_strays(least, most));
         self.eligible = None;

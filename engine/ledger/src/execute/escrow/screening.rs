@@ -16,14 +16,14 @@ use crate::tables::books::Books;
 /// A batch is screened only if there are at most this many escrows for each of its events.
 const ESCROWS_PER_EVENT: usize = 2;
 
-/// The part that an event plays in the screening.
+/// The kinds of events that the screening tells apart.
 #[derive(PartialEq, Eq)]
 enum Kind {
-    /// It moves or reserves the amount that it names, which fits into 64 bits.
+    /// The event moves or reserves the amount that it names, which fits into 64 bits.
     Usual,
-    /// It posts or voids, and so takes nothing from any account.
+    /// The event posts or voids, and so takes nothing from any account.
     Resolving,
-    /// It needs exclusive access to an account, has a huge amount, or is a piece of details.
+    /// The event needs exclusive access to an account, has a huge amount, or is a piece of details.
     Special,
 }
 
@@ -68,15 +68,16 @@ impl Books {
         }
     }
 
-    /// Returns the bounds of the accounts with an escrow and a limit that may be unable to spare `sum`.
-    /// Returns `None` if an account could make an event wait whatever its amount.
+    /// Returns the bounds of each account that an intent uses, that has a balance limit, and that may have less than
+    /// `sum` available. Returns `None` if an account could make an event wait whatever its amount.
     fn accounts_short_of(&self, sum: i128) -> Option<IdMap<Bounds>> {
         let mut short = IdMap::with_hasher(self.hasher);
         for (id, escrow) in self.transactions.intents.escrows() {
             let account = self.account(*id)?;
             let bounds = Bounds::of(self, account, escrow, false);
-            // These two conditions spare the lookup of pending transfers. One that needs exclusive access
-            // has closed its account, and the amount of each is a part of its accounts' totals.
+            // These two checks make it unnecessary to look up the pending transfers of posts and voids. A pending
+            // transfer needs exclusive access only if it has closed its account, or if its amount is huge, which shows
+            // in the account's totals.
             let is_usual = !account.flags.has(AccountFlags::CLOSED) && bounds.total < LARGE;
             (is_usual && escrow.exclusive == 0).then_some(())?;
             if bounds.limits_debits.is_some() && bounds.low < sum {
@@ -86,7 +87,7 @@ impl Books {
         Some(short)
     }
 
-    /// Returns whether each of these accounts can spare all that the events take from it.
+    /// Returns whether each of these accounts has enough available for all that the events take from it.
     fn fit(&self, events: &[Transfer], mut short: IdMap<Bounds>) -> bool {
         let mut usual = events.iter().filter(|one| self.kind_of(one) == Kind::Usual);
         usual.all(|event| {

@@ -1,4 +1,4 @@
-//! The hash index of the recent ids that fit no run (*strays*), such as random ids.
+//! The hash index of the recent ids that arrived out of order (*strays*), such as random ids.
 //!
 //! Nearly every search is for a new id, which is then inserted, and entries expire in the order of
 //! their rows. Each bucket is therefore a queue: an insertion pushes the oldest entry out, which has
@@ -19,8 +19,8 @@ use crate::memory::buckets::{Bucket, WIDTH};
 use crate::memory::pages::{ChunkSource, Pages};
 use crate::memory::prefetch::prefetch;
 
-/// The index grows while it has fewer buckets than this for each entry in the overflow. A bucket then
-/// has about three live entries, and one search in a hundred reaches the overflow.
+/// The index grows while it has fewer than this many buckets for each overflowed entry. A bucket then has about three
+/// live entries, and one search in a hundred reaches the overflow.
 const BUCKETS_PER_OVERFLOW: usize = 128;
 
 /// The most buckets that one insertion adds.
@@ -82,7 +82,7 @@ impl Strays {
         self.buckets.draw_on(prefaulted);
     }
 
-    /// Empties the index, frees its memory, and makes it one for the rows from `first` on.
+    /// Empties the index and frees its memory. It then covers the rows from `first` on.
     pub(crate) fn start_at(&mut self, first: u64) {
         self.buckets.start_at(0);
         self.overflow.clear();
@@ -282,7 +282,7 @@ impl Strays {
     }
 }
 
-/// Returns how many rows after `first` the next row with this lower half comes.
+/// Returns the distance from `first` to the next row whose number has these lower 32 bits.
 #[inline(always)]
 const fn offset(first: u64, row: u32) -> u64 {
     row.wrapping_sub(first as u32) as u64
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn agrees_with_a_set_and_stops_growing_while_entries_expire() {
-        // The second run passes the row at which the lower half of the numbers begins again.
+        // In the second run, the lower 32 bits of the row numbers wrap around.
         for first in [10, (1 << 32) - 50_000] {
             let strays = drive(first, 200_000, 6_000, |row| id_hash(row.into()));
             assert!(strays.bytes() < 6_000 * 64, "{} bytes", strays.bytes());

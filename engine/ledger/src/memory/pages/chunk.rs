@@ -25,7 +25,7 @@ pub(super) struct Chunk<T> {
 
 // SAFETY: `rows` points into the mapping that the chunk keeps alive, and only `&mut self` writes to it.
 unsafe impl<T: Send + Sync> Send for Chunk<T> {}
-// SAFETY: The same reason holds.
+// SAFETY: `rows` points into the mapping that the chunk keeps alive, and a shared chunk only reads it.
 unsafe impl<T: Sync> Sync for Chunk<T> {}
 
 impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Chunk<T> {
@@ -73,7 +73,8 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Chunk<T> {
 
     /// Makes all rows writable again. Returns false, and changes nothing, while some are still lent.
     pub(super) fn take_back(&mut self) -> bool {
-        // Unlike a look at the count, this orders the borrowers' reads before our next writes.
+        // Unlike `Arc::strong_count`, `get_mut` synchronizes with the other threads, so their reads happen before our
+        // next writes.
         let is_free = Arc::get_mut(&mut self.map).is_some();
         if is_free {
             self.lent = 0;

@@ -41,7 +41,8 @@ struct Creators {
     /// The next row that may be the record for an account.
     row: usize,
     search: Option<Search>,
-    /// The timestamps of the latest record, and its number if the reply lacks it and it has a chain over several groups.
+    /// The timestamps in the transaction record that was read last. The transaction's number is kept if it spans groups
+    /// and is not yet in the reply.
     latest: Span,
     unlisted: Option<U128>,
 }
@@ -70,7 +71,8 @@ impl Creators {
         true
     }
 
-    /// Reads one row on the way to the record for the account with this timestamp. Returns false if it has none.
+    /// Reads one row in the search for the transaction that created the account with this timestamp. Returns false if
+    /// no transaction did.
     fn step(&mut self, books: &Books, time: u64) -> bool {
         let first = self.row;
         let search = (self.search).get_or_insert_with(|| Search::new(books, first, time));
@@ -93,12 +95,12 @@ impl Creators {
     }
 }
 
-/// The search for the first row after those that are older than an account.
+/// A search for the first row of the transfer table that is not older than an account.
 #[derive(Clone)]
 struct Search {
-    /// The rows that may or may not be older.
+    /// The rows whose age is still unknown.
     rows: Range<usize>,
-    /// The first transfer after the account.
+    /// The row of the first transfer that is newer than the account.
     end: usize,
     /// The greatest distance of the next probe from the end of `rows`.
     stride: usize,

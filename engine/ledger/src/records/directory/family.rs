@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use crate::records::directory::Directory;
 use crate::records::limits::LANES_MAX;
 
-/// A group's place in its family.
+/// A group's position among the groups that descend from the same founding group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) founding_groups: u64,
@@ -42,15 +42,15 @@ impl Member {
         }
     }
 
-    /// Returns how often one of the first parts is halved to give this member's lane.
+    /// Returns how many times the member's set of timestamps has been halved since the family's first split.
     pub(crate) fn halvings(self) -> u8 {
         let needed = (self.rank + 1).max(self.members - self.rank);
         let factor = needed.div_ceil(self.first_parts()).next_power_of_two();
         factor.ilog2() as u8
     }
 
-    /// Returns the nanoseconds between two timestamps of the founder before any split. That is a multiple of those below
-    /// format level 7, so that the lane is a part of the earlier one.
+    /// Returns the nanoseconds between two timestamps of the founding group before any split. It is a multiple of the
+    /// distance below format level 7, so an upgrade only removes timestamps from the group's set.
     pub(crate) const fn founder_step(self) -> u64 {
         match self.founding_groups {
             groups @ ..=LANES_MAX => groups,
@@ -63,7 +63,8 @@ impl Member {
         (self.founder_step() * self.first_parts()) << halvings
     }
 
-    /// Returns the rank of the donor, unless the member has got one of the first parts.
+    /// Returns the rank of the member that has given this one half of its timestamps, or `None` if this one got a part
+    /// that the first split had set aside.
     fn donor(self) -> Option<u64> {
         let parts = self.first_parts();
         Some(self.rank - (parts << (self.rank / parts).checked_ilog2()?))
@@ -100,9 +101,9 @@ impl Directory {
         found.unwrap_or(Member::founder(group, self.founding_groups))
     }
 
-    /// Returns the new groups whose donors must be told of them by
-    /// [`Step::NarrowLane`](super::Step::NarrowLane), each with its donor. A donor that has taken part in the
-    /// split, or in a later reassignment, knows of the new group already.
+    /// Returns each new group with its donor, if the donor must still be told by
+    /// [`Step::NarrowLane`](super::Step::NarrowLane) to give up half of its timestamps. A donor that has taken part in
+    /// the split, or in a later reassignment, knows of the new group already.
     #[must_use]
     pub fn lane_donors(&self) -> BTreeMap<u64, u64> {
         let mut donors = BTreeMap::new();
