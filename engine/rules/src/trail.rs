@@ -110,7 +110,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Describes a restore.
+    /// Creates the record of a restore from the cluster `from` into the cluster `to`.
     #[must_use]
     pub const fn new(from: u64, to: u64) -> Self {
         Self { from, to }

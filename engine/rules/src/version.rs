@@ -150,7 +150,7 @@ impl Version {
         &self.text
     }
 
-    /// Returns the compiled policy.
+    /// Returns the rules that were compiled from the file's text.
     #[must_use]
     pub const fn policy(&self) -> &Policy {
         &self.policy

@@ -11,8 +11,8 @@
 //! Reserve (the others) --> CheckIds --> Reserve (the decider) --> Follow     (both)
 //! ```
 //!
-//! Only accounts are screened, and only suspicious events are examined. A payment between regions checks its ids
-//! before it goes on as in the first two lines.
+//! `Screen` applies only to chains of accounts, and `Examine` only to the events for which `CheckIds` has found a
+//! possible conflict. A payment between regions checks its ids before it goes on as in the first two lines.
 //!
 //! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
 //! the *gate*. On the *shortcut*, the payee's region sends its vote straight to the deciding group.
@@ -82,7 +82,7 @@ pub(crate) enum CommitStep {
     /// The other groups are queried for the ids after reserving. Of two chains that
     /// race for an id, at least one then sees the other.
     CheckIds,
-    /// All groups report what they know about the events that the query has made suspects.
+    /// All groups report in detail on the events for which `CheckIds` has found a possible conflict.
     Examine,
     /// The home group hands the decision over to the decision cluster before any request goes to a
     /// remote region. This step is used if the payee votes directly (the shortcut).
@@ -141,7 +141,8 @@ pub(crate) struct CommitAttempt {
     held_rounds: u32,
     intents: IntentState,
     checks: IdChecks,
-    /// The groups that the routing gives the events, if one of them was redirected to its pending transfer.
+    /// The group of each event according to its ledger. It is set only if an event was sent elsewhere, to the group
+    /// that has its pending transfer.
     routed_groups: Option<Vec<u64>>,
 }
 

@@ -1,12 +1,14 @@
-//! Finds a consistent cut through all groups of a cluster, without stopping a write.
+//! Finds a consistent cut (a snapshot of all groups that has each chain whole or not at all), without stopping any
+//! write.
 //!
-//! The cut is that of a restore: every row up to one time, and the rest of each chain that some group has posted by
+//! A restore uses the same cut: every row up to one time, and the rest of each chain that some group has posted by
 //! then. A post is later than all intents of its chain, so the cut has no effect without its cause.
 //!
 //! 1. The time is that of the latest row in any group, so the cut has all that was acknowledged before.
 //! 2. Each group lists its *candidates*, the transactions that are open or were posted after that time.
-//! 3. A group whose time is behind could still add earlier rows. It is asked to close its time, and step 2 repeats.
-//!    Each time then has only one cut, so of any two cuts one contains the other.
+//! 3. A group whose time is behind could still add earlier rows. It is asked to *close its time*, that is, to assign
+//!    only later timestamps, and step 2 repeats. Each time then has only one cut, so of any two cuts one contains the
+//!    other.
 //! 4. Each group says when it has posted the candidates. This step repeats for a chain of the cut until every group
 //!    has posted it.
 //!
@@ -30,20 +32,20 @@ enum Step {
     #[default]
     Time,
     Candidates,
-    /// These groups close their time.
+    /// These groups are asked to assign only timestamps after the cut from now on.
     Close(Vec<u64>),
     Parts,
 }
 
-/// What a search does if its groups have not reached the cut.
+/// What a search does if some groups' clocks are still before the time of the cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Method {
-    /// It only waits for them.
+    /// The search only waits for those groups.
     #[default]
     Reading,
-    /// It closes their time. The reader needs the rows of these groups.
+    /// The search advances those groups' clocks. The list has the groups whose rows the reader needs.
     Closing(Vec<u64>),
-    /// The groups are copies that never change, so it goes back to before the chains that they have not ended.
+    /// The groups are copies that never change, so the search moves the cut back to before their unfinished chains.
     Retreating,
 }
 
@@ -54,7 +56,7 @@ pub struct CutSearch {
     method: Method,
     time: u64,
     groups: Vec<GroupCut>,
-    /// The candidates that are not known to be outside the cut or posted everywhere.
+    /// The transactions near the cut that are not yet known to be outside it, or to be committed in all groups.
     candidates: Vec<u128>,
     repetitions: u32,
 }
@@ -73,7 +75,7 @@ impl CutSearch {
         }
     }
 
-    /// Begins the search for the cut at a time that all groups have closed.
+    /// Begins the search for the cut at a time before which no group can add a row any more.
     #[must_use]
     pub fn at(time: u64) -> Self {
         Self {
@@ -83,7 +85,8 @@ impl CutSearch {
         }
     }
 
-    /// Begins the search for the latest cut that copies of the groups have whole. Each has all its rows up to `time`.
+    /// Begins the search for the latest cut in which copies of the groups have every chain whole. Each copy has all its
+    /// rows up to `time`.
     #[must_use]
     pub fn in_copies(time: u64) -> Self {
         Self {
@@ -168,7 +171,8 @@ impl CutSearch {
         Ok(Some(std::mem::take(&mut self.groups)))
     }
 
-    /// Takes each group's time and candidates. In the first step, the time of its last row stands for the candidates.
+    /// Handles each group's last timestamp and list of transactions near the cut. In the first step, the list holds the
+    /// time of the group's last row instead.
     fn listed(&mut self, lists: &[(&U128, &[U128])]) -> Result<(), Garbled> {
         let ends = lists.iter().map(|(time, _)| GroupCut {
             time: time.get() as u64,
@@ -177,7 +181,8 @@ impl CutSearch {
         let before = std::mem::replace(&mut self.groups, ends.collect());
         let is_closing = matches!(self.method, Method::Closing(_));
         if self.step == Step::Time {
-            // Closing moves a group's last timestamp on, so an idle cluster would otherwise write for every read.
+            // Use the time of the last row, because each search advances the last timestamp. In an idle cluster, every
+            // read would otherwise cause another write.
             let times = lists.iter().map(|&(last, of_row)| match is_closing {
                 true => of_row.first().unwrap_or(last).get() as u64,
                 false => last.get() as u64,
@@ -207,8 +212,8 @@ impl CutSearch {
         Ok(())
     }
 
-    /// Returns the groups that could still change what the reader needs of the cut. A group of which it needs no rows
-    /// can do so only by posting a candidate of a needed group.
+    /// Returns the groups that could still change the part of the cut that the reader needs. A group whose rows it does
+    /// not need matters only if it could still commit a transaction that involves a needed group.
     fn behind(&self, lists: &[(&U128, &[U128])]) -> Vec<u64> {
         let is_settled = |group: &u64| {
             let list = lists.get(*group as usize);
@@ -222,7 +227,7 @@ impl CutSearch {
         groups
     }
 
-    /// Takes each group's spans of the candidates that were asked for.
+    /// Handles each group's answer about the timestamps at which it has committed the listed transactions.
     fn located(&mut self, spans: &[&[Span]]) {
         let (mut open, mut first_of_open) = (Vec::new(), self.time);
         let asked = self.asked();

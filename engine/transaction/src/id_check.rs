@@ -1,8 +1,8 @@
 //! Interprets what the groups know about the events of a write to another group; see [`ledger::id_check`].
 //!
-//! A group validates an event with its own tables. One group for all ledgers would give another status in three
-//! cases: another group has used the event's id, has one of its accounts, or has its pending transfer. The event
-//! then fails, so a *conflict* never has to be executed anywhere.
+//! A group validates an event with its own tables. A cluster with a single group would give a different status in three
+//! cases: another group has used the event's id, has one of its accounts, or has its pending transfer. Such a
+//! *conflict* always makes the event fail, so no group has to execute it.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +63,8 @@ pub fn shared_ids<'a>(
 ) -> BTreeSet<u128> {
     let mut all = Vec::new();
     for (event, group) in events {
-        // The group of an event without a ledger says nothing about where its id is.
+        // An event without a ledger may belong to any group, so its id must not count as being in the same group as
+        // another event's.
         let place = |id: u128| match event.ledger == 0 && event.id == id {
             true => !group,
             false => group,
@@ -79,8 +80,8 @@ pub fn shared_ids<'a>(
         .collect()
 }
 
-/// Returns the place of an id in a table whose size is a power of two. Collisions cost its callers no more than
-/// having no table would, so the hash needs no secret.
+/// Returns an id's slot in a table whose size is a power of two. The hash needs no secret seed, because a collision
+/// only loses a shortcut.
 const fn slot(id: u128, slots: usize) -> usize {
     let folded = id as u64 ^ ((id >> 64) as u64).rotate_left(32);
     (folded.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (64 - slots.trailing_zeros())) as usize
@@ -89,7 +90,7 @@ const fn slot(id: u128, slots: usize) -> usize {
 /// Drops most of the ids that occur only once, which is much cheaper than sorting them.
 fn keep_repeated(all: &mut Vec<(u128, u64)>) {
     let slots = (32 * all.len()).next_power_of_two().max(64);
-    // Each pair has the bits of the slots that were hit once, and of those that were hit again.
+    // Each pair of words is two bitmaps: the slots that were hit at least once, and those that were hit again.
     let mut hits = vec![[0_u64; 2]; slots / 64];
     for at in all.iter().map(|(id, _)| slot(*id, slots)) {
         let ([once, again], bit) = (&mut hits[at / 64], 1 << (at % 64));
@@ -102,7 +103,7 @@ fn keep_repeated(all: &mut Vec<(u128, u64)>) {
     });
 }
 
-/// Returns the ids without most of their repetitions. `count` is about the number of ids.
+/// Removes most duplicates from the ids, as a cheap filter. `count` is about the number of ids.
 pub fn thinned(ids: impl Iterator<Item = u128>, count: usize) -> Vec<u128> {
     let slots = (2 * count).next_power_of_two().max(2);
     let (mut latest, mut kept) = (vec![0_u32; slots], Vec::with_capacity(count));
@@ -116,8 +117,8 @@ pub fn thinned(ids: impl Iterator<Item = u128>, count: usize) -> Vec<u128> {
     kept
 }
 
-/// Returns the request that asks a group about the ids of the other groups, and about its own `accounts` and `holds`.
-/// `ids` ascends, and has the group of each id.
+/// Returns the request that asks a group whether it has used the ids of other groups' events, and whether it has its
+/// own events' `accounts` and `holds`. `ids` is sorted, and pairs each id with its event's group.
 #[must_use]
 pub fn ask(group: u64, ids: &[(u128, u64)], accounts: &[u128], holds: &[u128]) -> Ask {
     let foreign = ids

@@ -24,7 +24,7 @@
 //!   single group. A chain may take several attempts, each of which is a transaction with its own
 //!   number ([`numbers`]).
 //! - Before a chain is decided, all groups are asked whether they have used its ids ([`id_check`]).
-//! - [`cut::CutSearch`] finds the rows of all groups that make one instant, for a reader.
+//! - [`cut::CutSearch`] gives a reader a consistent snapshot of all groups.
 //! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
 //! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
 

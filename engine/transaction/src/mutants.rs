@@ -82,11 +82,11 @@ pub enum Mutant {
     LastAgentOverrules,
     /// A lookup that has found only some of its ids is not repeated.
     LookupUnconfirmed,
-    /// A read of several groups takes a cut without closing the time of the groups that are behind.
+    /// A read of several groups takes its snapshot although the groups with slow clocks can still add earlier rows.
     CutNotClosed,
-    /// A read of the accounts of several groups joins their answers, and takes no cut.
+    /// A read of the accounts of several groups joins their answers without taking a consistent snapshot.
     CutSkipped,
-    /// A transfer's id is checked against the rows of other groups, but not against their claims and intents.
+    /// A transfer's id is checked against the stored rows of other groups, but not against their writes in progress.
     RacingTransferUnseen,
     /// A transfer is executed although another group has used its id.
     ForeignIdIgnored,

@@ -78,8 +78,8 @@ impl ChainSpan {
 }
 
 impl RequestEvents {
-    /// Returns the ids that these chains mention in several local groups, under any routing. Within one chain, it
-    /// brings the events with such an id together.
+    /// Returns the ids that these chains use in several local groups, under any version of the directory. Within one
+    /// chain, it moves the events with such an id to the same group.
     pub(crate) fn disentangle(&mut self, chains: &[ChainSpan]) -> BTreeSet<u128> {
         let (events, mut all) = (&self.events, BTreeSet::new());
         let are_accounts = chains.first().is_some_and(|chain| chain.has_accounts);

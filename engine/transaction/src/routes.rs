@@ -54,7 +54,7 @@ impl Visit {
 }
 
 impl Route {
-    /// Creates a route from its fields, in their order.
+    /// Creates a route through this deciding group.
     #[must_use]
     pub const fn new(decider: u64, is_shortcut: bool) -> Self {
         Self {

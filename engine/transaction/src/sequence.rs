@@ -37,8 +37,8 @@ use crate::routes::Routes;
 use crate::successors::Successors;
 use crate::{Ask, Garbled, address};
 
-/// The smallest number of events that are worth the round trips of splitting a request. All
-/// coordinators of a request must agree on it, so it does not depend on the build.
+/// The smallest number of events for which splitting a request pays for its extra round trips. All coordinators of a
+/// request must agree on it, so it does not depend on the build.
 const SPLIT_EVENTS_MIN: usize = 256;
 /// The number of times that a request may be split. Each split sends the rest of the request again.
 const SPLITS_MAX: usize = 3;
@@ -669,7 +669,8 @@ impl IntentCoordinator {
         std::mem::take(&mut self.news)
     }
 
-    /// Returns the nanoseconds that the next requests should wait, because a group was busy or the request rests.
+    /// Returns the nanoseconds that the next requests should wait, because a group was busy or the request is backing
+    /// off for a competitor.
     #[must_use]
     pub const fn pause_ns(&self) -> u64 {
         self.round.pause_ns + self.contention.pause_ns

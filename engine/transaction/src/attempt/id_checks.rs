@@ -1,13 +1,12 @@
-//! Gives a chain the result that depends on the groups in which it has no intent, and so keeps ids unique in the
-//! cluster.
+//! Checks a chain's events against the groups that take no part in it, which keeps ids unique in the cluster.
 //!
-//! A chain first reserves its events as intents (prepared parts of the two-phase commit), and then
-//! queries all other groups for its ids. Of two chains that race for an id, at least one thus sees the
-//! other's intent or row. If each sees the other's intent, the chain in the higher-numbered group
-//! gives way. Only the events that this query makes *suspects* are then examined in full.
+//! A chain first reserves its events as intents (prepared parts of the two-phase commit), and then queries all other
+//! groups for its ids. Of two chains that race for an id, at least one thus sees the other's intent or row. If each
+//! sees the other's intent, the chain in the higher-numbered group gives way. The events for which this query finds a
+//! possible conflict are *suspects*, and only they are then examined in full.
 //!
-//! A last agent has no intent before it decides, so it *announces* its ids in the round in which the other groups
-//! reserve. It gets its events after the check.
+//! A deciding group that votes last (the *last agent*) prepares nothing before it decides. It therefore *announces*
+//! (locks) only its ids while the other groups reserve, and gets its events after the check.
 
 use std::collections::BTreeSet;
 
@@ -27,14 +26,15 @@ use crate::id_check::{Conflict, Findings, mentions};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 
-/// The status of an account whose id is in a group that cannot compare it yet, because of its level.
+/// The status of an account whose id exists in a group whose format level is too old to compare the two accounts.
 const TAKEN: u32 = CreateAccountStatus::ExistsWithDifferentLedger.number();
 
-/// The highest byte of the status of a void after which the failed event goes to another group. The other bytes have
-/// that group's number. Clients never see such a status.
+/// The highest byte of an internal status, which says that the failed event must be tried in another group. The other
+/// bytes have that group's number. Clients never see such a status.
 const REDIRECTED: u32 = 2 << 24;
 
-/// The beginnings of the names of the statuses that an event gets before its id is looked up, or because its own group has that id.
+/// The prefixes of the statuses that take precedence over any conflict with another group. An event gets them before
+/// its id is looked up, or because its own group has that id.
 const BEFORE_OTHER_GROUPS: [&str; 11] = [
     "linked_event_chain_open",
     "imported_event_expected",
@@ -52,15 +52,15 @@ const BEFORE_OTHER_GROUPS: [&str; 11] = [
 /// The position of an event in its chain, and the plain number of its group.
 type Place = (usize, u64);
 
-/// The state of a last agent's announcement.
+/// The progress of locking the ids in the deciding group, before that group gets its events.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Announced {
-    /// The ids have yet to be checked. An answer of the deciding group stands for the announcement.
+    /// The ids have yet to be checked, and the deciding group has been asked only to lock them.
     #[default]
     Unchecked,
-    /// No other group has one of the ids, so the last agent may decide.
+    /// No other group has one of the ids, so the deciding group may commit.
     Checked,
-    /// The deciding group has declined, and makes an ordinary intent.
+    /// The deciding group has declined to lock the ids alone, and prepares its events like any other group.
     Declined,
 }
 
@@ -69,9 +69,9 @@ pub(super) enum Announced {
 pub(super) struct IdChecks {
     pub(super) announced: Announced,
     suspects: Vec<Place>,
-    /// True if the suspect is examined before anything is reserved.
+    /// True if the chain's first account is compared with the other groups before anything is reserved.
     is_screening: bool,
-    /// True once the attempt has waited for a rival, or given way to it.
+    /// True once the attempt has waited for another transaction with one of its ids, or has restarted because of it.
     pub(super) has_raced: bool,
     /// The timestamp of the record in another group that the failed event repeats, or 0.
     pub(super) existing: u64,
@@ -100,7 +100,7 @@ impl CommitAttempt {
         self.events.iter().map(|event| event.id.get())
     }
 
-    /// Records whether the chain mentions one of these ids, which its request mentions in several groups.
+    /// Records whether the chain uses one of the `shared` ids, which occur in the request's events for several groups.
     pub(crate) fn note_shared(&mut self, shared: &BTreeSet<u128>) {
         let has_accounts = self.has_accounts();
         let is_shared = |event| mentions(event, has_accounts).any(|id| shared.contains(&id));
@@ -112,7 +112,7 @@ impl CommitAttempt {
         self.intents.shares_ids
     }
 
-    /// Returns whether the part with this index is a last agent that only announces its ids so far.
+    /// Returns whether the part with this index is the deciding group, and has so far been asked only to lock its ids.
     pub(super) fn announces(&self, at: usize) -> bool {
         at == self.decider
             && self.intents.has_last_agent
@@ -138,7 +138,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Notes that a group has not done what it was asked, and returns whether that was only an announcement.
+    /// Notes that a group has refused a request. Returns true if that request only asked it to lock ids, so that the
+    /// refusal is harmless.
     pub(crate) fn declines(&mut self, at: usize) -> bool {
         let was_announcement = self.step == CommitStep::Reserve && self.announces(at);
         if was_announcement {
@@ -160,7 +161,8 @@ impl CommitAttempt {
             && !self.open_to_conflicts().is_empty()
     }
 
-    /// Returns the local events whose results another group could change, in order. These end with the failed one.
+    /// Returns, in order, the local events whose results another group could change. Events after a failed one are left
+    /// out.
     fn open_to_conflicts(&self) -> Vec<Place> {
         let end = match self.abort_reason {
             Some((failed, status)) if self.is_beyond_doubt(status) => failed,
@@ -258,10 +260,10 @@ impl CommitAttempt {
         self.conclude(places.iter().find_map(rival).filter(|_| is_seen))
     }
 
-    /// Returns the chain's first account, if the chain may fail at once because another group has that id. No attempt
-    /// can then have posted the chain, or ever will, so it needs no record. But if a later chain of the request has
-    /// created that account, a retry must find the first answer in the record. A malformed chain of one group gets no
-    /// record, and so no later check.
+    /// Returns the chain's first account if the chain may fail at once, without a transaction record, when another
+    /// group has that id. No attempt can then have committed the chain, or ever will. A record is still needed if a
+    /// later chain of the request may create that account, because a retry must get the first answer again. A malformed
+    /// chain within one group never gets a record, so it is always checked here.
     fn screened(&self) -> Option<Place> {
         let first = self.owner_from(0);
         let account: &Account = zerocopy::transmute_ref!(&self.events[first]);
@@ -287,7 +289,8 @@ impl CommitAttempt {
             let ((at, own), is_failed) = (place, self.abort_reason.is_some());
             let references = || {
                 let conflict = findings.about_references(own, &self.events[at]);
-                // A pending transfer that another client has just created counts as later than this event.
+                // If another client has just created the pending transfer, order that creation after this event, which
+                // then rightly fails.
                 let is_misrouted = |one: &Conflict| {
                     !matches!(one, Conflict::PendingIn(_)) || self.intents.shares_ids
                 };
@@ -295,7 +298,8 @@ impl CommitAttempt {
             };
             let taken = self.has_accounts().then_some(Conflict::fails(TAKEN));
             match findings.about_id(own).or(taken).or_else(references) {
-                // A chain that fails at a later event does not use this id, and counts as earlier than its rival.
+                // A chain that fails at a later event does not use this id, so it can be ordered before the competing
+                // transaction.
                 Some(Conflict::Rival(_)) if is_failed && !self.is_failed_at(at) => {}
                 Some(conflict @ Conflict::Rival(_)) => rival = rival.or(Some((place, conflict))),
                 Some(conflict) => first = first.or(Some((place, conflict))),
@@ -309,7 +313,8 @@ impl CommitAttempt {
         (self.abort_reason).is_some_and(|(failed, _)| self.owner_from(failed) == position)
     }
 
-    /// Takes the step that follows from the first conflict. Returns true if the chain waits for a rival.
+    /// Acts on the first conflict that the check has found. Returns true if the chain must wait for a competing
+    /// transaction.
     fn conclude(&mut self, conflict: Option<(Place, Conflict)>) -> bool {
         if let Some(((at, own), conflict)) = conflict {
             self.abort_reason = Some(match conflict {

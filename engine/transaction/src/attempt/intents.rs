@@ -254,8 +254,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the other parts if the part with this index is the last agent, which votes last and
-    /// decides. In a chain that checks its ids, it does so only after that check.
+    /// If the part with this index is the deciding group and votes last, returns the other parts. In a chain that
+    /// checks its ids, it votes last only after that check.
     pub(super) fn before_last_agent(&self, at: usize) -> Option<impl Iterator<Item = &Part>> {
         let is_checked = !self.intents.checks_ids || self.checks.announced == Announced::Checked;
         let is_last_agent = at == self.decider && self.intents.has_last_agent && is_checked;
@@ -291,7 +291,7 @@ impl CommitAttempt {
         self.intents.restarts
     }
 
-    /// Returns whether the chain takes as many attempts as it needs, as it does within a cluster.
+    /// Returns whether the chain is retried without limit, as a chain within one cluster is.
     pub(super) const fn persists(&self) -> bool {
         self.across.is_none()
     }

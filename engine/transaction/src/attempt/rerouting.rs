@@ -35,8 +35,9 @@ impl CommitAttempt {
         self.intents.routing
     }
 
-    /// Returns the groups of the next attempt after a void with this status, and those of the routing if they differ.
-    /// If a ledger has moved, the chain returns to the routing and is redirected again.
+    /// Returns the group of each event in the next attempt, after a void with this status. If an event is sent
+    /// elsewhere than its ledger says, it also returns the groups by ledger. After a ledger has moved, the chain starts
+    /// again from the groups by ledger.
     pub(super) fn next_groups(&self, status: u32) -> (Vec<u64>, Option<Vec<u64>>) {
         let (mut groups, routed) = (self.groups(), self.routed_groups.clone());
         let failed = self.parts[self.home_part].answer;

@@ -239,7 +239,7 @@ impl CommitAttempt {
             });
         }
         let is_third_party = part.is_remote && !part.positions.contains(&event);
-        // The hash of an account's piece would let a reader of the log test a guess of the attachment.
+        // A reader of the log could use the hash of an account's attachment to test guesses of its text.
         let is_personal =
             || self.intents.flags & Context::ACCOUNTS != 0 && pieces::is_piece(&self.events[event]);
         if is_third_party && is_confidential(status) {

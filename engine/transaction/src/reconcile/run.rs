@@ -29,7 +29,7 @@ const PAGE: u32 = 4_000;
 /// the outcome.
 const ROUNDS_MAX: usize = 8;
 
-/// A payment that is being repaired.
+/// The state of the repair of one payment.
 #[derive(Default)]
 struct Suspect {
     payment: Payment,

@@ -43,7 +43,7 @@ impl Settlements {
         Ok(Self(times))
     }
 
-    /// Returns the clusters that have settled their own parts of a partial payment.
+    /// Returns the clusters in which an operator has settled this partial payment by hand.
     pub(super) fn covering(&self, map: &Regions, payment: &Payment) -> BTreeSet<u32> {
         let losers = payment.possible_losers(map);
         let covered = payment.parts(State::Posted).filter_map(|(group, part)| {

@@ -33,11 +33,11 @@ pub(super) struct Contention {
     /// The length of the latest rest, or 0 if the last wait was not a repeated one.
     rest_ns: u64,
     rests: u32,
-    /// True if the request rests as soon as it holds no intent.
+    /// True if the request must pause as soon as it holds no intent.
     owes_rest: bool,
-    /// True if the caller runs an older long request.
+    /// True if the caller is also running an older long request, which has priority.
     is_outranked: bool,
-    /// True if the owed rest need not wait for the end of the first chain.
+    /// True if the pause may begin before the current chain has ended.
     rests_at_once: bool,
     /// The pause before the next round if the request is resting, and otherwise 0.
     pub(super) pause_ns: u64,
@@ -52,7 +52,7 @@ impl Contention {
         match (self.owes_rest, self.rest_ns) {
             (true, _) => 1,
             (false, 0) => ((first - waited_at) / CHAINS_PER_INTENT).max(1),
-            // The competitors rest too, so the window doubles with every pass.
+            // The competing requests pause too, so the window can double with every pass.
             (false, _) => (first - waited_at).max(1),
         }
     }
@@ -84,8 +84,8 @@ impl IntentCoordinator {
         (self.chains.get(self.first)).is_some_and(CommitAttempt::has_waited)
     }
 
-    /// Releases all intents and owes a rest, if the request is outranked. The first chain has just begun to wait, and so
-    /// has no place in a queue, where it would bar others during the rest.
+    /// Releases all intents and schedules a pause, if an older request has priority. The current chain has just begun
+    /// to wait, so it has no place in a queue, where it would block others during the pause.
     pub(super) fn give_way(&mut self) {
         let (first, is_long, contention) = (self.first, self.is_long(), &mut self.contention);
         let is_due = contention.is_outranked && is_long && contention.rests < RESTS_MAX;
@@ -119,7 +119,7 @@ impl IntentCoordinator {
         }
     }
 
-    /// Begins the rest that the request owes, once the chain that waited has ended and nothing is held.
+    /// Begins the scheduled pause, once the chain that had to wait has ended and the request holds no intent.
     pub(super) fn rest_if_due(&mut self) {
         let at_once = self.contention.rests_at_once && !self.has_waited();
         let contention = &mut self.contention;

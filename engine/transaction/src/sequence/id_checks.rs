@@ -56,7 +56,7 @@ impl IntentCoordinator {
         Ok(std::mem::take(&mut self.checking))
     }
 
-    /// Returns whether the first open chain has to wait, as the next two functions do.
+    /// Hands the groups' detailed findings to the chains. Returns whether the first open chain has to wait.
     fn examined<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> bool {
         let (mut end, mut waits) = (0, false);
         for at in &self.checking {
@@ -79,8 +79,9 @@ impl IntentCoordinator {
         Ok(waits)
     }
 
-    /// A claim may belong to a client that has gone, so the chains revoke it and ask again. They have their intents
-    /// already, so the sender of any later claim finds those and gives way.
+    /// A session that has claimed one of the ids may belong to a client that has gone, so the chains revoke the claim
+    /// and ask again. The chains are already prepared, so any session that claims the ids later sees them and gives
+    /// way.
     fn transfer_ids_checked<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> bool {
         let is_claimed = |answer: &B| id_check::is_claimed(answer.as_ref());
         if answers.iter().any(is_claimed) {

@@ -1,4 +1,5 @@
-//! Tests that a request whose ids are checked keeps its last agent, and that the agent's announcement protects its ids.
+//! Tests that the deciding group can still vote last when ids are checked, and that locking its ids in advance keeps
+//! them unique.
 
 use ledger::account::Account;
 use ledger::instruction::operation::{
