@@ -234,7 +234,7 @@ typedef struct {
 typedef struct {
   // The time at which the record was created or refused, in nanoseconds since the Unix epoch.
   uint64_t timestamp;
-  // The status's number; docs/reference/ledger.md lists them.
+  // The status's number; docs/reference/statuses.md lists them.
   uint32_t status;
   // Always zero.
   uint32_t reserved;

@@ -74,7 +74,7 @@ pub struct QuorateTransfer {
 pub struct QuorateResult {
     /// The time at which the record was created or refused, in nanoseconds since the Unix epoch.
     pub timestamp: u64,
-    /// The status's number; docs/reference/ledger.md lists them.
+    /// The status's number; docs/reference/statuses.md lists them.
     pub status: u32,
     /// Always zero.
     pub reserved: u32,

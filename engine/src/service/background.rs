@@ -298,7 +298,7 @@ impl Runner {
         std::mem::take(&mut self.effects)
     }
 
-    /// Runs the procedures as far as they get, and has `answer` answer their calls at once.
+    /// Runs the procedures until they all wait, and answers their calls at once with the function `answer`.
     #[cfg(test)]
     pub(crate) fn answer_calls(&mut self, now: Time, mut answer: impl FnMut(Ask) -> Outcome) {
         self.procedures.extend(self.calls.shared.spawned.take());

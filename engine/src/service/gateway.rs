@@ -139,8 +139,7 @@ impl Gateway {
             let pairs = Vec::from_iter(channels.iter().map(|channel| channel.of_thread(number)));
             for pair in &pairs {
                 let waker = Arc::clone(&gateway.wakers[number]);
-                // An error means that the counter in the kernel is full: then the thread wakes in any
-                // case.
+                // Waking fails only if the kernel's event counter is full, and the thread then wakes anyway.
                 pair.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
             }
             let events = EventLoop::new(&common, poll, acceptor.take(), inlet, &pairs);
@@ -176,7 +175,7 @@ impl Gateway {
 
     fn end(&mut self) -> io::Result<()> {
         self.flag.store(true, Ordering::Release);
-        // An error means that the counter in the kernel is full: then the thread wakes in any case.
+        // Waking fails only if the kernel's event counter is full, and the thread then wakes anyway.
         self.wakers.iter().for_each(|waker| drop(waker.wake()));
         let mut result = Ok(());
         for thread in self.threads.drain(..) {

@@ -39,7 +39,7 @@ const _: () = assert!(64 * LANES_MAX * EVENTS_MAX as u64 <= backup::uploads::LEA
 
 const OWN_STATE: &str = "a replay passes only the state machines that `Ledgers` has made";
 
-/// The ledgers of a cluster, as the procedures of the backup take them.
+/// The built-in ledger of each group, in the form that the backup's procedures need.
 pub struct Ledgers(Box<dyn Fn(u64) -> Sessions<Ledger> + Send + Sync>);
 
 impl Ledgers {
@@ -182,8 +182,8 @@ async fn erasures_of(
     Ok(lookup.finish())
 }
 
-/// Reads the erasures afresh, because an accepted loss may have undone one that the store never got, and its
-/// position would then cover live keys.
+/// Reads all erasures again. An accepted loss may have undone an erasure that the store never got, and its log index
+/// would then make the redaction zero keys that are still in use.
 async fn redaction_until(
     requests: &Requests,
     groups: BTreeSet<u64>,

@@ -29,8 +29,9 @@ impl Position {
         if first.0.len() == 1 {
             return Ok(first);
         }
-        // The first ends may lie within chains. The second ones lie after those, because each group's are read after
-        // its open intents have ended. The stream knows the chains that begin in between.
+        // The groups' ends are read twice, because the first ends may lie within chains. Each second end is read after
+        // the group's open transactions have finished, so it lies after those chains. The stream itself tracks the
+        // chains that begin in between.
         let second = Self::ends(client)?;
         if first == second {
             return Ok(first);

@@ -1,11 +1,12 @@
 //! Follows the parts of cross-group transactions through the stream of changes, so that a reader can stop where it has
 //! each transaction whole or not at all.
 //!
-//! A page does not say which of its changes and new accounts belong to a transaction. Its group is therefore asked for the
-//! transactions on the page, and all groups for the timestamps of their parts. Once the stream has returned a change
-//! of one part, each group *owes* its changes up to the end of its own part.
+//! A page does not say which of its changes and new accounts belong to a transaction. Its group is therefore asked for
+//! the transactions on the page, and all groups for the timestamps of their parts. Once the stream has returned a
+//! change of one part, each group *owes* the changes up to the end of its own part, which means that the reader must
+//! not stop before them.
 //!
-//! - Nothing is kept in a reader's position. A reader that begins within a transaction finds its earlier parts passed.
+//! - A reader's position stores none of this. If a reader begins within a transaction, the earlier parts count as read.
 //! - A reader may lack the right to see a part, so a group also stops owing when its page shows no such change.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,11 +30,13 @@ type Ends = Arc<[(usize, u64)]>;
 /// The stream's progress in one group, in timestamps.
 #[derive(Debug, Default)]
 struct Progress {
-    /// The parts that the stream has not passed, by their last timestamps, each with its first one.
+    /// The parts of transactions that the stream has not finished, keyed by their last timestamps. Each value has the
+    /// part's first timestamp.
     ahead: BTreeMap<u64, (u64, Ends)>,
     /// No change up to this time is still to come.
     passed: u64,
-    /// The end of the latest part that is known to be posted, and its value when the group's page was read.
+    /// The last timestamp of the latest part that is known to be committed, both now and when the group's page was
+    /// read.
     posted: u64,
     posted_at_read: u64,
 }
@@ -53,7 +56,8 @@ pub(super) struct Parts {
     /// The numbers of the transactions whose parts have yet to be located.
     listed: BTreeSet<u128>,
     groups: BTreeMap<usize, Progress>,
-    /// The time up to which each group owes changes.
+    /// For each group, the timestamp up to which its changes must be returned to complete the transactions that have
+    /// begun.
     owed: BTreeMap<usize, u64>,
 }
 
@@ -74,7 +78,8 @@ impl Parts {
     ) -> Result<(), ClientError> {
         let rows = changes.map(|change| (change.number.get(), change.event.timestamp.get()));
         let rows = Vec::from_iter(rows.filter(|(_, time)| *time > 0));
-        // The group scans all rows of a span, so a long run that the reader is not shown ends the span.
+        // The group scans all rows between two timestamps, so start a new range after each long run of rows that the
+        // reader does not see.
         for run in rows.chunk_by(|one, next| next.0.saturating_sub(one.0) <= EVENTS_MAX as u64) {
             let span = Span::new(run[0].1, run[run.len() - 1].1);
             self.ask(source, group, &cut::posted(span))?;
@@ -150,7 +155,8 @@ impl Parts {
         }
     }
 
-    /// Returns the ends of the transaction to which a group's change with this timestamp belongs.
+    /// Returns the last timestamp of each part of the transaction to which a group's change with this timestamp
+    /// belongs.
     fn transaction_at(&self, group: usize, time: u64) -> Option<&Ends> {
         let (_, (first, ends)) = self.groups.get(&group)?.ahead.range(time..).next()?;
         (*first <= time).then_some(ends)
@@ -169,7 +175,7 @@ impl Parts {
         unread.map(|(other, _)| *other).collect()
     }
 
-    /// Returns whether a group owes changes that it may have posted after its page was read.
+    /// Returns whether a begun transaction needs changes that a group may have committed after its page was read.
     pub(super) fn owes_unread(&self, group: usize) -> bool {
         (self.owed.get(&group)).is_some_and(|last| self.is_unread(group, *last))
     }
@@ -191,8 +197,9 @@ impl Parts {
         ends.is_some()
     }
 
-    /// Ends the debts of the groups that have no further change up to the owed time, and returns whether none is left.
-    /// `next` gives the timestamp of a group's next event, 0 if that is unknown, or `None` if its page has all its events.
+    /// Stops waiting for the groups that have no further change of a begun transaction, and returns whether all such
+    /// transactions are complete. `next` gives the timestamp of a group's next event, 0 if that is unknown, or `None`
+    /// if the group has no further event.
     pub(super) fn settle(&mut self, next: impl Fn(usize) -> Option<u64>) -> bool {
         self.owed.retain(|group, last| {
             let own = self.groups.entry(*group).or_default();

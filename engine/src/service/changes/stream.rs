@@ -35,7 +35,8 @@ use node::client::ClientError;
 const PAGE_MIN: usize = 16;
 /// The most events that are skipped in search of a position between chains.
 const OVERLAPPING_MAX: usize = 100_000;
-/// The nanoseconds by which the rest of a chain may overtake other groups' events, which must not starve.
+/// The rest of a begun chain may be returned before other groups' events that are up to this many nanoseconds older.
+/// The bound keeps those groups from starving.
 const OVERTAKING_NS_MAX: u64 = 1_000_000_000;
 /// A bound on the nanoseconds between the timestamps of two accounts of one chain in one group.
 const LINKED_NS_MAX: u64 = 1_000_000;
@@ -123,7 +124,7 @@ struct Page {
     events: VecDeque<Event>,
     /// True if the group may have had more events than the page holds.
     is_full: bool,
-    /// The position after the rows that follow the events, if those are many and the reader is shown none of them.
+    /// The position after a long run of rows that follows the events and that the reader may not see.
     bookmark: Option<Cursor>,
     /// The details of changes by their numbers, and of accounts by their ids.
     change_details: BTreeMap<u64, StoredDetails>,
@@ -437,7 +438,8 @@ impl Stream {
         let mut behind = Vec::from_iter(&end.0);
         let mut overlapping = 0;
         while overlapping < OVERLAPPING_MAX && self.read(source)?.is_some() {
-            // A group that has no further event can be before a bookmark in `end`.
+            // A group without further events may still be before `end`, if `end` only skips rows that the reader may
+            // not see.
             behind.retain(|&(group, end)| {
                 let seen = self.position.0.get(group).copied().unwrap_or_default();
                 !self.idle.contains(&(*group as usize))
@@ -592,7 +594,7 @@ impl Stream {
 /// The account to which a stream is limited.
 struct OneAccount {
     id: u128,
-    /// The groups that may have it now, if the group that is read has created it.
+    /// The groups that may have the account now, if it was created in the group that is being read.
     groups: Vec<u64>,
 }
 

@@ -22,7 +22,7 @@ use node::telemetry::notices::Severity;
 fn is_final(status: Status, request: Option<&ClientRequest>) -> bool {
     match status {
         Status::Malformed | Status::TooLarge | Status::UnknownOperation => true,
-        // A read must not wait for space on a disk, so its cut does without the closed time.
+        // A read must not wait for space on a disk, so it finds its snapshot without advancing this group's clock.
         Status::StorageFull => request.is_some_and(|one| matches!(one.phase, Phase::Cut(_))),
         _ => false,
     }
@@ -155,7 +155,7 @@ impl Coordinator {
     fn refused(&mut self, part_id: u64, status: Status, now: Time, out: &mut Vec<Effect>) {
         let refused = &self.sub_requests.all[&part_id];
         let (id, part) = (refused.in_flight, refused.part);
-        // Until its level has risen, a group takes no part in the check of ids.
+        // A group below format level 7 cannot check ids, and is skipped.
         let is_skipped =
             status == Status::UnknownOperation && id_check::is_check(refused.operation);
         let Some(request) = self.requests.all.get_mut(&id) else {

@@ -1,7 +1,9 @@
-//! Reads the present balances of `get_balances_at` again at a consistent cut, if they are in several groups.
+//! Reads the present balances of `get_balances_at` again from one consistent snapshot (a *cut*), if they are in several
+//! groups.
 //!
-//! An account's balance at a cut is its balance at the cut's time, plus its change during each late part. Every term
-//! is a balance at a past time, which no write changes.
+//! An account's balance at a cut is its balance at the cut's time, plus its change during each *late part*, which is a
+//! later transaction that another group had committed by that time. Every term is a balance at a past time, which no
+//! write changes.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +42,8 @@ const fn sums(row: &mut BalanceAt) -> [&mut U128; 4] {
     ]
 }
 
-/// Returns the time of a cut, and then the times before and at the end of each late part.
+/// Returns the time of a cut, and then the times just before and at the end of each later transaction that belongs to
+/// the cut.
 fn times_of(cut: &GroupCut) -> Vec<u64> {
     let spans = cut.late.iter();
     let ends = spans.flat_map(|span| [cut.time.max(span.first.get() - 1), span.last.get()]);

@@ -66,7 +66,8 @@ pub(super) struct ClientRequest {
     pub(super) body: Bytes,
     /// The ids of the current phase's sub-requests.
     pub(super) sub_requests: Vec<u64>,
-    /// The checks of ids that wait until other groups have answered theirs, each with its id.
+    /// The checks of ids that are held back until other groups have answered, which limits the bytes in flight. Each
+    /// has its sub-request id.
     pub(super) unsent_checks: Vec<(u64, SubRequest)>,
     pub(super) release: Release,
     /// The original operation, if the client uses an older protocol release and `request` was

@@ -104,8 +104,8 @@ impl ClientSessions {
             }
             _ => return Err(Reason::NoSession),
         };
-        // Groups that an earlier release runs at an old level would misread the requests of a transaction.
-        // An auditor begins none, and is told no level.
+        // A group at an old format level would misread the requests of a transaction. An auditor is exempt, because it
+        // begins no transaction and is not told the level.
         let may_cross = routing.has_several_groups() && session != AUDITORS_SESSION;
         if may_cross && number_at(12).unwrap_or(0) < LEVEL_MIN.into() {
             return Err(Reason::ReleaseTooHigh);

@@ -6,8 +6,9 @@
 //!                                   +---------------+------- no conflict ---------------+
 //! ```
 //!
-//! - A part is sent only after its claim was committed and all groups were read afterwards, or after its claim was
-//!   given up. Its group then refuses it, and its events run as transactions, which resolve the conflict.
+//! - A *claim* makes a part's ids visible to other writes. A part is sent only after its claim was committed and all
+//!   groups were read afterwards, or after its claim was given up. In the second case its group refuses it, and its
+//!   events run as transactions, which resolve the conflict.
 //! - No two parts mention the same id, because routing makes transactions of such events.
 //! - The parts themselves are the same with and without the check, so a retry finds the replies of the first attempt.
 //! - Changes of credit limits cannot run as transactions, and go on differently after the claim; see `credit_limits`.
@@ -49,7 +50,7 @@ enum Round {
     Check,
     /// These events are examined, each with the number of its group.
     Examine(Vec<(u64, Transfer)>),
-    /// The claims that a check of credit limits has met are revoked.
+    /// Other sessions' claims on the ids of credit limits are being revoked.
     Revoke,
     ExamineLimits,
     GiveUp,
@@ -137,7 +138,8 @@ impl IdCheck {
             Round::Examine(suspects) => {
                 for (nth, (group, event)) in suspects.iter().enumerate() {
                     let findings = Findings::of(answers, nth);
-                    // A pending transfer that was created after its lookup counts as later than its post.
+                    // If the pending transfer was created after the lookup, order that creation after this post, which
+                    // then rightly fails.
                     let conflict = (findings.about_id(*group))
                         .or_else(|| findings.about_references(*group, event))
                         .filter(|conflict| !matches!(conflict, Conflict::PendingIn(_)));
@@ -154,7 +156,7 @@ impl IdCheck {
         )
     }
 
-    /// Asks every group, because even a group that is asked for nothing confirms that it has not been split.
+    /// Asks every group, even one with nothing to check, because its answer confirms that it has not been split.
     fn questions(&self, groups: u64) -> Vec<PlannedRequest> {
         let parts = || self.spread.parts.iter().zip(&self.ids);
         let mut ids = Vec::new();
@@ -181,7 +183,8 @@ impl IdCheck {
         (0..groups).map(question).collect()
     }
 
-    /// Returns the events that mention something that a group has reported, part by part.
+    /// Returns, part by part, the events that use an id, an account or a hold for which a group has reported a possible
+    /// conflict.
     fn suspects(&self, answers: &[Bytes]) -> Vec<(u64, Transfer)> {
         let suspicious = id_check::suspicious(answers);
         let is_suspect = |event: &&Transfer| {

@@ -1,7 +1,9 @@
 //! Makes a read of several groups show one instant, so that it has each chain whole or not at all.
 //!
-//! A group lets a read wait for the open intents that it concerns, which suffices if one group has all that is asked
-//! for. Otherwise the groups' answers are of different instants, and the reply takes further rounds:
+//! A group makes a read wait for the prepared transactions that affect it, which suffices if one group has all that is
+//! asked for. Otherwise the groups' answers are of different instants, and the reply takes further rounds. A *cut* is a
+//! consistent snapshot of all groups, and a *late part* is a transaction after the cut's time that another group had
+//! committed by then.
 //!
 //! | the reply has | then |
 //! |---|---|
@@ -35,7 +37,7 @@ use crate::service::coordinator::client_request::{ClientRequest, RequestStep};
 use crate::service::coordinator::plan::{self, Phase, PlannedRequest, ReadPlan};
 use crate::service::coordinator::routing::Routing;
 
-/// The rounds of a read that concern a cut.
+/// The rounds in which a read finds a consistent snapshot of all groups, and reads from it.
 #[derive(Debug)]
 pub(super) enum Cutting {
     Search(CutSearch, Purpose),
@@ -45,20 +47,20 @@ pub(super) enum Cutting {
     Balances(PresentBalances, Vec<GroupCut>),
 }
 
-/// What a cut is searched for.
+/// The read for which a consistent snapshot is being found.
 #[derive(Debug)]
 pub(super) enum Purpose {
     /// The accounts in this reply are read again.
     Accounts(Bytes),
     Balances(PresentBalances),
-    /// A query begins. If the time is not 0, the groups have closed it, and the query ends there.
+    /// A query begins. If the time is not 0, no group can add an earlier row any more, and the query ends there.
     Query(u64),
 }
 
 /// The instant that a query shows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueryInstant<'a> {
-    /// The time that all groups have closed, or 0.
+    /// The time before which no group can add a row any more, or 0.
     pub(super) closed: u64,
     /// Each group's share of the cut. It is empty unless a filter needs one.
     pub(super) cut: &'a [GroupCut],
@@ -98,8 +100,9 @@ fn range_of(operation: u8, filter: &mut [u8]) -> Option<[&mut U64; 2]> {
     }
 }
 
-/// Returns whether a filter asks for the transfers of all ledgers up to the present, and could have two of one
-/// chain. In a query that has closed a time, that time is the present.
+/// Returns whether a filter needs a consistent snapshot, because it asks for the transfers of all ledgers up to the
+/// present and could match two of one chain. If the groups have closed a time for this query, that time counts as the
+/// present.
 fn needs_cut(operation: u8, filter: &[u8], closed: u64) -> bool {
     let mut copy = filter.to_vec();
     let Some([first, last]) = range_of(operation, &mut copy) else {

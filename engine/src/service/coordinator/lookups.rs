@@ -57,19 +57,20 @@ enum Round {
 pub(super) enum Next {
     Round(Lookups, Vec<PlannedRequest>),
     Spread(Spread),
-    /// The request needs a fence, and new lookups after it. Another coordinator may have found more, and may have had
-    /// its parts executed before the fence. The new lookups then find the same.
+    /// All groups must first promise to refuse their parts of the request, and the lookups are then repeated. Another
+    /// coordinator may have found more, and may have had its parts executed before that promise. The new lookups then
+    /// find the same.
     Fence,
 }
 
-/// The state of a request's fence.
+/// The state of a request's fence, which is the promise of all groups to refuse their parts of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Fence {
     #[default]
     Unset,
     /// Every group that had not executed its part will refuse it.
     Set,
-    /// A group's level has no fences.
+    /// A group's format level is too old for fences.
     Unknown,
 }
 
@@ -77,7 +78,7 @@ pub(super) enum Fence {
 struct Destination {
     /// The event's index in the request.
     at: usize,
-    /// The group that all later lookups will name too, if there is one.
+    /// The group to which every retry would send the event too, if that is certain.
     lasting: Option<u64>,
     /// The group that can judge the event, or has judged it in an earlier attempt.
     best: u64,
@@ -226,7 +227,7 @@ fn conclude(
         needs_fence.set(fence == Fence::Unset);
         let lasting = all.iter().map(|one| (one.at, one.lasting.unwrap_or(0)));
         let mut spread = split(later, &Vec::from_iter(lasting));
-        // The parts are made, so this moves only the events that run as transactions.
+        // The groups' parts are already built, so this moves only the events that run as transactions.
         spread.groups = best.groups;
         spread
     });
@@ -250,8 +251,9 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
 /// Returns the destination of each post or void that names no ledger. `used` has the groups that have used the
 /// events' own ids, and `pendings` the transfers that they name.
 ///
-/// A retry finds the rows of the first attempt, and must still find its transactions. So a stored row counts only
-/// if the request cannot have made it, or if the event was sent to that row's group in the first attempt.
+/// A retry sees the rows that the first attempt has stored, but must choose the same groups in order to find that
+/// attempt's transactions. So a stored row counts only if this request cannot have made it, or if the first attempt
+/// sent the event to that row's group.
 fn destinations(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,

@@ -309,8 +309,8 @@ impl ClientRequest {
         }
     }
 
-    /// Begins the lookups again. A group that no longer knows the session executes no part either, so the verdicts in
-    /// the answers do not matter.
+    /// Repeats the lookups after all groups have promised to refuse their parts. Their answers need no check, because a
+    /// group that has forgotten the session executes no part either.
     fn after_fence(&mut self, answers: &[Bytes], routing: &Routing) -> RequestStep {
         self.rerouting.fence = match answers.iter().any(Bytes::is_empty) {
             true => Fence::Unknown,

@@ -126,7 +126,7 @@ pub(super) struct ReadPlan {
     filters: Vec<(Filter, usize)>,
     /// The reply that an earlier round of this lookup has made, and that this round may confirm.
     pub(super) earlier: Option<Bytes>,
-    /// The closed time at which a query ends, if it also reads the late parts of the cut there. Otherwise 0.
+    /// If the query also reads the later transactions that belong to its snapshot, the time at which it ends. Otherwise 0.
     cut_at: u64,
 }
 

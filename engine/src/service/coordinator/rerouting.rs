@@ -62,7 +62,7 @@ pub(super) struct Rerouting {
     pub(super) suspended: Option<Box<Crossings>>,
     /// True if no reassignment was in progress at the last read of the directory.
     pub(super) is_settled: bool,
-    /// The fence that the request's lookups have needed.
+    /// Whether all groups have promised to refuse their parts, because a retry might split the request differently.
     pub(super) fence: Fence,
     reads: u64,
 }

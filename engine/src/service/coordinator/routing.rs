@@ -87,7 +87,8 @@ impl Routing {
         self.directory.groups() > 1 || self.remote.is_some()
     }
 
-    /// Takes the setting from the description of a session, in which it follows four numbers unless it is the default.
+    /// Reads from a session's description which ids are checked in all groups. The setting follows four numbers, and is
+    /// absent if it has its default.
     pub(super) fn note_unique_ids(&mut self, session: &[u8]) {
         if let Some(setting) = session.get(4 * size_of::<u32>()..) {
             self.unique_ids = UniqueIds::decode(setting).unwrap_or_default();

@@ -19,7 +19,7 @@ const STALL_NS: u64 = 2_000_000_000;
 pub(super) struct Turns {
     running: BTreeSet<u64>,
     parked: BTreeSet<u64>,
-    /// The time from which the next progress prolongs the parking.
+    /// The time after which progress of a running request extends the wait of the parked ones again.
     prolong_at: u64,
 }
 

@@ -166,7 +166,7 @@ impl Acceptor {
         if outlet.arrivals.try_send(arrival).is_err() {
             outlet.load.fetch_sub(1, Relaxed);
         }
-        // An error means that the counter in the kernel is full: then the thread wakes in any case.
+        // Waking fails only if the kernel's event counter is full, and the thread then wakes anyway.
         let _ = outlet.waker.wake();
     }
 }

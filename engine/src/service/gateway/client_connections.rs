@@ -247,7 +247,6 @@ impl ClientConnections {
             .map_or(id, |known| *known)
     }
 
-    /// Ends a connection.
     pub(crate) fn close(&mut self, id: ClientConnectionId) {
         if let Some(id) = self.get(id).map(|connection| connection.id) {
             self.slots[id.place as usize] = None;

@@ -52,8 +52,8 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
 /// The maximum number of sub-requests into which one request may be split. A request that needs
 /// more is invalid.
 pub(crate) const PARTS_MAX: usize = 65_536;
-/// The bytes of one write's checks of ids from which further groups are asked only as others answer. Each group
-/// gets all ids, and a core refuses the reads that overflow its queue.
+/// Once a write's checks of ids have this many bytes in flight, further groups are asked only as others answer. Each
+/// group gets all ids, and a core refuses the reads that overflow its queue.
 pub(crate) const CHECK_WINDOW_BYTES: usize = 2 * MESSAGE_BYTES_MAX;
 /// The maximum number of one read's sub-requests that are in flight.
 pub(crate) const READ_WINDOW: usize = 128;

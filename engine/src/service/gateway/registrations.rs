@@ -48,7 +48,7 @@ impl Registrations {
             .fetch_add(1, Ordering::Release)
             .is_multiple_of(WAKE_EVERY)
         {
-            // An error means that the counter in the kernel is full: then the thread wakes in any case.
+            // Waking fails only if the kernel's event counter is full, and the thread then wakes anyway.
             self.threads.iter().for_each(|thread| drop(thread.wake()));
         }
     }

@@ -123,7 +123,8 @@ impl Event for CreditLimit {
         }
     }
 
-    /// Only the repetitions of an id count, because the events are handed back, and the first must be executed.
+    /// Only the later uses of an id count. These events are returned to the client unexecuted, so the first use must be
+    /// executed for the client to make progress.
     fn entangled(events: &[Self], groups: &[u64]) -> BTreeSet<usize> {
         let mut first = FxHashMap::default();
         let is_repetition =
@@ -200,12 +201,13 @@ pub(crate) struct Spread {
     pub(crate) corrections: Vec<Correction>,
 }
 
-/// The result of a failed event that its group cannot know, because it depends on another group.
+/// A status that replaces the one from an event's own group, because the true cause of the failure lies in another
+/// group.
 #[derive(Debug)]
 pub(crate) struct Correction {
     /// The event's index in the request.
     pub(crate) event: usize,
-    /// The status that is corrected. A group may have stored another one for an earlier attempt, which stands.
+    /// The status to replace. If the group has stored a different one in an earlier attempt, that one is kept.
     pub(crate) replaced: u32,
     pub(crate) status: u32,
     /// The timestamp of the record that the event repeats, or 0.

@@ -17,7 +17,7 @@ use crate::service::coordinator::withdrawal::{NOT_BEGUN, WITHDRAWN};
 use crate::service::ledger_client::LedgerClientError;
 use crate::service::ledger_client::slot::{Filled, Pending, Slot};
 
-/// A call that waits for long, as for a failed site, pauses for this share of its wait so far, up to the maximum.
+/// A call that has waited long, as for a failed site, pauses for this fraction of its wait so far, up to a maximum.
 const LONG_WAIT_SHARE: u64 = 16;
 const LONG_PAUSE_NS_MAX: u64 = 2_000_000_000;
 

@@ -47,11 +47,12 @@ pub(super) struct Demands {
     redirected: BTreeMap<u64, u64>,
     /// The number of tries of each write that may have been executed, by sub-request id.
     open_tries: BTreeMap<u64, u32>,
-    /// Whether a leader has called the copies impossible since the client was last idle.
+    /// What is known about writes whose demanded copies a leader has reported as impossible, since the client was last
+    /// idle.
     impossible: Option<Impossible>,
 }
 
-/// What is known of the writes whose copies are impossible.
+/// Whether a write whose demanded copies cannot be made may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Impossible {
     NotExecuted,
@@ -157,8 +158,8 @@ impl Demands {
         }
     }
 
-    /// Counts the answer to a try of a write. If its copies are impossible, it becomes a refusal that the coordinator
-    /// does not repeat.
+    /// Counts the answer to one try of a write. If the leader says that the demanded copies cannot be made, the answer
+    /// becomes a refusal that the coordinator does not retry.
     fn count_answer(&mut self, head: &mut ReplyHead) {
         let Some(open) = self.open_tries.get_mut(&head.id) else {
             return;
@@ -177,8 +178,8 @@ impl Demands {
         }
     }
 
-    /// Corrects the reason for which the coordinator has ended a request, if that may be its impossible copies.
-    /// `is_untouched` says that the request is known not to have been executed.
+    /// Corrects the reason for which the coordinator has ended a request, if the cause may be that its demanded copies
+    /// cannot be made. `is_untouched` says that the request is known not to have been executed.
     pub(super) fn correct(&self, reason: &mut Reason, is_untouched: &mut bool) {
         match self.impossible {
             Some(Impossible::MaybeExecuted) if *reason == Reason::InvalidOperation => {

@@ -286,7 +286,7 @@ pub struct PendingDetails<T> {
     lookup: DetailLookup,
     sent: Option<Pending<DetailPart>>,
     convert: fn(StoredDetails) -> Option<T>,
-    /// If each element has two keys, this changes it by what the second has found.
+    /// If each element is looked up under two keys, this function merges the second result into the first.
     amend: Option<fn(&mut T, StoredDetails)>,
 }
 

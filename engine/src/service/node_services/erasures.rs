@@ -1,4 +1,4 @@
-//! The thread that carries erasures to those files of a node which the erasing group does not know.
+//! The thread that removes the keys of erased attachments from a node's files which do not belong to the erasing group.
 //!
 //! - The archived log of a group has the keys of accounts that a split has moved to another group, which may be on
 //!   other nodes. The group purges its files when it learns of their erasures.

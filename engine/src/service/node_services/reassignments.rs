@@ -38,7 +38,8 @@ enum Refusal {
 /// The lost reassignments that cannot be repeated, each as its version, its new group and its ledgers.
 type Refused = BTreeSet<(u32, u64, Vec<u32>)>;
 
-/// The groups that this process has yet to tell of the new groups to which they give half of their lanes.
+/// The *donors* that this process has yet to notify. A donor is a group that gives half of its timestamps to a new
+/// group.
 ///
 /// A split tells its donor itself. But a split below format level 7 has not, and a donor may forget the step when an
 /// operator accepts a loss, for which a node is restarted. So each process repeats the step once.
@@ -50,7 +51,7 @@ struct UntoldDonors {
 }
 
 impl UntoldDonors {
-    /// The donors take turns, so that one without a leader holds up no other.
+    /// Notifies one donor. They are taken in rotation, so that a group without a leader delays no other.
     async fn tell_one(&mut self, calls: &Calls, published: &Directory, round: u64) -> Option<()> {
         let known = std::mem::replace(&mut self.groups, published.groups());
         if known < self.groups {
@@ -90,8 +91,8 @@ pub(super) async fn carry_out(calls: Calls, has_store: bool) {
     }
 }
 
-/// Returns the group that is compared with group 0 in this round. Besides the known `groups`, that is in
-/// turn each core's next one, because group 0 may have forgotten it, and the groups between may have vanished.
+/// Returns the group whose directory is compared with group 0's in this round. The rotation covers the known `groups`,
+/// and also the next possible group of each core, because group 0 may have forgotten a split.
 fn group_to_check(round: u64, groups: u64, cores: u16) -> u64 {
     match 1 + round % groups {
         known if known < groups => known,
@@ -181,7 +182,8 @@ async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refu
     let narrowed = match donor.filter(|_| last.is_split) {
         None => None,
         Some(donor) => match narrow_lane(calls, donor, proposed).await {
-            // Below format level 7 the groups share the lane, until `UntoldDonors` ends that.
+            // Below format level 7 both groups keep the same set of timestamps, until `UntoldDonors` divides it after
+            // the upgrade.
             Err(Status::UnknownOperation | Status::Malformed) => None,
             narrowed => Some(narrowed.ok()??),
         },
@@ -205,8 +207,8 @@ async fn reassign(calls: &Calls, proposed: &Directory) -> Option<Result<(), Refu
     Some(Ok(()))
 }
 
-/// Has a donor narrow its lane, and returns the version with the time at which it has done so. Returns `None` if
-/// the step must be tried again.
+/// Asks a group to give up half of its timestamps, and returns the directory with the time at which it has done so.
+/// Returns `None` if the step must be tried again.
 async fn narrow_lane(
     calls: &Calls,
     donor: u64,

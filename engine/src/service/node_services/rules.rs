@@ -35,8 +35,8 @@ pub(super) async fn carry_versions(calls: Calls) {
     }
 }
 
-/// Gives group 0 its next version if `group` has that version already, which happens only after an accepted loss. An
-/// officer could otherwise put other rules under the same number.
+/// Gives group 0 its next version of the rules if `group` has that version already, which happens only after an
+/// accepted loss. An operator could otherwise install different rules under the same number.
 async fn carry_back(calls: &Calls, group: u64) -> Option<()> {
     let newest = |reply: &[u8]| Some(RulesState::read_from_prefix(reply).ok()?.0.newest.get());
     let get = |version: u64| version.to_le_bytes().to_vec();

@@ -1,4 +1,4 @@
-//! The scales of a region's ledgers, which it reports to the other regions.
+//! The scales (numbers of decimal places) of a region's ledgers, which it reports to the other regions.
 //!
 //! A payer writes an amount for another region in decimals, and only the scale that the ledger has in that region turns
 //! it into the right number of units. A definition of the same ledger in the payer's region must not decide that.
@@ -18,7 +18,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::service::region::Region;
 
-/// The most runs in a report, which leaves room in it for the reports of the nodes.
+/// The maximum number of ranges of ledgers in a report. It leaves room for the reports of the nodes.
 const RUNS_MAX: usize = 2_000;
 
 /// The number of definitions that one request asks for.
@@ -46,7 +46,7 @@ pub(crate) struct Scales {
 }
 
 impl Scales {
-    /// The scales of a region whose version reports none.
+    /// The value for a region whose release is too old to report scales.
     pub(super) const UNREPORTED: Self = Self {
         runs: Vec::new(),
         complete_below: u64::MAX,
@@ -130,7 +130,8 @@ impl ScaleReader {
     /// Reads the new definitions, and puts the scales of the region's own ledgers into its report. If the cluster does
     /// not answer, the report stays as it is.
     pub(crate) fn round(&mut self) -> Option<()> {
-        // A ledger that another region has kept was read with the scale that it had there.
+        // After a change of the map, read all definitions again. A ledger that another region used to keep was read
+        // with that region's scale.
         if self.region.refresh() {
             self.defined.clear();
         }

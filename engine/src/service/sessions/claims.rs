@@ -7,7 +7,7 @@
 //! - A request that has made a claim is executed only while that claim stands. A revoked claim cannot be made
 //!   again, so no copy of the request, however late, is executed without one.
 //! - A claim needs no timeout, because nobody waits for it: a competitor revokes it.
-//! - The ids of a claim and of a check ascend. A sender that breaks this rule only loses its own protection.
+//! - The ids of a claim and of a check ascend. If a sender breaks this rule, only its own ids can go unchecked.
 
 use machine::sessions::table::{Asked, Found};
 use machine::sessions::{CLAIMED, KEPT_BYTES_MAX};
@@ -18,7 +18,8 @@ use zerocopy::little_endian::U128;
 
 use crate::service::sessions::{MOVED, Once, Outcome, Sessions, Verdict, judge, write_verdict};
 
-/// The reply to a check that has met a claim. Every other reply has whole ids.
+/// The reply to a check of ids if another request has claimed one of them. It is one byte, whereas every other reply
+/// consists of whole ids.
 pub(super) const IS_CLAIMED: &[u8] = &[1];
 
 /// The numbers of the operations that concern claims.
@@ -30,7 +31,8 @@ pub struct Claims {
     pub claim: Once,
     /// Revokes the claims that a check with the same body would meet.
     pub revoke: u8,
-    /// The read of the inner state machine whose one byte, unless it is zero, ends the description of a session.
+    /// The read operation of the inner state machine whose one-byte answer is appended to a session's description,
+    /// unless it is zero.
     pub setting: u8,
 }
 
@@ -97,8 +99,8 @@ impl<M: StateMachine> Sessions<M> {
         });
     }
 
-    /// Returns whether a request is a check, and one of its ids is claimed. A claim turns into a row and never the
-    /// other way round, so the inner state machine's part of the check must not come before this one.
+    /// Returns whether a request is a check of ids, and one of them is claimed. Claims must be examined before the
+    /// stored rows, because a claim can become a row but a row never becomes a claim.
     pub(super) fn meets_claim(&self, operation: u8, payload: &[u8]) -> bool {
         let (_, operation, payload) = self.split(operation, payload);
         self.claims.is_some_and(|claims| {

@@ -17,7 +17,7 @@ pub(crate) struct Ledgers<'a> {
     /// True if the events are accounts whose ids must be new to all groups. Each chain is then a transaction.
     pub(crate) checks_ids: bool,
     pub(crate) chains: Chains,
-    /// True if no coordinator of another version can get a retry of the request, and expect other parts.
+    /// True if no retry of the request can reach a coordinator of another release, which might split it differently.
     pub(crate) is_only_coordinator: bool,
 }
 

@@ -328,6 +328,6 @@ fn a_clients_own_coordinator_hands_a_batch_back_whole_if_few_events_precede_its_
     assert_eq!(events_in_parts(5, 20, true), 0);
     assert_eq!(events_in_parts(5, 20, false), 5);
     assert_eq!(events_in_parts(10, 20, true), 10);
-    // So few chains would not run as one transaction.
+    // This batch has too few chains to be combined into one transaction.
     assert_eq!(events_in_parts(1, 6, true), 1);
 }
