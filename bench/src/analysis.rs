@@ -45,7 +45,7 @@ pub struct SavedReport {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SavedRun {
-    /// The id of the run, or those of all merged runs with commas between them.
+    /// The id of the run. A merged report has the ids of all its runs, separated by commas.
     id: String,
     duration_s: f64,
 }
@@ -144,7 +144,8 @@ impl SavedReport {
         all.filter_map(|(name, text)| Some((name.as_str(), decode(text)?)))
     }
 
-    /// Returns the settings that a report has apart from its table, which those of earlier releases lack.
+    /// Returns the settings that are fields of the report. Reports of earlier releases have only these, and no
+    /// table of settings.
     fn settings_in_fields(&self) -> [(&'static str, String); 8] {
         let or_usual =
             |name: &str, usual: &str| if name.is_empty() { usual } else { name }.to_owned();

@@ -37,7 +37,8 @@ pub struct Comparison {
     pub differ: Option<bool>,
     /// True if a figure of the second report is worse beyond noise.
     pub worse: bool,
-    /// The figures that both reports have and call valid. A report that has failed its verification has none.
+    /// The figures that both reports have and mark as valid. The list is empty if a report has failed its
+    /// verification.
     pub figures: Vec<Difference>,
     /// The settings in which the reports differ, and the reasons why figures are not judged.
     pub notes: Vec<String>,

@@ -78,8 +78,8 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
     })
 }
 
-/// Returns the settings of the merged report. They must be equal in all reports, except that runs at the same time
-/// may have different shares of the load, which are then listed.
+/// Returns the settings of the merged report. They must be equal in all reports, except that simultaneous runs may
+/// differ in their share of the load, such as their rate. All values of such a setting are listed.
 fn merge_settings(
     reports: &[(String, SavedReport)],
     are_consecutive: bool,

@@ -29,7 +29,6 @@ fn parse_process_cpu(stat: &str, ticks_per_s: u64) -> Option<u64> {
     Some((user + system) * (1_000_000_000 / ticks_per_s.max(1)))
 }
 
-/// Returns the resident memory of a process, in bytes.
 pub(crate) fn process_resident(pid: u32) -> Option<u64> {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
     let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
@@ -189,7 +188,6 @@ pub fn bytes_below(folder: &Path) -> u64 {
     entries.map(bytes).sum()
 }
 
-/// Returns the number of processors that this process may use.
 pub(crate) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
@@ -203,7 +201,6 @@ fn value_of(file: &str, key: &str) -> Option<String> {
     Some(value.trim().to_owned())
 }
 
-/// Returns the model name of the first processor.
 pub(crate) fn processor_model() -> Option<String> {
     value_of("/proc/cpuinfo", "model name")
 }
@@ -230,12 +227,10 @@ pub fn kernel() -> Option<String> {
     trimmed("/proc/sys/kernel/osrelease")
 }
 
-/// Returns the name of the kernel's current clock source.
 pub(crate) fn clock_source() -> Option<String> {
     trimmed("/sys/devices/system/clocksource/clocksource0/current_clocksource")
 }
 
-/// Returns the frequency governor of the first processor.
 pub(crate) fn governor() -> Option<String> {
     trimmed("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor")
 }

@@ -12,7 +12,6 @@ pub(crate) struct Ticker {
 }
 
 impl Ticker {
-    /// Creates a timer that is not set.
     pub(crate) fn unset() -> Result<Self, BenchError> {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)
@@ -70,7 +69,6 @@ impl rustix::fd::AsFd for Ticker {
     }
 }
 
-/// Converts nanoseconds to a `timespec`.
 pub(crate) fn timespec(ns: u64) -> Timespec {
     let seconds =
         i64::try_from(ns / 1_000_000_000).expect("64 bits of nanoseconds are few seconds");

@@ -65,12 +65,10 @@ impl StreamLog {
         }
     }
 
-    /// Returns the number of the stream.
     pub(crate) fn stream(&self) -> u16 {
         self.stream
     }
 
-    /// Returns the group to which the stream's batches go.
     pub(crate) fn group(&self) -> u32 {
         self.group
     }
@@ -94,12 +92,10 @@ impl StreamLog {
         }
     }
 
-    /// Records that all transfers of a batch were acknowledged.
     pub(crate) fn acknowledged(&mut self, sequence: u32) {
         self.fates[sequence as usize] = Fate::Acknowledged;
     }
 
-    /// Records that all transfers of a batch were refused.
     pub(crate) fn refused(&mut self, sequence: u32) {
         self.fates[sequence as usize] = Fate::Refused;
     }
@@ -198,9 +194,7 @@ impl StreamLog {
 /// The numbers of transfers by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
-    /// The number of acknowledged transfers.
     pub acknowledged: u64,
-    /// The number of refused transfers.
     pub refused: u64,
     /// The number of transfers that got no reply.
     pub in_doubt: u64,
@@ -214,17 +208,14 @@ impl Positions {
         }
     }
 
-    /// Adds an index to the set.
     pub(crate) fn insert(&mut self, position: u32) {
         self.bits[(position / 64) as usize] |= 1 << (position % 64);
     }
 
-    /// Returns whether the set contains an index.
     pub(crate) fn contains(&self, position: u32) -> bool {
         self.bits[(position / 64) as usize] & (1 << (position % 64)) != 0
     }
 
-    /// Returns the number of indexes in the set.
     pub(crate) fn len(&self) -> u64 {
         self.bits
             .iter()

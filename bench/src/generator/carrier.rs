@@ -107,7 +107,6 @@ impl Carrier {
         self.sessions.flights.is_empty()
     }
 
-    /// Returns whether the connection has completed its handshake.
     pub(crate) fn is_greeted(&self) -> bool {
         self.line.is_greeted()
     }

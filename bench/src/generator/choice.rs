@@ -7,10 +7,7 @@
 #[derive(Clone, Debug)]
 pub(crate) enum Choice {
     /// Every account is equally likely.
-    Uniform {
-        /// The number of accounts.
-        count: u32,
-    },
+    Uniform { count: u32 },
     /// Account `k` has the weight `1 / (k + 1)^theta`. It is sampled by Walker's alias method.
     Zipf {
         /// The alias table. A draw picks a column. It returns the column's index if a random number is
@@ -19,7 +16,6 @@ pub(crate) enum Choice {
     },
 }
 
-/// One column of the alias table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column {
     keep: u32,

@@ -115,7 +115,6 @@ impl Connection {
         self.wire.is_greeting()
     }
 
-    /// Returns whether the protocol's handshake is complete.
     pub(crate) fn is_greeted(&self) -> bool {
         self.greeting == Greeting::Done
     }

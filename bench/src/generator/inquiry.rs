@@ -29,8 +29,8 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 /// The largest number of findings of one kind that are kept for a replica.
 const FINDINGS_MAX: usize = 3;
-/// The number of ids among which two change places. Each swap tests three searches in the indexes, which
-/// makes about fifty for a chapter. In old history, each of them waits for the disk.
+/// Two ids are swapped in every run of this many. Each swap makes the replica search its indexes three times, and
+/// so about fifty times per chapter (a file of past transfers). In old history, each search waits for the disk.
 const SWAP_EVERY: usize = 4_096;
 /// The interval in nanoseconds, and the largest number of attempts, for retrying a busy replica.
 const RETRY_NS: u64 = 5_000_000;

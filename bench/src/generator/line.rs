@@ -77,7 +77,6 @@ impl LeaderConnection {
         self.node
     }
 
-    /// Returns whether the connection has completed its handshake.
     pub(crate) fn is_greeted(&self) -> bool {
         self.connection.as_ref().is_some_and(Connection::is_greeted)
     }

@@ -208,8 +208,7 @@ fn inquire(
     })
 }
 
-/// Two counts of unanswered transfers: those that the first replica has, and those on which the
-/// replicas disagree.
+/// Counts the unanswered transfers that the first replica has, and those on which the replicas disagree.
 #[derive(Default)]
 struct Doubtful {
     applied: u64,

@@ -41,7 +41,6 @@ pub(crate) struct Snapshot {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeSnapshot {
     pub(crate) cpu_ns: Option<u64>,
-    /// The name and the CPU time of each thread, by its id.
     pub(crate) threads: BTreeMap<u32, (String, u64)>,
     /// For each core, the number of stalls of each length, if the core times the turns of its event
     /// loop.
@@ -112,7 +111,8 @@ impl Snapshot {
     }
 
     /// Returns the number of new Raft terms since an earlier snapshot of a cluster with this many groups. Returns
-    /// `None` if a group may have had an election unseen, because neither its leader nor a new term was found.
+    /// `None` if an election may have been missed, because neither a group's leader nor a node with a newer term
+    /// has answered.
     pub(crate) fn elections_since(&self, earlier: &Self, groups: u32) -> Option<u64> {
         let newest = |snapshot: &Self, group: u32| {
             let all = snapshot.nodes.iter();
@@ -123,7 +123,7 @@ impl Snapshot {
                 (newest(earlier, group)?, newest(self, group)?);
             (has_leader || after > before).then(|| after.saturating_sub(before))
         };
-        // Groups that splits have added count too.
+        // The groups that were split off during the run count too.
         let known = earlier.nodes.iter().flat_map(|node| node.terms.keys());
         let groups = groups.max(known.max()? + 1);
         let each = Vec::from_iter((0..groups).map(of_group));
@@ -169,7 +169,7 @@ impl NodeSnapshot {
     }
 }
 
-/// Returns the increase of a counter, or `None` if either value is unknown, or if the counter has begun anew.
+/// Returns the increase of a counter, or `None` if either value is unknown or the counter was reset.
 pub(crate) fn grown(before: Option<u64>, after: Option<u64>) -> Option<u64> {
     after?.checked_sub(before?)
 }

@@ -72,7 +72,7 @@ pub(crate) struct Loaded {
     pub(crate) opened: Snapshot,
     pub(crate) closed: Snapshot,
     pub(crate) hiccup: Histogram<u64>,
-    /// All latencies by the second. It is empty unless an interval log was requested.
+    /// The latency histograms of each second. It is empty unless an interval log was requested.
     pub(crate) seconds: Seconds,
 }
 

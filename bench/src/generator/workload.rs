@@ -17,13 +17,9 @@ use crate::basics::options::Options;
 use crate::generator::choice::{Choice, scale};
 use ledger::transfer::{Transfer, TransferFlags};
 
-/// The size of an account or a transfer, in bytes.
 pub(crate) const RECORD_SIZE: usize = 128;
-/// The size of an id, in bytes.
 pub(crate) const ID_SIZE: usize = 16;
-/// The `ledger` field of every account and transfer.
 pub(crate) const LEDGER: u32 = 700;
-/// The `code` field of every account and transfer.
 pub(crate) const CODE: u16 = 1;
 /// The largest amount of a transfer. The smallest is 1.
 const AMOUNT_MAX: u64 = 1 << 14;
@@ -46,11 +42,8 @@ pub(crate) struct BatchKey {
 /// The accounts and the amount of a transfer. Accounts are numbered from 0 within their group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Move {
-    /// The number of the account that is debited.
     pub debit: u32,
-    /// The number of the account that is credited.
     pub credit: u32,
-    /// The amount of the transfer.
     pub amount: u64,
 }
 
@@ -99,12 +92,10 @@ impl Workload {
         self.run
     }
 
-    /// Returns the number of transfers in a batch.
     pub(crate) fn batch(&self) -> u32 {
         self.batch
     }
 
-    /// Returns the number of accounts in a group.
     pub(crate) fn accounts(&self) -> u32 {
         self.accounts
     }

@@ -23,7 +23,6 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Starts the probe's thread.
     pub(crate) fn start(clock: Clock) -> Result<Self, BenchError> {
         let failed = BenchError::io("starting the hiccup probe");
         let timer = Ticker::every(PERIOD_NS)?;

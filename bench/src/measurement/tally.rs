@@ -108,7 +108,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Returns an empty tally. If `intervals` is true, it also keeps its latencies by the second.
+    /// Returns an empty tally. If `intervals` is true, it also keeps separate latencies for each second.
     pub(crate) fn new(timeline: Timeline, intervals: bool) -> Self {
         let seconds = timeline.seconds();
         Self {
@@ -212,7 +212,6 @@ impl Tally {
         }
     }
 
-    /// Records that transfers were acknowledged.
     pub(crate) fn accepts(&mut self, transfers: u64, at: u64) {
         if self.timeline.measures(at) {
             self.accepted += transfers;
@@ -220,7 +219,6 @@ impl Tally {
         }
     }
 
-    /// Records that the ledger refused a transfer.
     pub(crate) fn refuses(&mut self, status: u32, at: u64) {
         let known = CreateTransferStatus::from_number(status);
         if let Some(full @ (TransfersFull | PendingsFull)) = known {

@@ -20,7 +20,6 @@ use std::time::Duration;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection to one core of one node.
 #[derive(Debug)]
 pub(crate) struct Control {
     node: u32,
@@ -89,7 +88,6 @@ impl Control {
         })
     }
 
-    /// Returns the number of cores of the node.
     pub(crate) fn cores(&self) -> u32 {
         self.connection.welcome().cores.into()
     }

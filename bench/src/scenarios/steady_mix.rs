@@ -18,7 +18,7 @@ use crate::throughput::clients::mix::{Mix, Stream};
 
 pub(super) struct SteadyMix {
     mix: Mix,
-    /// The transfers per second, and in each request.
+    /// The transfers per second. The next field has the transfers per request.
     rate: f64,
     batch: u32,
 }
@@ -113,7 +113,7 @@ fn by_second(records: &[Record], batch: u32) -> Vec<u64> {
         .iter()
         .filter(|one| one.outcome.is_created())
         .for_each(|one| transfers[second(one)] += u64::from(batch));
-    // The last second is not whole.
+    // The last second is incomplete.
     transfers.pop();
     transfers
 }

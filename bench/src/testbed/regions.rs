@@ -119,7 +119,7 @@ impl Regions {
         self.folder().join(format!("tls/region-{name}"))
     }
 
-    /// Writes a map under this file name. Running nodes never see half of it.
+    /// Writes a map under this file name. The write is atomic, so running nodes never read a partial map.
     pub fn write_map(&self, file: &str, text: &str) -> Result<(), BenchError> {
         let path = self.folder().join(file);
         let new = path.with_extension("new");

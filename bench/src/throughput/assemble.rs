@@ -37,7 +37,7 @@ pub(crate) struct Measured {
     pub(crate) is_existing: bool,
     /// True if the cluster has several groups, and the load's ids were not checked against all of them.
     pub(crate) skips_id_check: bool,
-    /// True if a client library sent the load, which tells nothing about its connections and retries.
+    /// True if a client library sent the load. Such a library does not report its connections and retries.
     pub(crate) uses_clients: bool,
     pub(crate) run_id: u64,
     /// The age of the backup, if the replicas had an object store.

@@ -65,9 +65,10 @@ pub enum Existing {
 }
 
 impl Existing {
-    /// Returns whether an operator has exempted numeric ids from the check against all groups. TigerBeetle's protocol
-    /// cannot ask for that setting, so gateways get a transfer without accounts in two ledgers. It books nothing, and
-    /// the second one fails for another reason if the first has spent its id.
+    /// Returns whether an operator has turned off the check that numeric ids are unique across groups.
+    /// TigerBeetle's protocol cannot read that setting, so gateways are probed with an invalid transfer that is
+    /// sent to two ledgers. Neither attempt books anything. With the check, the second one fails because the first
+    /// has used up the id.
     fn exempts_numeric_ids(&self, session: &Session, mix: &Mix) -> bool {
         let Self::Nodes(discovery) = self else {
             let unused = u128::from(mix.run) << 64 | u128::from(u64::MAX >> 1);

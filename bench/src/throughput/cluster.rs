@@ -56,7 +56,6 @@ impl Cluster {
         })
     }
 
-    /// Returns the addresses of the replicas.
     pub(crate) fn target(&self) -> &Target {
         &self.target
     }
@@ -70,7 +69,6 @@ impl Cluster {
         (access, &mut self.nodes)
     }
 
-    /// Returns the disk that holds the cluster's folder.
     pub(crate) fn disk(&self) -> &Disk {
         &self.disk
     }

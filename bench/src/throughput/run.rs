@@ -320,7 +320,7 @@ fn measure(
         target: target.target.clone(),
         is_secured: target.keys.is_some(),
         is_existing: false,
-        // This load goes straight to the groups.
+        // This load goes straight to the groups, so no gateway checks its ids in the other groups.
         skips_id_check: target.groups > 1,
         uses_clients: false,
         run_id: workload.run(),

@@ -1,7 +1,7 @@
-//! The one table of the settings that decide what a run measures, by which reports are compared and merged.
+//! The table of the settings that determine what a run measures. Reports are compared and merged by it.
 //!
-//! The table takes its sources apart field by field, so a new setting does not compile until it is listed or
-//! left out here.
+//! The code destructures the options field by field, so a new option does not compile until it is either listed or
+//! explicitly ignored here.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -12,7 +12,7 @@ use crate::measurement::warning::Warning;
 use crate::throughput::clients::{ClientLoad, FIRST_LEDGER};
 use crate::throughput::run::Extras;
 
-/// The settings in which runs at the same time may differ, because each brings its own share of the load.
+/// The settings in which simultaneous runs may differ, because each run sends its own share of the load.
 pub(crate) const SHARES: [&str; 6] = [
     "rate",
     "clients",
@@ -64,7 +64,7 @@ pub(crate) fn rate(rate: Option<f64>) -> String {
 
 fn of_options(options: &Options) -> Rows {
     let Options {
-        // The report has these as the cluster tells them.
+        // The report takes these from the cluster itself.
         replicas: _,
         cores: _,
         groups: _,
@@ -127,7 +127,7 @@ fn of_options(options: &Options) -> Rows {
 
 fn of_extras(extras: Extras) -> Rows {
     let Extras {
-        // These are among the features.
+        // The setting `features` covers these.
         certify: _,
         rules: _,
         random_ids: _,
@@ -137,7 +137,7 @@ fn of_extras(extras: Extras) -> Rows {
     } = extras;
     let (workload, protocol) = clients.map_or(("plain", "direct"), ClientLoad::names);
     let ClientLoad {
-        // These are in the names of the workload and the protocol, and among the features.
+        // The names of the workload and the protocol, and the setting `features`, cover these.
         is_bank: _,
         uses_gateways: _,
         uses_http: _,

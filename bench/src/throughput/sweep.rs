@@ -35,7 +35,7 @@ pub struct Step {
     /// The results. Latencies include any lateness of the generator, so they are never too low.
     #[serde(flatten)]
     pub figures: RunFigures,
-    /// The reason why the step has missed the goal, or `None` if it has kept it.
+    /// The reason why the step has missed the goal, or `None` if it has met it.
     pub missed: Option<&'static str>,
 }
 
@@ -49,7 +49,7 @@ pub struct Sweep {
     pub passed: bool,
     /// The goal for the 99th percentile, in nanoseconds.
     pub p99_goal_ns: u64,
-    /// The highest offered rate that has kept the goal, if any has.
+    /// The highest offered rate that has met the goal, if any has.
     pub best_tx_per_s: Option<f64>,
     /// The first line of the closed loop's report, which has the capacity and the conditions.
     pub capacity: String,

@@ -22,7 +22,7 @@ use crate::books::{Books, Entry, Reply};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// The transfers or entries in one call, and the calls that are in flight.
+/// The number of transfers or entries in one call. The next constant is the number of calls in flight.
 const CALL_EVENTS: usize = 8_000;
 const CALLS_IN_FLIGHT: usize = 4;
 const WARM_UP_NS: u64 = 1_000_000_000;
@@ -72,7 +72,7 @@ fn pair(random: &mut SplitMix64, accounts: u64) -> (u64, u64) {
     (first, (first + 1 + random.below(accounts - 1)) % accounts)
 }
 
-/// Keeps calls in flight, and returns the events a second that were completed after the warm-up.
+/// Keeps calls in flight, and returns how many transfers or entries were completed per second after the warm-up.
 fn rate<C>(
     seconds: u64,
     mut send: impl FnMut() -> Outcome<C>,

@@ -35,7 +35,6 @@ impl Targets {
     }
 }
 
-/// One restored cluster.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Restored {
     /// The restored time, in nanoseconds since the Unix epoch.

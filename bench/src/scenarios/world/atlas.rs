@@ -36,7 +36,6 @@ pub struct Atlas {
     continents: Vec<String>,
     /// False if the round trips come from the model.
     is_measured: bool,
-    /// The round-trip time in milliseconds, by the indexes of both sites.
     round_trips: BTreeMap<(usize, usize), f64>,
 }
 
@@ -152,7 +151,6 @@ impl Atlas {
         self.positions.get(self.name(site)).copied()
     }
 
-    /// Returns the number of countries that have a site.
     pub(crate) fn countries(&self) -> usize {
         self.sites
             .iter()

@@ -97,7 +97,7 @@ impl Region {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Pauses the nodes at a site, or lets them go on.
+    /// Pauses the processes of the nodes at a site, or resumes them.
     pub(crate) fn darken(&self, site: usize, is_dark: bool) -> Result<(), BenchError> {
         let signal = if is_dark { Signal::STOP } else { Signal::CONT };
         let mut nodes = (0..self.sites.len()).filter(|node| self.sites[*node] == site);

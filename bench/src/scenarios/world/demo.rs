@@ -133,7 +133,8 @@ impl Demo {
         let (firsts, others): (Vec<usize>, Vec<usize>) =
             (0..self.nodes.len()).partition(|at| at % NODES == 0);
         others.into_iter().try_for_each(|at| self.start_node(at))?;
-        // A founding needs all nodes, but a first node's API must not answer before the accounts exist.
+        // A cluster is founded only when all its nodes run, but the API of each first node must not answer before
+        // the accounts exist.
         for region in &self.bank.regions {
             self.bank.start(region, 0, &["--admin=none".to_owned()])?;
         }

@@ -25,7 +25,7 @@ const PROBE: u128 = 1 << 100;
 /// The timeout for the backup to cover everything before the start of the load.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The course of a loss and of its recovery.
+/// The timings and results of a cluster's loss and recovery.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct Loss {

@@ -50,7 +50,6 @@ impl Fates {
         }
     }
 
-    /// Returns the total number of payments.
     pub(crate) fn count(&self) -> usize {
         self.in_time + self.late + self.refused
     }

@@ -151,7 +151,7 @@ fn look(
     }
     let sent = |one: &Payment| transfers(one.id, &bank.regions[one.from], &bank.regions[one.to]);
     let own = (payments.iter().flat_map(sent)).filter(|one| one.ledger == region.ledger());
-    // Every transfer counts as in doubt here, because only `judge` sees both regions of a payment.
+    // Every transfer is treated as unanswered here, because only `judge` sees both regions of a payment.
     let records = (0..).zip(own).map(|(number, transfer)| Sent {
         number,
         outcome: Outcome::InDoubt,

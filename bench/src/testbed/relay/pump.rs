@@ -20,9 +20,7 @@ use crate::basics::error::BenchError;
 use crate::basics::ticker::Ticker;
 use crate::basics::worker::spawn;
 
-/// The largest number of bytes in one chunk.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// The largest number of chunks that are queued in one direction of a connection.
 const QUEUE_CHUNKS: usize = 4096;
 /// The timer's poll token. A listener's token is twice its number, and a connection's two sockets
 /// have twice its number plus 0 or 1.

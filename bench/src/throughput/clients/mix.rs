@@ -160,7 +160,7 @@ pub(crate) struct Stream<'a> {
     ledger: u32,
     /// The state of the random numbers for writes, and that for reads.
     random: [u64; 2],
-    /// The number of transfers so far, and the number that full batches would have had.
+    /// The number of transfers so far, and the number that there would be if every batch had been full.
     pub(crate) made: u64,
     due: u64,
     /// The pending transfers of earlier requests that have not been posted yet.

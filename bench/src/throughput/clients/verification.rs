@@ -65,7 +65,8 @@ pub(super) fn open(
     fill(session, mix.deposits(), show)
 }
 
-/// Fails if the client cannot see its new accounts. The verification would take all its transfers for lost.
+/// Fails if the client cannot see its new accounts, because the verification would then report all its transfers as
+/// lost.
 fn check_readable(session: &Session, mix: &Mix) -> Result<(), BenchError> {
     for ledger in mix.ledgers.clone() {
         if session
@@ -108,7 +109,7 @@ pub(super) fn verify(
         });
         audit.check_requests(&sessions[session], records, go_on, |_, _| ())
     };
-    // More lookups at once would only wait for each other, until they time out.
+    // More concurrent lookups would only queue behind each other, and time out.
     for some in Vec::from_iter(0..sessions.len()).chunks(4) {
         std::thread::scope(|scope| {
             let start = |&session: &usize| scope.spawn(move || check(session));
