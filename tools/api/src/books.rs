@@ -1,7 +1,7 @@
 //! Computes statements and past balances, by the time of booking or by value date. The commands use it too.
 //!
-//! The history is in the order of booking. A result by value date reads only those periods of it in which, by the
-//! account's [`ValueDates`], a transfer can count.
+//! The history is stored in the order of booking. For a result by value date, the account's [`ValueDates`] bound
+//! the booking times of the relevant transfers, and only those periods are read.
 
 pub(crate) mod date_index;
 
@@ -88,12 +88,13 @@ pub async fn attachment_of(
     ))
 }
 
-/// Returns the time at which an account's attachment last changed, or 1 if it never has. A replacement can demand it.
+/// Returns the time at which an account's attachment last changed, or 1 if it never has. A replacement can be made
+/// conditional on this value.
 pub(crate) fn attachment_version(stored: &StoredDetails) -> u64 {
     stored.timestamp.max(1)
 }
 
-/// Returns the time of the last row whose loss was accepted in the group of this ledger, if there is one.
+/// Returns the time of the last row that this ledger's group has lost, if an operator has accepted such a loss.
 pub(crate) async fn last_loss(client: &LedgerClient, ledger: u32) -> Result<Option<u64>> {
     let key = DetailKey::new(Subject::LastLoss, 0, ledger);
     let found = client.details([key], |found| Some(found.timestamp));
@@ -124,7 +125,7 @@ pub async fn definitions(client: &LedgerClient) -> Result<Vec<LedgerDefinition>>
     definitions_within(client, |_| Ok(())).await
 }
 
-/// Acts as [`definitions`], and tells `reserve` before each read how much memory it will then need.
+/// Acts as [`definitions`]. Before each read, it calls `reserve` with the memory that it will need.
 pub(crate) async fn definitions_within<E: From<LedgerClientError>>(
     client: &LedgerClient,
     reserve: impl Fn(usize) -> std::result::Result<(), E>,
@@ -234,7 +235,7 @@ impl Posted {
         sum(self.credits, other.debits).cmp(&sum(other.credits, self.debits))
     }
 
-    /// Applies `change` to the sum in which a transfer counts for this account, if there is one.
+    /// Applies `change` to the account's debits or credits, whichever this transfer affects, if any.
     pub(crate) fn count(
         &mut self,
         account: &Account,
@@ -285,7 +286,7 @@ pub struct Line {
     pub posted: Posted,
 }
 
-/// The point between two lines at which a statement goes on.
+/// The position between two lines at which a statement continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatementCursor {
     /// The timestamp of the account's latest change at the time when the statement's first page was read. Later
@@ -333,11 +334,11 @@ pub struct History {
     client: LedgerClient,
     account: Account,
     until: u64,
-    /// It is empty if the history is in the order of booking.
+    /// The bounds on the account's value dates. They are empty if the history is read in the order of booking.
     value_dates: ValueDates,
     /// The time of the last row that the account's group has lost.
     last_loss: Option<u64>,
-    /// The index that pages by value date share, and this history's place in it.
+    /// The shared index of value dates, and the key of this account and reader in it.
     index: Option<(Arc<DateIndex>, Owner)>,
 }
 
@@ -345,9 +346,10 @@ pub struct History {
 struct Nearest {
     after: Key,
     count: usize,
-    /// The times that can still matter. They narrow once enough lines are found.
+    /// The range of times in which a line can still be among the nearest. It narrows once enough lines are found.
     selection: Selection,
-    /// The id of each line's transfer, and that transfer unless only the index has named it.
+    /// The id of each line's transfer, and the transfer itself if it has been read. A line from the index has only
+    /// the id.
     found: BTreeMap<Key, (u128, Option<Transfer>)>,
 }
 
@@ -377,7 +379,7 @@ impl Nearest {
         }
     }
 
-    /// Offers the nearest of a run's lines that were booked until `until`.
+    /// Considers those lines of an indexed period that are nearest to the cursor, and were booked up to `until`.
     fn offer_run(&mut self, run: &date_index::Run, until: u64) {
         let ([before, after], count) = (run.around(self.after), self.count);
         let is_booked = |(key, _): &&(Key, u128)| key.1 <= until;
@@ -420,7 +422,8 @@ impl History {
                         .without_attachment()
                 });
             let mut found = history.client.details(keys, Some).await?;
-            // The zones also count rows that are lost.
+            // The finer bounds on value dates (the zones) also cover rows that are lost, so they are not used after
+            // a loss.
             found[2].take_if(|_| history.last_loss.is_some());
             let [near, distant, zones] = [0, 1, 2].map(|at| found[at].take().unwrap_or_default());
             history.value_dates = ValueDates::new(near.value_date_spread, &distant.attachment)
@@ -429,14 +432,15 @@ impl History {
         Ok(history)
     }
 
-    /// Lets the pages that this caller reads use an index, and add to it.
+    /// Makes this history use a shared index of value dates for its pages, and add to that index.
     pub(crate) fn with_index(self, index: &Arc<DateIndex>, caller: Option<Caller>) -> Self {
         let owner = (self.account.id.get(), self.account.ledger.get(), caller);
         let index = (!self.value_dates.is_empty()).then(|| (Arc::clone(index), owner));
         Self { index, ..self }
     }
 
-    /// Returns whether the account still has the change up to which a statement reaches. A restore may have removed it.
+    /// Returns whether the account's history still contains the change at which the statement ends. A restore may
+    /// have removed it.
     pub(crate) async fn continues(&self, cursor: &StatementCursor) -> Result<bool> {
         Ok(cursor.until == self.until
             || cursor.until < self.until && self.booked_at(cursor.until).await?.1 == cursor.until)
@@ -662,7 +666,8 @@ impl History {
             for part in ids.chunks(PAGE) {
                 read.extend(self.client.lookup_transfers(part)?.await?);
             }
-            // Rows may have been lost since they were indexed. A read of the history then decides what that means.
+            // Rows may have been lost since they were indexed. In that case the history itself is read, which
+            // reports or skips the loss.
             if let Some((index, owner)) = index.take_if(|_| read.len() != ids.len()) {
                 index.forget(owner);
                 continue;

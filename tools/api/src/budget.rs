@@ -11,20 +11,20 @@ use crate::problem::{BUSY, Problem};
 /// the others. Without TLS callers cannot be told apart, and any of them may take all.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    /// The explanation for a request that gets no share.
+    /// The error text for a request that is refused because the budget is used up.
     refusal: &'static str,
     total: usize,
     taken: Mutex<Taken>,
 }
 
-/// One client, or all holders of other certificates together.
+/// The unit among which a budget is divided: one client, or all holders of other certificates together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Client(Label),
     Others,
 }
 
-/// A destination for whose answer a write may have to wait.
+/// A place that a write must reach before it is answered, and for which it may therefore wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Destination {
     Group(u64),
@@ -69,9 +69,9 @@ impl Budget {
         self.take_for(holder, amount, None)
     }
 
-    /// Reserves a share for a write. One party's writes to one set of destinations may together hold no
-    /// more of the budget, or of the party's half, than they leave free. Writes that wait thus leave room for other destinations,
-    /// and for other parties.
+    /// Reserves a share for a write. One party's writes to one set of destinations may together hold at most as
+    /// much as they leave free, both of the budget and of the party's half of it. Writes that wait thus leave room
+    /// for other destinations, and for other parties.
     pub(crate) fn take_for(
         self: &Arc<Self>,
         holder: Option<Holder>,
@@ -110,7 +110,7 @@ impl Share {
         }
     }
 
-    /// Returns what the share has beyond this amount.
+    /// Reduces the share to this amount, and returns the rest to the budget.
     pub(crate) fn shrink_to(&mut self, amount: usize) {
         let less = self.amount.saturating_sub(amount);
         let mut taken = self.budget.taken();

@@ -18,7 +18,8 @@ use crate::tokens::{Tokens, UNKNOWN_KEY};
 pub(crate) struct Connection {
     pub(crate) certificate: Option<Mutex<Peer>>,
     pub(crate) tokens: Option<Arc<Tokens>>,
-    /// The reason why a port without credentials does not admit the connection's user.
+    /// The reason why the connection's local user is refused, if the port has no credentials and does not admit
+    /// that user.
     pub(crate) stranger: Option<Stranger>,
     /// True if a port without credentials serves the requests that a proxy has forwarded.
     pub(crate) trusts_proxies: bool,
@@ -39,7 +40,7 @@ pub(crate) struct Caller {
     authorization: Option<HeaderValue>,
     /// True if a proxy has forwarded the request. The connection's certificate is then the proxy's, and not the sender's.
     is_forwarded: bool,
-    /// The holder with whose rights the request has begun.
+    /// The holder of the token or certificate at the time when the request began.
     first_holder: OnceLock<Option<Holder>>,
 }
 

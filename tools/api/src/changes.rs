@@ -33,11 +33,12 @@ const POLL: Duration = Duration::from_millis(100);
 const HEARTBEAT_NS: u64 = 15_000_000_000;
 /// The memory for the changes that a reader reads ahead.
 const AHEAD_BYTES: usize = 3 << 20;
-/// The memory of a change that is read ahead, without and with its details.
+/// The memory of one change that is read ahead. The next constant applies to a change with its details.
 const CHANGE_BYTES: [usize; 2] = [4 << 10, 16 << 10];
 /// Buffered events are handed to the connection once they reach this size.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The size at which a page ends even within a chain. That takes chains over several groups which overlap without a gap.
+/// The size at which a page ends even in the middle of a chain. A page reaches it only if cross-group chains
+/// overlap, so that the stream is never between chains.
 const PAGE_BYTES_MAX: usize = REPLY_BYTES_MAX / 3 * 2;
 /// The longest time that one page, or one chunk of a stream, spends skipping events that the filter does not select.
 const SEARCH_NS: u64 = 2_000_000_000;
@@ -50,7 +51,7 @@ pub(crate) async fn serve(
     parameters: Parameters,
     share: Share,
 ) -> Result<Response, Problem> {
-    // Some readers send the header empty until they have seen an id.
+    // Some readers send an empty header until they have seen an id.
     let resumed = header(request, "last-event-id").filter(|id| !id.is_empty());
     let after = resumed.or(parameters.after.as_deref());
     let begins_now = after == Some("now");
@@ -160,7 +161,7 @@ struct Feed {
     scales: Arc<Scales>,
     /// True if the last search for a selected event was interrupted before the end of the stream.
     is_behind: bool,
-    /// True if that search has skipped an event after which the stream was between chains.
+    /// True if that search has skipped the last event of a chain, so that the stream was between chains there.
     has_skipped_chain_end: bool,
 }
 
@@ -199,8 +200,8 @@ impl Feed {
         Ok(None)
     }
 
-    /// Appends a change. One with an amount that has no scale must neither stop the stream nor be taken for a decimal,
-    /// so it is wrapped in a change of a type of its own.
+    /// Appends a change. If it has an amount whose ledger has no scale, it is wrapped in a change of the type
+    /// `unscaled`, so that it neither stops the stream nor is mistaken for a decimal.
     fn write(&self, out: &mut Vec<u8>, group: GroupId, event: &Event) -> Result<(), Problem> {
         if self.options.has_decimals() {
             let of_account = event.account().map(|account| account.ledger.get());
@@ -230,8 +231,8 @@ impl Feed {
 
 /// Returns the response with the next changes. If there is none, it waits while `may_wait` allows that.
 ///
-/// A page that ends before the stream does leaves out its last chain if that is incomplete. If the page has no other,
-/// it exceeds its limit.
+/// A page that ends before the stream does leaves out its last chain if that is incomplete. If that chain is the
+/// page's only one, the page exceeds its limit instead.
 fn page(
     client: &mut Client,
     mut feed: Feed,

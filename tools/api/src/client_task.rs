@@ -1,6 +1,6 @@
 //! Runs a ledger client as a task of a thread that serves connections.
 //!
-//! The task gets its turn after the requests that were ready with the first one, so they share a batch.
+//! The task runs after all requests that became ready at the same time, so those requests share a batch.
 #![expect(unsafe_code, reason = "tokio cannot know that a descriptor stays open")]
 
 use std::future::{pending, poll_fn};

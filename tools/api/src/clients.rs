@@ -50,7 +50,6 @@ pub(crate) enum Class {
     Audit,
 }
 
-/// All clients of a node's API.
 pub(crate) struct Clients {
     pub(crate) layout: Layout,
     pub(crate) clock: NodeClock,
@@ -58,7 +57,7 @@ pub(crate) struct Clients {
     pub(crate) is_of_node: bool,
     front_ends: FrontEnds,
     tls: Option<Tls>,
-    /// The clients of each class, which take turns.
+    /// The clients of each class, which are used in rotation.
     plain: [Vec<LedgerClient>; 5],
     turn: AtomicUsize,
     /// The clients with a staleness bound or a durability option, each created on first use.

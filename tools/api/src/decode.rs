@@ -38,7 +38,7 @@ pub(crate) struct Parameters {
 }
 
 impl Parameters {
-    /// Returns the id in the path as the request has written it, for a message.
+    /// Returns the id in the path exactly as the request wrote it, for error messages.
     pub(crate) fn named(&self, id: u128) -> String {
         self.name
             .as_ref()
@@ -112,7 +112,7 @@ pub(crate) fn parameters(
     })
 }
 
-/// Parses a date, a time, a number that stands for no bound, or a timestamp.
+/// Parses a date, a time, a timestamp, or a special number that means "no bound".
 fn time_of_parameter(field: &Field, text: &str) -> Result<TypedTime, Problem> {
     match notation::looks_like_date(text) || decimal(text) == Some(u64::MAX.into()) || text == "0" {
         true => periods::parse(text, field.name),
@@ -259,7 +259,8 @@ pub(crate) fn document<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Prob
 /// Refuses a string that is too long for any field. The parser would copy it several times, and quote it in its
 /// error with up to six bytes for each.
 fn check_strings(json: &[u8]) -> Result<(), Problem> {
-    // Such a string covers a whole chunk, so an ordinary body needs only a glance at the start of each.
+    // A string that is too long spans a whole chunk without a quote. In an ordinary body each chunk has a quote
+    // near its start, so the scan is short.
     let has_quote = |chunk: &[u8]| (chunk.array_windows()).any(|[a, b]| *a != b'\\' && *b == b'"');
     let (chunks, _) = json.as_chunks::<{ STRING_BYTES_MAX / 2 }>();
     if chunks.iter().all(|chunk| has_quote(chunk)) {

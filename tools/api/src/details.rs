@@ -16,7 +16,6 @@ use crate::books::{self, Posted};
 use crate::encode::{self, Writer};
 use crate::records::{BALANCE, Record, TRANSFER};
 
-/// Returns a record as JSON.
 pub(crate) fn to_value(of: &Record, bytes: &[u8]) -> Value {
     let mut text = Vec::new();
     encode::record(&mut text, of, bytes);
@@ -45,7 +44,7 @@ impl Object for Value {
         self[name] = value.to_string().into();
     }
 
-    /// The metadata is a string until [`to_text`] writes it.
+    /// Adds the metadata as a string, which [`to_text`] later writes as a JSON object.
     fn metadata(&mut self, json: &str) {
         self["metadata"] = json.into();
     }
@@ -195,7 +194,7 @@ pub(crate) async fn names_in(
     names(client, ids).await
 }
 
-/// What the rows in one part of a reply get besides their own fields.
+/// The data that the rows in one part of a reply get in addition to their own fields.
 pub(crate) enum Additions {
     None,
     Transfers(

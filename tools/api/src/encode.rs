@@ -65,7 +65,7 @@ impl<'a> Writer<'a> {
         self.out.push(brackets[1]);
     }
 
-    /// Appends one of Quorate's own words, none of which needs an escape.
+    /// Appends a fixed word of the API as a string. Such words need no escaping.
     fn word(&mut self, text: &str) {
         for part in ["\"", text, "\""] {
             self.out.extend_from_slice(part.as_bytes());
@@ -108,7 +108,8 @@ impl<'a> Writer<'a> {
         serde_json::to_writer(&mut *self.out, value).expect("memory takes any write");
     }
 
-    /// Gives the string that was written last, from `start` on, the form that is chosen for members of this name.
+    /// Converts the string that was just written, from the offset `start` on, to the form that the request has
+    /// chosen for members of this name.
     #[inline]
     fn reform(&mut self, name: &str, start: usize) {
         let Some(forms) = self.forms else {

@@ -146,8 +146,9 @@ pub(crate) async fn ledgers(
     Ok(transfers.iter().map(ledger_of).collect())
 }
 
-/// Returns the index and the text of the first amount that is a number such as `12.00`, unless its ledger is known to have no
-/// decimal places. JSON Schema counts it as the integer 12, but its sender may mean 1,200 cents.
+/// Finds the first amount that is written as a JSON number with a fraction, such as `12.00`, in a ledger that may
+/// have decimal places. Returns its index and its text. JSON Schema counts it as the integer 12, but its sender may
+/// mean 1,200 cents.
 async fn first_doubtful_float(
     client: &LedgerClient,
     of: &Record,
@@ -209,7 +210,7 @@ pub(crate) async fn amounts(
         let text = match (decimals.get(&index), field.get(record)) {
             (Some(text), _) => (*text).to_owned(),
             (None, 0 | u128::MAX) if ledgers[index] == 0 => continue,
-            // The reply may need the scale, and must not fail once the event is booked.
+            // The scale is fetched now, because the reply may need it and must not fail after the event is booked.
             (None, 0 | u128::MAX) => {
                 scales.of(ledgers[index])?;
                 continue;

@@ -145,9 +145,11 @@ impl Handler {
         if response.status() == BUSY.status {
             self.front_ends.count_busy();
         }
-        // An open connection would go on counting against the limit of a holder whose token is revoked.
+        // The connection of a revoked token is closed, because it would otherwise keep counting against its
+        // holder's limit.
         let is_revoked = response.status() == UNAUTHORIZED.status;
-        // A load balancer chooses a node for each connection, so only a new one can reach a node that works.
+        // A load balancer chooses a node for each connection, so the client must reconnect to reach a node that
+        // works.
         let may_be_balanced = caller.needs_credential() && response.status().is_server_error();
         if self.stop.has_begun() || is_revoked || may_be_balanced {
             (response.headers_mut()).insert(CONNECTION, HeaderValue::from_static("close"));
@@ -422,7 +424,7 @@ impl Handler {
         })
     }
 
-    /// Executes a lookup or a query whose plain rows `share` covers.
+    /// Executes a lookup or a query. `share` is the memory that was reserved for its rows without details.
     async fn read(
         &self,
         admitted: &Admitted,

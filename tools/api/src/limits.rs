@@ -7,7 +7,8 @@ pub(crate) const CONNECTIONS_MAX: usize = 1024;
 /// The most connections of one thread that are in their TLS handshake, lack a token or are being refused. A further one
 /// replaces the oldest, so that silent connections keep nobody out.
 pub(crate) const ARRIVALS_MAX: usize = 256;
-/// The size limit of a request's first line and headers. The longest cursor of the cluster's changes comes on top.
+/// The size limit of a request's first line and headers. The length of the longest cursor of the stream of changes
+/// is added to it.
 pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
 /// The size limit of a request's body, which fits `ROWS_MAX` events with all their fields.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
@@ -16,11 +17,13 @@ pub(crate) const ROWS_MAX: usize = 8189;
 /// The most rows that a connection's own thread writes as JSON. Encoding a longer reply on that thread
 /// would delay payments.
 pub(crate) const INLINE_ROWS_MAX: usize = 256;
-/// Likewise, the most rows with details, whose attachments take up to a millisecond each.
+/// The most rows with details that a connection's own thread writes. Their attachments take up to a millisecond
+/// each.
 pub(crate) const INLINE_DETAILED_ROWS_MAX: usize = 4;
 /// The most bytes of a body that a connection's own thread parses.
 pub(crate) const INLINE_BODY_BYTES_MAX: usize = 32 << 10;
-/// The same for a transaction, whose attachment is repeated in each of its legs.
+/// The most bytes of a transaction's body that a connection's own thread parses. It is lower because the attachment
+/// is repeated in each leg.
 pub(crate) const INLINE_RESOURCE_BYTES_MAX: usize = 2 << 10;
 /// Each thread that serves connections may start this many threads for blocking work. The limit exceeds the
 /// number of requests that the memory budgets admit.
@@ -41,7 +44,7 @@ pub(crate) const ROW_BYTES: usize = 1 << 10;
 pub(crate) const ROW_TEXT_BYTES: usize = 700;
 /// The memory charged for a row while it is a tree of JSON values.
 pub(crate) const TREE_ROW_BYTES: usize = 4 << 10;
-/// Likewise for a row with details, which may have an attachment and the names of two accounts.
+/// The memory charged for a row with details, which may have an attachment and the names of two accounts.
 pub(crate) const DETAILED_ROW_BYTES: usize = 32 << 10;
 /// The most rows of a list whose details are read at once.
 pub(crate) const PART_ROWS_MAX: usize = 200;

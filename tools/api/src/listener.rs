@@ -50,7 +50,6 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// The service that answers the requests.
 #[derive(Clone)]
 pub(crate) enum Service {
     Node(Arc<Handler>),
@@ -129,7 +128,7 @@ pub(crate) async fn receive(
             port.run(stream, stranger, evicted).await;
             drop(work);
         });
-        // Without TLS the task admits the connection at once, before a later one can replace it.
+        // Yield so that, without TLS, the new task admits its connection before a later one can replace it.
         tokio::task::yield_now().await;
     }
 }

@@ -19,7 +19,8 @@ use crate::records::Options;
 /// decimals, ISO 8601 or UUIDs.
 const CHOSEN: u32 = 2;
 
-/// The type of a change that wraps one whose amounts cannot be decimals, and the name of that member.
+/// The type of a change whose amounts cannot be shown as decimals, and the name of the member that holds the
+/// original change.
 pub(crate) const UNSCALED: &str = "unscaled";
 
 /// The kinds of value that have two forms.
@@ -143,7 +144,7 @@ impl Forms<'_> {
     ) -> Result<Option<String>, Problem> {
         Ok(match (quantity, self.scales) {
             (Quantity::Amount, Some(scales)) => match scales.of(ledger) {
-                // Nothing is nothing in every scale, so an empty account needs none.
+                // Zero is the same in every scale, so an empty account needs no scale.
                 Err(_) if text == "0" => None,
                 scale => Some(notation::to_decimal(text, scale?)),
             },

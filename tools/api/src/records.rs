@@ -275,7 +275,7 @@ record!(NEW_LEG "NewLeg" Transfer {
     user_data_32 "A value for the application's own use.";
 });
 
-// The parser of legs needs the layout of a transfer, whose timeout a reversal does not use.
+// The record has the layout of a transfer, which the parser of legs needs. A reversal does not use its timeout.
 record!(NEW_REVERSAL_LEG "NewReversalLeg" Transfer {
     timeout "The position of a leg in the reversed transaction, from 0." .named("leg") .required();
     amount "The amount to pay back, or `max` for all that is left of that leg." .being(FieldKind::Amount) .required();
@@ -288,7 +288,8 @@ record!(NEW_HOLD_CHANGE "NewHoldChange" Transfer {
     timeout "The seconds from now after which the hold expires, or 0 for never. Without it, the hold keeps its end.";
 });
 
-// The parser of amounts needs the layout of a transfer, whose user data a capture takes from its hold.
+// The record has the layout of a transfer, which the parser of amounts needs. A capture takes its user data from
+// its hold.
 record!(NEW_CAPTURE "NewCapture" Transfer {
     id "The idempotency key of this capture, which is a transaction." .required();
     amount "The amount to post, or `max` for all that is still reserved." .being(FieldKind::Amount) .required();

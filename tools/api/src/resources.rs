@@ -121,7 +121,7 @@ pub(crate) struct Exchange {
     pub(crate) admitted: Admitted,
     pub(crate) reader: LedgerClient,
     pub(crate) writer: LedgerClient,
-    /// The memory that the request and its body need, whatever the ledger answers.
+    /// The memory for the request and its body, without that for the ledger's answers.
     pub(crate) base_bytes: usize,
     pub(crate) share: Mutex<Share>,
 }
@@ -180,7 +180,8 @@ impl Exchange {
         let Some(reply) = self.reply(resource, body).await? else {
             return self.list_ledgers().await;
         };
-        // A write has reserved enough for its reply, which must not be refused once the write is executed.
+        // A write has already reserved the memory for its reply, because the reply must not be refused after the
+        // write is executed.
         if self.admitted.route.writes() {
             return Ok(Reply::new(self.into_share()).finish_with(details::to_text(&reply)));
         }
@@ -190,8 +191,9 @@ impl Exchange {
         text.finish()
     }
 
-    /// Executes the request, and returns its reply in the chosen forms. The list of ledgers is too long for that, and
-    /// gives `None`. Each step is boxed, so that a request's future is only as large as its own step.
+    /// Executes the request, and returns its reply in the chosen forms. Returns `None` for the list of ledgers,
+    /// which is too long to be built in this way. Each step is boxed, so that a request's future is only as large
+    /// as its own step.
     pub(crate) async fn reply(
         &self,
         resource: Resource,

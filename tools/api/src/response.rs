@@ -95,12 +95,12 @@ pub(crate) fn json(text: Vec<u8>, share: Share) -> Response {
 pub(crate) struct Reply {
     text: Vec<u8>,
     share: Share,
-    /// The part of the share that the request needs besides the text.
+    /// The part of the reserved memory that the request needs in addition to the reply's text.
     working: usize,
 }
 
 impl Reply {
-    /// Begins a reply that is charged on top of this share.
+    /// Begins a reply whose memory is added to this share of the budget.
     pub(crate) const fn new(share: Share) -> Self {
         Self {
             text: Vec::new(),
@@ -109,7 +109,8 @@ impl Reply {
         }
     }
 
-    /// Charges this much text now, so that a write is refused before it is executed and not afterwards.
+    /// Reserves memory for this much text now, so that a lack of memory refuses a write before it is executed and
+    /// not afterwards.
     pub(crate) fn expecting(mut self, bytes: usize) -> Result<Self, Problem> {
         self.share.grow_to(self.working + bytes).map(|()| self)
     }
@@ -160,13 +161,13 @@ impl Reply {
         crate::details::write(&mut sink, value).or(sink.1)
     }
 
-    /// Returns the response with a text for which the share was taken in the first place.
+    /// Returns the response with a text whose memory the share already covers.
     pub(crate) fn finish_with(self, mut text: Vec<u8>) -> Response {
         text.push(b'\n');
         json(text, self.share)
     }
 
-    /// Returns the response, which stays charged only for its text.
+    /// Returns the response, and releases all reserved memory except that of its text.
     pub(crate) fn finish(mut self) -> Result<Response, Problem> {
         self.push(b"\n")?;
         self.share.shrink_to(REQUEST_BYTES + self.text.capacity());

@@ -64,7 +64,8 @@ impl TestApi {
             Ok(Service::Test(Arc::clone(&testing)))
         };
         Ok(Self {
-            // A test may put its own proxy before this ledger, which has no real money.
+            // Forwarded requests are allowed, because a test may put its own proxy before this ledger, which has no
+            // real money.
             _api: Api::serve(listener, 1, &Security::default(), tokens, true, service)?,
             testing,
         })

@@ -1,4 +1,4 @@
-//! Holds every route of the table against its memory budget, with its largest requests and replies.
+//! Checks that every route stays within its memory budget, with its largest requests and replies.
 //!
 //! - At no allocation may the API's threads have more memory than the budgets have granted.
 //! - No request may be charged more than one client may use, because it would get 429 for ever.
@@ -40,7 +40,7 @@ fn every_route_is_charged_for_its_memory_at_the_limits() {
 
 /// Checks all routes with lists of up to `rows` rows, and with malformed bodies of this size.
 fn check_routes(rows: usize, body_bytes: usize) {
-    // The meter is global.
+    // The allocator's counters are global, so only one test may run at a time.
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let ledger = TestLedger::start().expect("it starts");

@@ -1,8 +1,9 @@
-//! Verifies bearer tokens, and keeps reloading the token file, the server certificate and the identity provider's keys.
+//! Verifies bearer tokens, and keeps reloading the token file, the server certificate and the identity provider's
+//! keys.
 //!
 //! - Only a request whose token has an unknown key waits for the identity provider.
 //! - While the token file cannot be used, every token is refused, because the file may revoke any of them.
-//! - A certificate or a set of keys that cannot be used changes nothing, and is reported until it is mended.
+//! - A certificate or a set of keys that cannot be used changes nothing, and is reported until it is fixed.
 //! - A token that the node has once read as revoked stays revoked, whatever the file says later.
 //! - A holder is refused while the file of any node of the cluster refuses it.
 
@@ -283,8 +284,8 @@ impl Tokens {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Revokes the tokens that this server or its peers have known as revoked, and keeps all revocations in its
-    /// data folder from now on.
+    /// Loads the revoked tokens that this server and its peers know, and from now on stores all revocations in the
+    /// server's data folder.
     pub(crate) fn remember_revocations(&self, server: &Server) -> io::Result<()> {
         let folder = server.folder();
         let shared = self.shared.get_or_init(|| server.share_revoked_tokens());

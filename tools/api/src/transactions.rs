@@ -74,7 +74,7 @@ fn leg_id(id: u128, first_ledger: u32, index: usize) -> u128 {
     }
 }
 
-/// The first note of a transaction.
+/// The first note of a transaction, which records its request. A note is a write-once value in group 0.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct RequestNote {
     /// A hash of the legs and their details, without the version conditions, which a client may update when it repeats
@@ -87,10 +87,12 @@ struct RequestNote {
     name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reverses: Option<u128>,
-    /// The amount that a reversal has for each leg of the reversed transaction, or nothing for the whole.
+    /// For a reversal, the amount that it reverses of each leg of the original transaction. It is empty if it
+    /// reverses everything.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     reversed: Vec<u128>,
-    /// The hold that the transaction changes or captures. Such a transaction has two ledgers here, but one or two legs.
+    /// The hold that the transaction changes or captures. Such a transaction always lists two ledgers, although it
+    /// may have only one leg.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold: Option<u128>,
     /// The position, the accounts, the amount and the code of each leg in another region, which cannot be looked up here.
@@ -115,7 +117,7 @@ impl RequestNote {
     }
 }
 
-/// The second note of a transaction, which only a refused one has.
+/// The second note of a transaction, which records why it was refused. A booked transaction has none.
 #[derive(Serialize, Deserialize)]
 struct Refusal {
     leg: usize,
@@ -128,9 +130,10 @@ struct Chain {
     note: RequestNote,
     legs: Vec<Transfer>,
     details: Vec<Details>,
-    /// The transaction from which a reversal with a key of its own must claim its amounts.
+    /// For a partial reversal, the original transaction, whose remaining amounts it must claim before it is booked.
     original: Option<Original>,
-    /// True if the first leg ends a pending transfer that was open, and whose hold another request may continue first.
+    /// True if the first leg ends a pending transfer that was open when it was read. Another request may change or
+    /// capture that hold first.
     may_be_overtaken: bool,
     /// The reason for which the API itself refuses the transaction, unless it is booked already.
     obstacle: Option<&'static str>,
@@ -186,10 +189,10 @@ impl Chain {
     }
 }
 
-/// More members than a valid body has.
+/// A limit on the number of a body's members, which no valid body reaches.
 const MEMBERS_MAX: usize = 16;
 
-/// The first members of a body, with its legs apart.
+/// The first members of a body. Its legs are kept separately.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> serde::de::Visitor<'de> for Members<'de> {
@@ -202,7 +205,8 @@ impl<'de> serde::de::Visitor<'de> for Members<'de> {
     fn visit_map<A: serde::de::MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
         let members = std::iter::from_fn(|| map.next_entry().transpose());
         let members = members.take(MEMBERS_MAX).collect::<Result<_, _>>()?;
-        // The rest is skipped without being stored. One of the stored members is unknown or repeated then.
+        // Further members are skipped without being stored. With so many, a stored one must be unknown or repeated,
+        // which is reported later.
         while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
         Ok(Self(members))
     }
@@ -225,7 +229,7 @@ fn in_legs(problem: Problem) -> Problem {
     }
 }
 
-/// Parses a body as that of a capture, of a change of a hold and of a reversal, and then as that of a transaction.
+/// Parses a body as a capture, as a change of a hold, as a reversal, and finally as a transaction.
 #[cfg(any(test, feature = "testing"))]
 pub(crate) fn parse(body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
     drop(holds::parse(&crate::records::NEW_CAPTURE, body));
@@ -261,7 +265,7 @@ fn parse_with(
         ))
     };
     let legs = match legs[..] {
-        // A reversal without legs is one of all that is left.
+        // A reversal without legs reverses everything that is left.
         [] if leg.name != NEW_LEG.name => Parsed::default(),
         [(_, legs)] => {
             let legs = decode::list(leg, ROWS_MAX, legs.get().as_bytes()).map_err(in_legs)?;
@@ -327,7 +331,8 @@ impl Exchange {
         let (id, head, legs) = self.parse(body)?;
         self.reserve(legs.records.len() / NEW_LEG.bytes * DETAILED_ROW_BYTES)?;
         let conflict = match self.prepare(id, head, legs).await {
-            // The hold of a booked post may be lost, and with it the ledger that the request leaves out.
+            // A booked post may have omitted its ledger. If the row of its hold is lost, that ledger cannot be
+            // looked up again.
             Err(problem) if *problem.kind == IMPLAUSIBLE => problem,
             Err(problem) => return Err(problem),
             Ok(chain) => match self.book_for_reply(&chain).await {

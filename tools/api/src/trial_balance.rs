@@ -1,8 +1,9 @@
 //! Reads the trial balance of one group in pages, by the time of booking or by value date. The command uses it too.
 //!
-//! The ledger computes the one by booking. The one by value date corrects each booked balance by the transfers that
-//! were booked on one side of the date and count on the other, exactly as a statement does. The accounts' [`ValueDates`]
-//! say in which periods those can be, and each such period is read once for all accounts.
+//! The ledger computes the trial balance by booking time. For the one by value date, each balance is corrected by
+//! the transfers whose booking time and value date lie on different sides of the date, exactly as in a statement.
+//! The accounts' [`ValueDates`] say in which periods those can be, and each such period is read once for all
+//! accounts.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -28,7 +29,7 @@ use crate::books::{Posted, kind_of};
 const PAGE: u32 = 1_000;
 const MALFORMED: ClientError = ClientError::Refused(Status::Malformed);
 
-/// The reason why a group does not know the operation for a trial balance.
+/// The error text for a group whose leader runs a version without the operation for a trial balance.
 pub const OLD_LEADER: &str =
     "the group's leader runs an earlier version, which cannot compute this trial balance";
 
@@ -39,7 +40,8 @@ pub type Lines = BTreeMap<(u32, u16, u128), Posted>;
 /// A trial balance that is being read.
 #[derive(Debug)]
 pub struct Trial {
-    /// What is asked, and how far the pages have got. By value date, its position is the timestamp of an account.
+    /// The request, with the position of the next page. By value date, that position is the timestamp of an
+    /// account.
     pub read: TrialBalance,
     /// The last value date that counts, unless the balances go by booking.
     value_date: Option<u64>,
@@ -51,7 +53,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Begins a trial balance. By value date, the cut of `read` says which transfers are known, whatever their dates.
+    /// Begins a trial balance. By value date, only transfers that were booked up to the time in `read` count,
+    /// whatever their dates.
     #[must_use]
     pub const fn new(read: TrialBalance, value_date: Option<u64>) -> Self {
         Self {
@@ -82,7 +85,7 @@ impl Trial {
             return booked_page(&mut self.read, source, group, lines);
         };
         if !std::mem::replace(&mut self.has_begun, true) {
-            // A first line fixes the time of the cut.
+            // Reading one line first fixes the instant at which all balances are taken.
             let mut first = TrialBalance::new(self.read.cut.clone(), self.read.ledger, true);
             first.limit = 1;
             booked_page(&mut first, source, group, &mut Lines::new())?;
@@ -138,7 +141,8 @@ impl Trial {
         }
     }
 
-    /// Returns the periods whose transfers may count otherwise for these accounts than their booking says.
+    /// Returns the periods that may hold transfers of these accounts whose booking time and value date lie on
+    /// different sides of the date.
     fn periods_of(
         &self,
         source: &mut impl Source,
@@ -152,7 +156,7 @@ impl Trial {
             })
         });
         let (found, cut) = (source.details(group, keys.collect())?, &self.read.cut);
-        // The late parts of the cut are in no booked balance.
+        // Legs that belong to this instant, but were posted after it, are missing from the booked balances.
         let mut periods = Vec::from_iter(
             cut.late
                 .iter()
@@ -167,12 +171,13 @@ impl Trial {
             let from = |start| dates.next_crossing(date, start..=cut.time);
             periods.extend(std::iter::successors(from(1), |one| from(one.end() + 1)));
         }
-        // Sorted, the periods that others cover cost no request.
+        // After sorting, a period that an earlier one covers needs no request.
         periods.sort_unstable_by_key(|period| (*period.start(), std::cmp::Reverse(*period.end())));
         Ok(periods)
     }
 
-    /// Adds the transfers of a period to the corrections, as far as they are not in them yet.
+    /// Adds the transfers of a period to the corrections, except for the parts of the period that were scanned
+    /// already.
     fn scan(
         &mut self,
         source: &mut impl Source,

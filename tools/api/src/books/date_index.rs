@@ -1,9 +1,9 @@
 //! Remembers the effective times of transfers that statements by value date have read.
 //!
-//! The ledger knows only bounds on an account's value dates. After a backdated import whose dates are in no order,
-//! any of its transfers may therefore belong on any page, and each page would read them all.
-//! A page leaves what it has read here, sorted, and
-//! later ones look up only their own lines. The history never changes, so nothing here becomes outdated.
+//! The ledger knows only bounds on an account's value dates. After a backdated import with unordered dates, any of
+//! its transfers may therefore belong on any page, and each page would have to read them all. So a page stores what
+//! it has read here, as a sorted *run*, and later pages look up only their own lines. The history never changes, so
+//! nothing here becomes outdated.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -11,10 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine::{Caller, Transfer};
 
-/// The most transfers of all runs together, which take 32 bytes each, and the most runs.
+/// The maximum number of transfers in all runs together, at 32 bytes each. The next constant limits the number of
+/// runs.
 const ENTRIES_MAX: usize = 2 << 20;
 const RUNS_MAX: usize = 1_024;
-/// A run with fewer transfers is not worth a place, and one with more is ended, which bounds a request's memory.
+/// The size range of a run. A smaller run is not worth storing, and a larger one is cut off, which bounds a
+/// request's memory.
 const RUN_ENTRIES: RangeInclusive<usize> = 64..=16_000;
 
 /// The sort key of a line: its effective time, and then its transfer's timestamp.

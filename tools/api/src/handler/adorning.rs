@@ -40,7 +40,8 @@ pub(super) struct List {
     pub(super) records: Vec<u8>,
     /// The details of each record, or nothing if none has any.
     pub(super) details: Vec<Details>,
-    /// The charge for both, until the request has reserved the memory of its execution.
+    /// The memory that is reserved for the records and their details, until the request has reserved that of its
+    /// execution.
     pub(super) share: Option<Share>,
 }
 
@@ -80,7 +81,8 @@ pub(super) fn send(
     })
 }
 
-/// Returns whether one of these results of transfers may be that of a post or a void whose hold has a successor.
+/// Returns whether one of these results may come from a post or a void that named an outdated pending transfer,
+/// because its hold was changed or partly captured since.
 pub(super) fn has_outdated(results: &[u8]) -> bool {
     let results = <[CreateResult]>::ref_from_bytes(results).unwrap_or_default();
     results.iter().any(may_be_outdated)
@@ -137,8 +139,8 @@ pub(super) async fn by_value_date(
     Ok(())
 }
 
-/// Returns the ledger of each of these transfers. One that was left out comes from the stored transfer, because the hold
-/// that it has ended may be in old history.
+/// Returns the ledger of each of these transfers. An omitted ledger is read from the stored post or void, because
+/// its pending transfer may be in old history, which is slow to read.
 async fn stored_ledgers(client: &LedgerClient, events: &[Transfer]) -> Result<Vec<u32>, Problem> {
     let ids = Vec::from_iter(
         events
@@ -325,7 +327,8 @@ impl Handler {
         Ok((parsed, details))
     }
 
-    /// Sends the chains again whose posts or voids have named a hold that has a successor, and replaces their results.
+    /// Resends the chains whose posts or voids named a hold that has since been continued by a newer pending
+    /// transfer, and replaces their results.
     pub(super) async fn follow_holds(
         &self,
         admitted: &Admitted,

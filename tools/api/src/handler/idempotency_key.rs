@@ -10,7 +10,7 @@ use crate::problem::{MALFORMED, Problem};
 use crate::resources::Resource;
 use crate::routes::{Form, Route};
 
-/// Stores the request's key where other routes have the id of their path.
+/// Stores the value of `Idempotency-Key` in the parameter in which other routes have the id from their path.
 pub(super) fn take(request: &Parts, route: &Route, into: &mut Parameters) -> Result<(), Problem> {
     let mut keys = (request.headers.iter()).filter(|(name, _)| name.as_str() == "idempotency-key");
     let Some((_, key)) = keys.next().filter(|_| route.writes()) else {

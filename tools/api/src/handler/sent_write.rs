@@ -11,7 +11,7 @@ use crate::response::Reply;
 /// A write that a ledger client has taken. It cannot be cancelled, so if its request ends first, a
 /// task keeps its memory reserved.
 pub(super) struct SentWrite {
-    /// The future results, and the reply that has the write's memory.
+    /// The pending results, and the reply that holds the write's reserved memory.
     unanswered: Option<(Pending<u8>, Reply)>,
     deadline: Instant,
 }

@@ -10,7 +10,8 @@ use crate::books;
 use crate::handler::{failed_write, outcome_unknown};
 use crate::problem::{BUSY, CONFLICT, FORBIDDEN, IMPLAUSIBLE, Problem};
 
-/// How many times, and at what interval, a closing is tried while open chains may still book in its period.
+/// The number of attempts to close a period while open chains may still book into it, and the interval between
+/// them.
 const TRIES: usize = 25;
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -23,7 +24,7 @@ fn to_value(ledger: u32, period: ClosedPeriod) -> Value {
     })
 }
 
-/// Returns the error for a change that the ledger has refused. It needs this right.
+/// Returns the error for a change that the ledger has refused. `right` is the right that the change needs.
 fn refusal(status: Option<PutStatus>, ledger: u32, right: &str) -> Problem {
     match status {
         Some(PutStatus::Forbidden) => FORBIDDEN.because(format!(
@@ -94,7 +95,8 @@ impl Exchange {
         self.period_after(status, ledger, "unmark").await
     }
 
-    /// Returns the reply to a change that has this status, and needs this right.
+    /// Returns the reply to a change that got this status from the ledger. `right` is the right that the change
+    /// needs.
     async fn period_after(
         &self,
         status: Option<PutStatus>,

@@ -58,8 +58,8 @@ impl Exchange {
         }))
     }
 
-    /// Returns the trial balance that the request asks for, and the totals of its earlier pages. The cursor has the
-    /// cut's time, the value date with the position, and those totals.
+    /// Returns the trial balance that the request asks for, and the totals of its earlier pages. The cursor holds
+    /// the time of the balances, the value date, the position, and those totals.
     fn begin_trial(&self, owner: &str) -> Result<(Trial, StatementCursor), Problem> {
         let parameters = &self.admitted.parameters;
         let options = &parameters.options;
@@ -124,7 +124,8 @@ impl Exchange {
             options.by_account, options.by_value_date
         );
         let (mut trial, mut cursor) = self.begin_trial(&owner)?;
-        // Any account may add to the line of a code, so only the lines of accounts come in pages.
+        // The total of a code depends on all accounts, so only a trial balance by account can be divided into
+        // pages.
         let limit = if by_account {
             options.limit.get() as usize
         } else {

@@ -35,7 +35,7 @@ impl Reading {
         Ok(lines)
     }
 
-    /// Returns the reply with these lines, which stand for all that was read.
+    /// Returns the reply with these lines, which represent everything that this request has read.
     fn reply(self, lines: Value) -> Value {
         let (opening, closing) = match self.selection.is_reversed {
             true => (self.cursor.posted, self.start),
@@ -97,7 +97,7 @@ impl Periods {
 }
 
 impl Period {
-    /// Takes in the lines that were read next, if they are in the same period of this length.
+    /// Merges the following lines into this period, if they fall into the same period of this length.
     fn absorb(&mut self, next: &Self, shift: u32, is_reversed: bool) -> bool {
         if self.first.unbounded_shr(shift) != next.first.unbounded_shr(shift) {
             return false;

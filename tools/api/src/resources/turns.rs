@@ -1,7 +1,7 @@
-//! Lets the changes of one account's attachment, or of one hold, take turns.
+//! Serializes the changes of one account's attachment, or of one hold, within this node.
 //!
 //! A change reads its subject, writes it on the condition that it is unchanged, and otherwise begins again. Without
-//! turns, n concurrent changes would take about n² / 2 writes. The result is correct either way.
+//! a queue, n concurrent changes would take about n² / 2 writes. The result is correct either way.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

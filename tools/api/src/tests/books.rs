@@ -58,8 +58,8 @@ pub(super) fn fill(server: &Server, rows: usize) {
     sent.and_then(|sent| sent.wait()).expect("it answers");
 }
 
-/// Returns an attachment of the greatest size for the first eighth of the rows. Some take six times as much as JSON, and
-/// some are names, which the rows of transfers repeat.
+/// Returns an attachment of the greatest size for the first eighth of the rows. Some of them grow sixfold when they
+/// are escaped as JSON. Others are names, which are repeated in the rows of transfers.
 fn attachment(at: usize, rows: usize) -> Vec<u8> {
     let text = || "x".repeat(ATTACHMENT_BYTES_MAX - 20);
     match 128 * at / rows {

@@ -10,7 +10,8 @@ use crate::budget::TAKEN_FROM_ALL;
 
 /// The bytes that metered threads have allocated, and that no thread has freed yet.
 static LIVE: AtomicUsize = AtomicUsize::new(0);
-/// The most by which `LIVE` has exceeded the shares, and the most that these have been.
+/// The largest amount by which `LIVE` has exceeded the reserved memory. The next value is the peak of the reserved
+/// memory.
 static UNCHARGED_MAX: AtomicUsize = AtomicUsize::new(0);
 static CHARGED_MAX: AtomicUsize = AtomicUsize::new(0);
 

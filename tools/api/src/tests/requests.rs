@@ -11,8 +11,8 @@ use crate::transactions::LEGS_MAX;
 
 const TRANSACTION: u128 = 3 * PAYER;
 
-/// Returns the route's path with each different query: for the plain reply, with the other forms of its values, and
-/// with all switches too.
+/// Returns the route's path with three queries: for the plain reply, for the other forms of its values, and with
+/// all switches on.
 pub(super) fn targets(route: &Route, rows: usize) -> Vec<String> {
     let value = match (route.variable().unwrap_or_default(), &route.form) {
         (_, Form::Refusals(_)) => REFUSED.to_string(),
@@ -70,7 +70,7 @@ pub(super) fn objects(route: &Route, rows: usize) -> usize {
         Form::Marked => 4_096,
         Form::Totals { is_of_owner: true } => 500,
         Form::Resource(Resource::TrialBalance | Resource::Ledgers) => 4_000,
-        // The transactions follow more transfers than one request reads.
+        // In this ledger, more plain transfers precede the transactions than one request reads.
         Form::Resource(Resource::Transactions) => 1,
         _ if route.path.starts_with("/v1/transactions") => LEGS_MAX,
         Form::Totals { .. } => 0,

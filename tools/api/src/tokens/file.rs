@@ -31,7 +31,7 @@ const TOO_LONG: &str = "it would be longer than 1 MiB; delete the entries of rev
 
 pub(super) type Digest = [u8; 32];
 
-/// Whom a token names, and until when, in nanoseconds since the Unix epoch.
+/// The holder that a token names, and the token's expiry in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grant {
     pub(super) holder: Holder,
@@ -163,8 +163,8 @@ impl TokenFile {
     }
 }
 
-/// Returns the holders that an entry of `refused` stands for. Its name may be a subject, which the provider's table
-/// may give another holder.
+/// Returns the holders that an entry of `refused` stands for. The entry may name a token's subject, which
+/// `[provider.holders]` can map to another holder.
 fn refused_by(entry: &str, provider: Option<&Provider>) -> Option<Vec<Holder>> {
     let (role, name) = entry.split_once('/')?;
     let listed = provider.and_then(|provider| provider.listed_holder(name));

@@ -5,15 +5,16 @@ use std::time::Duration;
 use jiff::fmt::rfc2822::DateTimeParser;
 
 const SHORTEST: Duration = Duration::from_secs(2);
-/// The pause after a successful fetch. A provider cannot ask for a longer one, because it gets this rate anyway.
+/// The pause after a successful fetch. It also caps a provider's `Retry-After`, because the node fetches at this
+/// rate anyway.
 const LONGEST: Duration = Duration::from_secs(300);
-/// The longest pause after failures. It is also the pause for a provider that throttles and names none.
+/// The longest pause after failures. It also applies if a provider throttles the node without a `Retry-After`.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The pauses that follow a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pauses {
-    /// The pause if a token with an unknown key has arrived.
+    /// The shortest pause, which applies once a token with an unknown key has arrived.
     pub(super) least: Duration,
     pub(super) usual: Duration,
 }

@@ -30,7 +30,7 @@ pub(crate) struct Provider {
     pub(super) keys: String,
     pub(super) name_claim: Option<String>,
     pub(super) role_claim: Option<String>,
-    /// The holders of some subjects, whose tokens need no role.
+    /// Maps some subjects to holders. The tokens of these subjects need no role.
     #[serde(default)]
     holders: BTreeMap<String, String>,
 }
@@ -151,8 +151,8 @@ impl Provider {
 
     /// Parses a JWK Set. As RFC 7517 asks, it skips the keys that it does not understand.
     ///
-    /// An empty file of keys is the operator's way to withdraw them all. A provider replaces a key instead, so its empty
-    /// answer is a fault.
+    /// An empty file of keys is how an operator withdraws them all. A provider only ever replaces its keys, so an
+    /// empty answer from it is an error.
     pub(crate) fn parse_keys(&self, bytes: &[u8]) -> io::Result<KeySet> {
         let text = foundation::text::decode(bytes).unwrap_or_default();
         let set: Value = serde_json::from_str(&text).unwrap_or_default();

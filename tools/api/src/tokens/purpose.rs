@@ -1,5 +1,5 @@
-//! Tells a bearer's access token from the other tokens that an identity provider signs with the same keys (RFC 8725,
-//! section 3.12).
+//! Distinguishes an access token from the other tokens that an identity provider signs with the same keys (RFC
+//! 8725, section 3.12).
 
 use serde_json::Value;
 

@@ -17,9 +17,8 @@ pub(super) struct PeerRefusals {
 }
 
 struct State {
-    /// The content of the file.
     written: Refusals,
-    /// A peer that refuses each holder.
+    /// For each refused holder, one peer that refuses it.
     peers: BTreeMap<Holder, u32>,
 }
 
@@ -44,7 +43,8 @@ impl PeerRefusals {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Offers the node's own refusals to its peers, and takes theirs. They are in force even if the file cannot be written.
+    /// Sends the node's own list of refused holders to its peers, and adopts their lists. Those apply even if they
+    /// cannot be saved.
     pub(super) fn exchange(&self, own: BTreeSet<String>) -> Result<(), EngineError> {
         let mut refusals = self.shared.exchange_refusals(own);
         refusals.retain(|_, names| !names.is_empty());

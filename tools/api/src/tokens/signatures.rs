@@ -11,7 +11,6 @@ use ring::signature::{
 use serde::Deserialize;
 use serde_json::Value;
 
-/// A provider's key for signatures.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct PublicKey {
     id: Option<String>,

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use engine::{Caller, LedgerClient, LedgerClientError};
 
-/// The number of accounts at which all are forgotten.
+/// The size at which the whole cache is cleared.
 const ACCOUNTS_MAX: usize = 1 << 16;
 
 /// The ledger of each account, and the caller that has read it. Callers share nothing, because their rights may differ.

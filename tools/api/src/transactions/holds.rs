@@ -1,7 +1,8 @@
 //! Shows a hold with its [successors](super::successors), changes it, and captures it in parts.
 //!
-//! A change or a capture is a transaction whose first note has a hash of the request, and not of the legs. If another
-//! request ends the pending transfer first, the legs fail without spending an id, and are made again for the successor.
+//! A change or a capture is a transaction, whose stored hash covers the request and not the legs. If another
+//! request ends the pending transfer first, the legs fail without using up an id, and are built again for the
+//! pending transfer that has replaced it.
 
 use engine::{HoldState, Transfer, TransferFlags};
 use ledger::detail_lookup::DetailKey;
@@ -23,7 +24,8 @@ use crate::records::{NEW_CAPTURE, NEW_HOLD_CHANGE, NEW_LEG, Record};
 use crate::resources::Exchange;
 use crate::resources::turns::TURN_WAIT_MAX;
 
-/// The most successors of a hold, and the reason for which a further one is refused.
+/// The maximum number of times that a hold can be changed or partly captured. The next constant is the reason for
+/// refusing a further one.
 const SUCCESSORS_MAX: usize = 100;
 const TOO_MANY: &str = "too_many_hold_changes";
 
@@ -31,10 +33,10 @@ const SECOND: u64 = 1_000_000_000;
 
 /// A hold as it is now.
 struct Hold {
-    /// The pending transfer that has made the hold, with its attachment.
+    /// The pending transfer that created the hold, with its attachment.
     first: Transfer,
     attachment: Attachment,
-    /// The pending transfer that stands for the hold, with its state.
+    /// The pending transfer that currently represents the hold, with its state.
     newest: Transfer,
     state: HoldState,
     /// The posts and the voids that have ended its pending transfers.
@@ -48,7 +50,7 @@ enum Request {
         amount: u128,
         is_final: bool,
     },
-    /// `amount` includes the captures. What is `None` stays as it is.
+    /// `amount` includes the amounts that were captured already. A field that is `None` stays unchanged.
     Change {
         amount: Option<u128>,
         timeout: Option<u32>,
@@ -56,7 +58,7 @@ enum Request {
 }
 
 impl Request {
-    /// Returns the numbers that tell this request from all others. They are part of the stored format.
+    /// Returns the numbers that identify this request in its hash. They are part of the stored format.
     fn numbers(self) -> [u128; 4] {
         match self {
             Self::Capture { amount, is_final } => [0, amount, is_final.into(), 0],
@@ -79,7 +81,8 @@ impl Hold {
         (self.captures()).fold(0, |sum, one| sum.saturating_add(one.amount.get()))
     }
 
-    /// Returns the leg that ends the newest pending transfer, and the successor if something remains reserved.
+    /// Returns the leg that ends the hold's current pending transfer, and a new pending transfer if some amount
+    /// remains reserved.
     fn legs(&self, request: Request, now: u64) -> Vec<Transfer> {
         let (newest, reserved) = (&self.newest, self.newest.amount.get());
         let leg = Transfer {
@@ -116,7 +119,8 @@ impl Hold {
         [ending].into_iter().chain(successor).collect()
     }
 
-    /// Returns the attachment of the successor in a transaction. It repeats as much of the hold's as fits.
+    /// Returns the attachment of the new pending transfer that continues a hold. It copies as much of the hold's
+    /// attachment as fits.
     fn attachment_in(&self, transaction: u128) -> Vec<u8> {
         let ids = Attachment {
             transaction_id: Some(transaction.to_string()),
@@ -166,7 +170,7 @@ impl Hold {
     }
 }
 
-/// Turns the pointer into a list of one element into that into the body.
+/// Converts an error's JSON pointer, which refers to a list of one element, so that it refers to the body itself.
 fn in_body(problem: Problem) -> Problem {
     match problem.detail.strip_prefix("/0/") {
         Some(rest) => problem.kind.because(format!("/{rest}")),
@@ -223,7 +227,8 @@ impl Exchange {
         .await
     }
 
-    /// Returns the pending transfer that has made the hold in the request's path, which may name a successor too.
+    /// Returns the pending transfer that created the hold in the request's path. The path may also name a later
+    /// pending transfer of that hold.
     async fn first_of_hold(&self) -> Result<(Transfer, Attachment), Problem> {
         self.reserve(4 * DETAILED_ROW_BYTES + SUCCESSORS_MAX * ROW_BYTES)?;
         let id = self.admitted.parameters.options.id.get();

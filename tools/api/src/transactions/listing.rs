@@ -141,7 +141,8 @@ impl Exchange {
             Entry::Vacant(new) => {
                 self.reserve(STEP_BYTES + (listing.legs + super::LEGS_MAX) * DETAILED_ROW_BYTES)?;
                 let shown = match self.transaction(id).await {
-                    // Any program can attach a transaction's id to a transfer, and the rows of one may be lost.
+                    // Skip an id that has no readable transaction. Any program can attach such an id to a transfer,
+                    // and a transaction's rows may be lost.
                     Err(problem) if [NOT_FOUND, FORBIDDEN, CONFLICT].contains(problem.kind) => {
                         Value::Null
                     }

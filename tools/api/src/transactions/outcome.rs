@@ -28,7 +28,8 @@ const CHANGED: &str = "this id belongs to a transaction with other legs or other
 
 pub(super) const TAKEN: &str = "a transfer with this id is booked, but not as this transaction; read it with  GET /v1/transfers/ID,  and use a new id only if it is another payment";
 
-/// The conflict after which a change of a hold is made again, for the successor.
+/// The error when another request has changed a hold first. The change is then made again, for the hold's new
+/// pending transfer.
 pub(super) const OVERTAKEN: &str = "another request has changed the hold first";
 
 const UNRECONCILED: &str = "this region was restored, so it does not know whether another region has booked the transaction until an operator runs `quorate payments reconcile`";
@@ -49,7 +50,7 @@ impl Refusal {
     }
 }
 
-/// The results of legs that were sent together with their note, if the ledger has judged them.
+/// The results of legs that were sent together with the record of their request, if the ledger has executed them.
 type Early = Option<Vec<CreateResult>>;
 
 impl Exchange {
@@ -123,15 +124,16 @@ impl Exchange {
         }))
     }
 
-    /// Sends the first note. If group 0 has all legs, it may send them at once too, so that both share a durable write.
-    /// The ledger books them only if it has that very note.
+    /// Sends the note that records the request. If group 0 has all legs, it may send them at once too, so that both
+    /// share a durable write. The ledger then books the legs only if it has stored that very note.
     fn announce(
         &self,
         chain: &Chain,
         is_in_group_0: bool,
     ) -> Result<(Pending<CreateResult>, Option<Pending<CreateResult>>), Problem> {
         let (first, details) = (&chain.legs[0], &chain.details[0]);
-        // A client joins only consecutive calls of one kind, so waiting calls gain more from their batches.
+        // A client batches only consecutive calls of one kind. While other calls are waiting, sending the note and
+        // the legs separately therefore gives larger batches.
         let is_together = is_in_group_0
             && self.writer.room() == QUEUE_BYTES_MAX
             && chain.original.is_none()
@@ -180,7 +182,8 @@ impl Exchange {
                 Some(sent) => Some(sent.await?),
                 None => None,
             };
-            // The legs have overtaken their note, or the group cannot check it.
+            // These results mean that the legs arrived before their note, or that the group cannot check notes. The
+            // legs are then sent again.
             early.take_if(|results| {
                 results[0].detail_status() == Some(DetailStatus::MalformedDetails)
             });
@@ -213,12 +216,12 @@ impl Exchange {
     ) -> Result<Option<Refusal>, Problem> {
         if is_repeated {
             match self.refusal(chain.id).await? {
-                // Stored data of level 6 can have such a reason.
+                // A refusal that was stored at level 6 can have this reason.
                 Some(refusal) if refusal.is_of_stored_leg() => return Err(CONFLICT.because(TAKEN)),
                 Some(refusal) => return Ok(Some(refusal)),
                 None => {}
             }
-            // The ledger has forgotten the id of a lost leg, and would book that leg again.
+            // If a leg's row is lost, the ledger has forgotten its id, and would book that leg again.
             if self.may_have_lost_legs(chain.id, &chain.note).await? {
                 let legs = self.legs(chain.id, &chain.note).await?;
                 return chain
@@ -271,7 +274,8 @@ impl Exchange {
                 if self.legs(chain.id, &chain.note).await?.is_empty() {
                     return Err(CONFLICT.because(TAKEN));
                 }
-                // The legs for a hold depend on its state. Others can differ only if the note of their request was lost.
+                // The legs that change a hold depend on the hold's state, so they may differ in a repetition. Other
+                // legs can differ only if the note of their request was lost.
                 return match again.is_of_stored_leg() && chain.note.hold.is_none() {
                     true => Err(CONFLICT.because(CHANGED)),
                     false => Ok(None),
@@ -301,7 +305,8 @@ impl Exchange {
         }
     }
 
-    /// Writes a note of this kind for an id, with the right that the transfer `about` needs.
+    /// Writes a note (a write-once value) of this kind for an id. The caller needs the same right as for the
+    /// transfer `about`.
     pub(super) async fn write_note(
         &self,
         purpose: &str,

@@ -1,4 +1,4 @@
-//! Reads a transaction back from its notes and its legs.
+//! Reads a transaction back from its legs, and from the notes that record its request and any refusal.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +55,7 @@ fn to_value(
         shown["hold_id"] = hold.to_string().into();
     }
     let mut legs = Vec::from_iter(legs.into_iter().map(|(_, leg)| leg));
-    // The successor of a hold has that hold's details, and keeps them.
+    // A pending transfer that continues a hold shows that hold's details, and not the transaction's.
     let own = legs
         .iter_mut()
         .rev()
@@ -292,10 +292,11 @@ impl Exchange {
         Ok(began.is_none_or(|began| began <= last_loss + CLOCK_SKEW_NS))
     }
 
-    /// Returns the booked legs of a transaction whose other legs the client may not read, or `None` if there are none.
+    /// Returns the booked legs of a transaction whose other legs the client may not read, or `None` if there are
+    /// none.
     ///
-    /// The note belongs to the ledger of the first leg, so the API reads it with its own rights. It takes from it only
-    /// what it needs to derive the ids of the legs, and reads those with the client's rights.
+    /// The transaction's note is protected by the rights of the first leg's ledger, so the API reads it with its
+    /// own rights. It uses the note only to derive the ids of the legs, and reads those with the client's rights.
     async fn readable_part(&self, id: u128) -> Result<Option<Value>, Problem> {
         if !self.handler.clients.is_of_node {
             return Ok(None);
@@ -323,7 +324,7 @@ impl Exchange {
             Attachment::decode(attachment).transaction_id != Some(id.to_string())
         };
         let same_id = self.reader.details([key], Some).await?.remove(0);
-        // A request for an id that a plain transfer has leaves a note, but no transaction.
+        // If a plain transfer already had this id, the request has left a note, but there is no transaction.
         if same_id.is_some_and(|stored| is_taken(&stored.attachment)) {
             return Err(self.unknown("transaction"));
         }
@@ -341,7 +342,8 @@ impl Exchange {
             let part = self.readable_part(id).await?;
             return part.ok_or_else(|| self.unknown("transaction"));
         };
-        // The legs in other regions come from the note, which the first leg's ledger protects.
+        // The legs in other regions are read from the note, for which the client needs the right to read the first
+        // leg's ledger.
         let keys = note
             .local_ledgers()
             .into_iter()

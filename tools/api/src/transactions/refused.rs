@@ -1,6 +1,7 @@
 //! Keeps the legs and the details of a refused transaction, which the ledger stores nowhere else.
 //!
-//! Each leg has a note of its own, which the leg's ledger protects. A booked transaction writes none of them.
+//! Each leg is stored in a note (a write-once value) of its own, which only readers of the leg's ledger may see. A
+//! booked transaction writes none of these notes.
 
 use engine::{CreateResult, Transfer};
 use ledger::detail_lookup::DetailKey;
@@ -18,8 +19,8 @@ use crate::problem::Problem;
 use crate::records::TRANSFER;
 use crate::resources::Exchange;
 
-/// The kinds of note. That of a leg has the transfer as it was sent, and then the value date. These texts are part of
-/// the stored format.
+/// The kinds of note. A leg's note has the transfer as it was sent, followed by the value date. These texts are
+/// part of the stored format.
 const LEG_NOTE: &str = "quorate transaction refused leg";
 const ATTACHMENT_NOTE: &str = "quorate transaction refused attachment";
 
@@ -43,7 +44,7 @@ pub(super) fn described(
 }
 
 impl Exchange {
-    /// Stores the legs. One in a ledger in which the client may not pay is left out.
+    /// Stores the legs of a refused transaction, except those in ledgers in which the client may not pay.
     pub(super) async fn keep_legs(&self, chain: &Chain) -> Result<(), Problem> {
         let (mut events, first, details) = (Events::default(), &chain.legs[0], &chain.details[0]);
         events.note(
@@ -92,7 +93,8 @@ impl Exchange {
         if self.admitted.parameters.options.details != 0 {
             let names = details::names_in(&self.reader, &legs).await?;
             for (index, (leg, shown)) in all.iter_mut().enumerate() {
-                // The accounts of another region are not those that have the same ids here.
+                // An account in another region may have the same id as an unrelated local one, so only local legs
+                // get names.
                 if note.remote.iter().all(|remote| remote.0 != index) {
                     details::add_names(shown, leg, &names);
                 }

@@ -62,7 +62,7 @@ pub(super) struct Original {
 }
 
 impl Original {
-    /// The successor of a captured hold has moved nothing, so it is left out.
+    /// The pending transfer that continues a partly captured hold has moved no money, so it is left out.
     pub(super) fn new(id: u128, note: RequestNote, mut legs: Vec<Transfer>) -> Self {
         if note.hold.is_some() {
             legs.truncate(1);
@@ -70,7 +70,7 @@ impl Original {
         Self { id, note, legs }
     }
 
-    /// Returns the amount of each leg in a reversal that has these amounts, of which none stands for the whole.
+    /// Returns the amount that a reversal takes from each leg. An empty list of amounts means the full amounts.
     fn or_whole(&self, amounts: &[u128]) -> Vec<u128> {
         match amounts {
             [] => self.legs.iter().map(|leg| leg.amount.get()).collect(),
@@ -92,7 +92,7 @@ impl Original {
         moving.rev().map(opposite).collect()
     }
 
-    /// Returns what these claims leave of each leg.
+    /// Returns the amount of each leg that remains after these partial reversals.
     fn rest<'a>(&self, claims: impl Iterator<Item = &'a Claim>) -> Vec<u128> {
         let mut rest = self.or_whole(&[]);
         for claim in claims {
@@ -103,7 +103,8 @@ impl Original {
         rest
     }
 
-    /// Returns the position of the first leg of a reversal that needs more than these claims leave.
+    /// Returns the position of the first leg for which a reversal asks more than the earlier partial reversals have
+    /// left.
     fn first_excess(&self, amounts: &[u128], claims: &[Claim]) -> Option<usize> {
         let pairs = self
             .or_whole(amounts)
@@ -114,25 +115,27 @@ impl Original {
     }
 }
 
-/// The note in a slot. An attempt to reverse the whole has its [`RequestNote`] there, which reads as the claim of reversal 0.
+/// The record of one reversal in a slot. An attempt to reverse the whole transaction stores its [`RequestNote`]
+/// there, which is parsed as a claim with the reversal id 0.
 #[derive(Serialize, Deserialize)]
 struct Claim {
     #[serde(default)]
     reversal: u128,
-    /// The amount for each leg, or nothing for the whole.
+    /// The amount for each leg. It is empty for a reversal of the whole transaction.
     #[serde(default)]
     amounts: Vec<u128>,
 }
 
-/// All that the slots say.
+/// The state of a transaction's reversals, as read from its slots.
 struct Slots {
     /// The number of refused attempts to reverse the whole, which is also the number of the next attempt.
     refused: usize,
     /// True if that attempt is booked.
     is_booked: bool,
-    /// True if rows that were written after the transaction are lost, among which a reversal may be.
+    /// True if rows that were written after the transaction are lost, so that a reversal may be missing.
     may_lack_some: bool,
-    /// The number of slots that are taken after the refused attempts, and the claims in them that are not refused.
+    /// The number of slots that are taken after the refused attempts. The next field has those of their claims that
+    /// were not refused.
     taken: usize,
     claims: Vec<Claim>,
 }
@@ -338,7 +341,8 @@ impl Exchange {
             self.book_and_show(&chain).await
         };
         match attempt().await {
-            // A concurrent copy of the request may have found another rest. Its note decides.
+            // A concurrent copy of the request may have computed other remaining amounts. The amounts in its stored
+            // note count.
             Err(problem) if *problem.kind == CONFLICT => attempt().await,
             outcome => outcome,
         }
@@ -378,7 +382,8 @@ impl Exchange {
         }
     }
 
-    /// Prepares a reversal. What is left of a leg is decided once, so a repetition takes it from the first note.
+    /// Prepares a reversal. The remaining amount of a leg is computed only once, so a repeated request takes it
+    /// from the stored note.
     async fn reversal_chain(
         &self,
         id: u128,
@@ -386,7 +391,7 @@ impl Exchange {
         original: &Original,
         asked: &[u128],
     ) -> Result<Chain, Problem> {
-        // The note precedes the legs, so it is read second.
+        // The note is written before the legs, so it is read after them.
         let is_used = !self.reader.lookup_holds(&[id]).await?.is_empty();
         let rest = match request_note(&self.reader, id).await? {
             Some(earlier) => {
@@ -412,7 +417,8 @@ impl Exchange {
             }))
         };
         let (whole, mut amounts) = (original.or_whole(&[]), resolved(&rest));
-        // If nothing is left, the reversal asks for the legs as they were, and is refused like any that is too large.
+        // If nothing is left to reverse, the reversal asks for the original amounts, and is then refused as too
+        // large.
         if amounts.iter().all(|amount| *amount == 0) {
             amounts = resolved(&whole);
         }
@@ -450,7 +456,7 @@ impl Exchange {
                 return Ok(None);
             }
             slots.check_complete()?;
-            // Nothing may follow an attempt to reverse the whole, even if all its amounts are 0.
+            // No partial reversal may follow a reversal of the whole transaction, even if all its amounts are 0.
             if slots.is_booked || slots.claims.iter().any(|claim| claim.reversal == 0) {
                 return refuse(0, EXCEEDS);
             }

@@ -1,4 +1,4 @@
-//! Follows a hold to the pending transfer that stands for it now.
+//! Finds the pending transfer that currently represents a hold.
 //!
 //! A transfer never changes. So a change or a capture of a hold is a transaction whose first leg voids or posts the
 //! pending transfer, and whose second leg, the *successor*, reserves what is to remain.
@@ -25,7 +25,7 @@ use crate::limits::PART_ROWS_MAX;
 
 type Result<T> = std::result::Result<T, LedgerClientError>;
 
-/// A hold's line of successors.
+/// The sequence of pending transfers that have represented one hold.
 pub(super) struct Lineage {
     ledger: u32,
     /// The id of the last pending transfer in it.
@@ -42,7 +42,8 @@ fn link_of(stored: StoredDetails) -> Option<(HoldState, u128, bool)> {
     Some((stored.hold?, stored.ended_by, is_successor))
 }
 
-/// Reads the lineages of these pending transfers. It takes one request for each successor of the longest.
+/// Follows each of these pending transfers to its newest successor. It takes one request for each step of the
+/// longest sequence.
 pub(super) async fn lineages(client: &LedgerClient, holds: &[Transfer]) -> Result<Vec<Lineage>> {
     let mut all = Vec::from_iter(holds.iter().map(|hold| Lineage {
         ledger: hold.ledger.get(),
@@ -59,7 +60,8 @@ pub(super) async fn lineages(client: &LedgerClient, holds: &[Transfer]) -> Resul
         let found = client.details(keys, link_of).await?;
         for ((at, id), link) in std::mem::take(&mut next).into_iter().zip(found) {
             let one = &mut all[at];
-            // Any transaction may end a hold and make another, which is then no successor.
+            // Any transaction may end a hold and create an unrelated one, so the new pending transfer must be
+            // marked as a successor.
             let Some((state, ended_by, _)) = link.filter(|link| link.2 || one.state.is_none())
             else {
                 continue;
@@ -74,7 +76,8 @@ pub(super) async fn lineages(client: &LedgerClient, holds: &[Transfer]) -> Resul
     Ok(all)
 }
 
-/// Returns whether a post or a void may have this result because its hold has a successor. None of them spends its id.
+/// Returns whether a post or a void may have this result because its hold has a successor. None of these results
+/// uses up the transfer's id.
 pub(crate) fn may_be_outdated(result: &CreateResult) -> bool {
     matches!(
         result.transfer_status(),
