@@ -126,8 +126,8 @@ impl Flags {
 pub(crate) struct Actions {
     /// The repairs by cluster. No other damage strikes a cluster before its repair has ended.
     repairs: BTreeMap<usize, Repair>,
-    /// The time until which a repair may have delayed log entries. The check of their timestamps
-    /// allows for that.
+    /// The time until which a repair may have delayed log entries. The check of their timestamps tolerates that
+    /// delay.
     pub(crate) repaired_at: u64,
     twin: Option<Twin>,
     /// The time by which leaders must have noticed that a node runs on its original folder again,

@@ -62,7 +62,6 @@ struct GroupKnowledge {
 }
 
 impl BankWorkload {
-    /// Creates the workload for one client of a cluster.
     #[must_use]
     pub(crate) fn new(
         client: usize,
@@ -87,7 +86,6 @@ impl BankWorkload {
         }
     }
 
-    /// Returns the next request, for a random group.
     pub(crate) fn next_request(&mut self) -> Request {
         let group = self.chance.below(self.groups);
         self.next_for(group)

@@ -42,10 +42,8 @@ const DEMANDING_ATTEMPTS: u64 = 3;
 /// The pause between a refusal and the next attempt.
 const PAUSE_NS: u64 = 20 * MILLISECOND;
 
-/// A client's configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientSetup {
-    /// The client's number among all clients.
     pub number: usize,
     /// The id of the client's cluster, for the handshake.
     pub cluster_id: u64,
@@ -55,7 +53,6 @@ pub(crate) struct ClientSetup {
     pub machine: Machine,
     /// The cluster's nodes, in order of their ids.
     pub nodes: Vec<Machine>,
-    /// The number of cores of each node.
     pub cores: u16,
     /// Mean time between an answer and the next request.
     pub think_ns: u64,
@@ -89,7 +86,7 @@ pub struct Client {
     pub(crate) granted: Option<Demand>,
     /// The new cluster number, if the client's cluster was restored from its backup.
     pub(crate) successor: Option<u64>,
-    /// The founding that the client has met under each cluster number.
+    /// For each cluster number, the random founding id of the cluster that the client has met under it.
     foundings: BTreeMap<u64, ExpectedFounding>,
     current: Option<Current>,
     next_at: u64,

@@ -38,7 +38,6 @@ pub struct Counted {
 }
 
 impl Counted {
-    /// Samples the counters of a shard.
     #[must_use]
     pub(crate) fn of(shard: &WorldShard) -> Self {
         let (log, counts) = (shard.log_stats(), shard.counts());

@@ -60,8 +60,9 @@ impl Wait {
         }
     }
 
-    /// Returns the wait as it is when `fresh` would begin. A leader without a quorum steps down after
-    /// about one election timeout, so one that lasts half as long again has had a quorum meanwhile.
+    /// Combines the wait so far with `fresh`, the wait that would begin now. A leader without a quorum steps down
+    /// after about one election timeout, so one that lasts 1.5 timeouts has had a quorum meanwhile, and the wait
+    /// starts again.
     fn continued(mut self, fresh: Self, election_timeout: u64) -> Self {
         if self.leader.map(|(term, _)| term) != fresh.term {
             self.leader = fresh.leader;

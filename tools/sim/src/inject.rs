@@ -264,8 +264,8 @@ impl World {
         Ok(())
     }
 
-    /// Sets the clocks of each cluster in which some group may lack a majority of agreeing clocks. A
-    /// node that has started among such clocks stamps no entry.
+    /// Corrects the clocks of each cluster in which some group may lack a majority of agreeing clocks. A node that
+    /// has started among such clocks would never assign a timestamp.
     fn set_clocks(&mut self) {
         for node in 0..self.nodes.len() {
             let members = self.nodes[node].members.clone();

@@ -146,7 +146,6 @@ impl Machine {
         }
     }
 
-    /// Applies one entry.
     pub(crate) fn apply(&mut self, requester: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         match self {
             Self::Ledger(held) => held.apply_for(requester, command, reply),
@@ -154,7 +153,6 @@ impl Machine {
         }
     }
 
-    /// Answers a read.
     pub(crate) fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
         match self {
             Self::Ledger(held) => held.query(operation, payload, reply),
@@ -171,7 +169,6 @@ impl Machine {
         }
     }
 
-    /// Returns the state hash.
     #[must_use]
     pub(crate) fn digest(&self) -> u128 {
         match self {

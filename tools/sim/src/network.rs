@@ -184,7 +184,6 @@ impl Network {
         })))
     }
 
-    /// Advances the time.
     pub(crate) fn advance(&self, now: u64) {
         let mut world = self.0.borrow_mut();
         assert!(now >= world.now, "time goes one way");
@@ -196,7 +195,6 @@ impl Network {
         wakes.append(&mut self.0.borrow_mut().wakes);
     }
 
-    /// Returns the traffic counters.
     #[must_use]
     pub(crate) fn traffic(&self) -> Traffic {
         self.0.borrow().traffic

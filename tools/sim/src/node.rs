@@ -70,7 +70,8 @@ pub struct Node {
     /// An object store, and the ownership (cluster number or identity) that the node has found in that
     /// store and recorded in its data folder.
     pub(crate) known_store: Option<(SimObjectStore, Found)>,
-    /// What the running process knows of its cluster's founding. Its record outlives the process.
+    /// The running process's knowledge of its cluster's founding id. The stored record of that id outlives the
+    /// process.
     pub(crate) founding: NodeFounding,
     /// The limit, in bytes, on the old history (past transfers that have left memory) on the node's
     /// disks, if there is one.
@@ -144,7 +145,6 @@ pub(crate) enum Ending {
 }
 
 impl Node {
-    /// Returns whether the process is running.
     #[must_use]
     pub(crate) fn is_up(&self) -> bool {
         !self.cores.is_empty()
@@ -236,7 +236,7 @@ impl Node {
         Ok(true)
     }
 
-    /// Replaces the record of the founding in the node's folder.
+    /// Replaces the record of the cluster's founding id in the node's folder.
     pub(crate) fn set_founding(&mut self, record: FoundingRecord) {
         self.founding = NodeFounding::new(Some(record), 0, None);
     }

@@ -151,7 +151,6 @@ impl SimObjectStore {
         })))
     }
 
-    /// Advances the time.
     pub(crate) fn set_now(&self, now: u64) {
         let mut inner = self.0.borrow_mut();
         inner.now = now;

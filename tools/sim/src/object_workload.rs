@@ -38,7 +38,6 @@ pub struct ObjectWorkload {
 }
 
 impl ObjectWorkload {
-    /// Creates the workload for one client of a cluster.
     #[must_use]
     pub(crate) fn new(
         workload: Workload,

@@ -47,7 +47,6 @@ pub(crate) struct Wish {
 }
 
 impl Wish {
-    /// Encodes the request.
     #[must_use]
     pub(crate) fn encode(self) -> [u8; REQUEST_BYTES] {
         let mut bytes = [0; REQUEST_BYTES];
@@ -110,7 +109,6 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// Applies one entry.
     pub(crate) fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         let Some(wish) = Wish::decode(command.payload) else {
             return;
@@ -150,7 +148,6 @@ impl Objects {
         1
     }
 
-    /// Answers a read.
     pub(crate) fn query(&self, payload: &[u8], reply: &mut Vec<u8>) {
         let object = Wish::decode(payload).and_then(|wish| self.objects.get(&wish.key));
         for number in object.into_iter().flatten() {

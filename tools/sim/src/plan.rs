@@ -111,7 +111,7 @@ pub struct Planted {
     pub keys_repeat: bool,
     /// A bug in the production code, on every node.
     pub mutant: Option<Mutant>,
-    /// True if the world is arranged for `mutant`, but the code does not have that bug.
+    /// True if the world is set up to expose `mutant`, but the bug is not planted. This is the control run.
     pub is_dormant: bool,
 }
 
@@ -360,7 +360,7 @@ fn archived_log(seed: u64, needs_store: bool) -> (Option<History>, bool) {
         cluster: 0,
         codec: chance.pick(&CODECS),
         file_bytes: chance.magnitude(16 << 10, 512 << 10),
-        // Without a store no segment is deleted for want of space, because no copy would be left.
+        // Without an object store, no segment is deleted for lack of space, because no copy would be left.
         bytes_max: if has_store {
             chance.magnitude(256 << 10, 4 << 20)
         } else {

@@ -1,5 +1,4 @@
-//! Lets a cluster begin with a log of an old format level, and checks that it rises when it is
-//! upgraded.
+//! Lets a cluster begin with a log of an old format level, and checks that its level rises when it is upgraded.
 //!
 //! An upgrade stops all nodes of the cluster. They start again one by one, while other faults go on.
 

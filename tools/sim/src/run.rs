@@ -36,7 +36,8 @@ const SECOND: u64 = 1_000 * MILLISECOND;
 const CALM_NS: u64 = 3 * SECOND;
 /// The time after the faults within which every node has learned what the majority's clocks show.
 const WELL_CLOCKS_NS: u64 = 2 * SECOND;
-/// The further time that a dial needs to time out, if it began while the other node's machine was off.
+/// The further time that a connection attempt needs to time out, if it began while the other node's machine was
+/// off.
 const DIAL_TIMEOUT_NS: u64 = 2 * SECOND;
 /// The interval at which a run checks whether a phase is complete.
 const LOOK_NS: u64 = 50 * MILLISECOND;

@@ -59,9 +59,8 @@ impl World {
         true
     }
 
-    /// Returns whether every group of a cluster can elect a leader with one voter absent, whichever
-    /// that is. This is necessary because a replica that lost the end of its log in a power failure
-    /// does not know for whom it may vote.
+    /// Returns whether every group of a cluster can elect a leader with any one voter absent. This is necessary
+    /// because a replica that lost the end of its log in a power failure cannot safely vote.
     fn elects_without_one(&self, cluster: usize) -> bool {
         self.configurations(cluster).all(|membership| {
             let mut voters = membership.members().iter().filter(|member| member.votes());

@@ -205,9 +205,8 @@ impl SealedJudges {
     }
 }
 
-/// Checks that every applied entry of every group is available on one of these running nodes or in
-/// the object store. With `lastingly`, the log of a lagging replica does not count, because a
-/// snapshot may replace it.
+/// Checks that every applied entry of every group is available on one of these running nodes or in the object
+/// store. If `lastingly` is true, the log of a lagging replica does not count, because a snapshot may replace it.
 ///
 /// # Errors
 /// Returns the first entry that is not available.

@@ -29,7 +29,6 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// Samples the current state of a replica.
     pub(crate) fn of(replica: &Replica) -> Self {
         let raft = &replica.raft;
         Self {

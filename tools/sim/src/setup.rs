@@ -188,7 +188,8 @@ impl Setup {
     /// Returns the shell command that repeats the run of a seed.
     #[must_use]
     pub fn command(&self, seed: u64) -> String {
-        // A planted bug may be caught by an assertion, which only this profile survives.
+        // A planted bug may be caught by an assertion, and only this build profile lets the simulator catch the
+        // panic.
         let build = match self.plant {
             Some(_) => "--profile exam",
             None => "--release",

@@ -98,7 +98,6 @@ struct Inner {
 pub struct Trace(Rc<RefCell<Inner>>);
 
 impl Trace {
-    /// Notes an event.
     pub(crate) fn note(&self, at: u64, who: Who, what: What) {
         let mut inner = self.0.borrow_mut();
         let [a, b, c, d] = what.numbers();

@@ -29,7 +29,7 @@ pub enum Trait {
     Erasures,
     /// Payments take the shortcut to their decision cluster, and running nodes take new maps.
     Routes,
-    /// The payers of a region share a ledger client, and sites go dark.
+    /// The payers of a region share a ledger client, and whole sites stop answering.
     LedgerClient,
     /// The rules limit a rolling total, and the officers freeze the owners of accounts.
     Owners,

@@ -18,7 +18,6 @@ pub enum RequestSource {
 }
 
 impl RequestSource {
-    /// Creates the generator for one client of a cluster.
     #[must_use]
     pub(crate) fn new(model: Model, client: usize, cluster: usize, groups: u64, seed: u64) -> Self {
         match model.workload {
@@ -36,7 +35,6 @@ impl RequestSource {
         }
     }
 
-    /// Returns the next request.
     pub(crate) fn next_request(&mut self) -> Request {
         match self {
             Self::BankWorkload(workload) => workload.next_request(),

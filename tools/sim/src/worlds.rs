@@ -170,8 +170,8 @@ enum Temper {
     Storm,
 }
 
-/// The topology, the workload, the groups, the seconds of faults, the requests per second and the
-/// temper of a layout.
+/// One layout of a world: its topology, workload, groups, seconds of faults, requests per second, and the style of
+/// its faults and clients.
 type Row = (&'static str, Workload, u64, u64, Option<u64>, Temper);
 
 /// The layouts of the worlds that run on every topology.

@@ -123,6 +123,7 @@ fn histories(workload: Workload, seed: u64) -> Histories {
     parse(&check(seed, &options).history.expect("it was asked for"))
 }
 
+/// Each group is strictly serializable: a read sees every write that was acknowledged before the read began.
 #[test]
 fn registers_and_lists_are_linearizable_without_their_indexes() {
     for workload in [Workload::Register, Workload::Append] {

@@ -149,6 +149,7 @@ fn nodes_come_and_go_under_new_ids() {
     );
 }
 
+/// Under each fault, no acknowledged write is lost, a failed leader is replaced, and the group serves again.
 #[test]
 #[ignore = "slow"]
 fn every_fault_strikes_alone_and_is_survived() {

@@ -24,6 +24,7 @@ fn erasures_hold_in_every_world_with_backups() {
     run_until_all_happened("--world backups --with erasures", 11, &actions);
 }
 
+/// A chain happens completely or not at all, and a refused payment neither has happened nor happens later.
 #[test]
 #[ignore = "slow"]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
@@ -48,6 +49,8 @@ fn shortcuts_and_new_maps_keep_every_answer_truthful() {
     );
 }
 
+/// A call waits only for the open chains that it depends on. Payments to a region go on when one of its sites
+/// stops answering, if the other sites have a quorum.
 #[test]
 #[ignore = "slow"]
 fn callers_of_one_ledger_client_get_true_answers_and_do_not_wait_for_each_other() {

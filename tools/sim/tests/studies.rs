@@ -5,7 +5,7 @@ use sim::plan::Planted;
 use sim::studies::jitter::{self, Size};
 use sim::studies::{flapping, pool, scale, without_adaptation};
 
-/// Returns the figures of nodes that do not adapt to jitter, and of nodes that do.
+/// Returns the study's figures without and with adaptation to jitter.
 fn compared(size: Size) -> [jitter::Figures; 2] {
     [without_adaptation(), Planted::default()]
         .map(|planted| jitter::run(1, planted, size).expect("no promise is broken"))

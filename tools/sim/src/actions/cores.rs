@@ -54,7 +54,7 @@ impl World {
         // Copying the logs takes no simulated time.
         disks.iter().for_each(|disk| disk.set_latency_ns(0, 0));
         let open = |disks: &[MemoryDisk], core: u16| {
-            // No process has this incarnation, so the new logs' keys get a salt of their own.
+            // This incarnation number belongs to no process, so the keys of the new logs get a unique salt.
             let device = disks[usize::from(core)]
                 .device()
                 .with_keys(log_keys(plan, !incarnation));

@@ -184,7 +184,8 @@ impl World {
         self.scattered.insert(cluster);
     }
 
-    /// Gives a node empty disks. Unless that `is_declared`, it starts as on its first day.
+    /// Gives a node empty disks. Unless `is_declared` is true, the node is not told of the loss, and starts as if
+    /// newly formatted.
     fn replace_disks(&mut self, node: usize, is_declared: bool) {
         self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");

@@ -1,5 +1,5 @@
-//! A second process with a node's number, and the check that it never joins the cluster. It runs on a
-//! copy of the node's folder, or belongs to another founding.
+//! A second process with a node's number, and the check that it never joins the cluster. It runs on a copy of the
+//! node's folder, or belongs to a separately founded cluster with the same number.
 
 use machine::ids::Time;
 use shard::metrics::report::CoreReport;
@@ -14,8 +14,8 @@ use crate::world::World;
 /// The first incarnation number of copies. No regular process of a node reaches it.
 const INCARNATIONS: u64 = 1 << 40;
 
-/// The second process of a node, whose event loop runs once in each step. A copy runs on the machine of
-/// a client, and a node of another founding on that of the stopped node.
+/// The second process of a node, whose event loop runs once in each step. A copy runs on a client's machine. A node
+/// of another cluster runs on the machine of the stopped node.
 pub(super) struct Twin {
     node: Node,
     original: usize,
@@ -50,7 +50,7 @@ impl World {
         true
     }
 
-    /// Stops a node, and gives its address to the same node of another founding.
+    /// Stops a node, and gives its address to the node with the same id in a separately founded cluster.
     pub(super) fn start_stranger(&mut self, original: usize) -> bool {
         let members = &self.nodes[original].members;
         let are_founded = (members.iter()).all(|one| self.nodes[*one].founding.id() != 0);

@@ -22,7 +22,6 @@ use super::{Chronicle, Hashes};
 use crate::machine::{Machine, Workload};
 use crate::verdict::{Broken, Scope};
 
-/// One applied entry of a group's log.
 #[derive(Clone)]
 struct TwinEntry {
     index: Index,

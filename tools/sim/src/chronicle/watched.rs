@@ -62,7 +62,6 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// Creates an empty state machine for a group on a node.
     #[must_use]
     pub(crate) fn new(
         model: Model,
@@ -98,7 +97,6 @@ impl Watched {
         self.machine.bytes() + self.kept.len()
     }
 
-    /// Returns the wrapped state machine.
     #[must_use]
     pub(crate) fn machine(&self) -> &Machine {
         &self.machine

@@ -20,10 +20,9 @@ use cold::store::{Outcome, StoreError, Task};
 use super::contents::{Decoded, file_of};
 use super::{Inner, KeyRing, MILLISECOND, SimObjectStore};
 
-/// The longest time from a node's read of a stored file until the checker sees that the node has
-/// deleted its local copy. If a second read within this time finds the object changed or missing, the
-/// record of the first is kept. The second may have come after the deletion, or may be for another
-/// part than the one that has changed.
+/// The longest time from a node's read of a stored file until the checker sees that the node has deleted its local
+/// copy. If a second read within this time finds the object changed or missing, the checker keeps its record of the
+/// first read. The second read may have come after the deletion, or may concern another part of the file.
 const JUDGED_WITHIN_NS: u64 = 200 * MILLISECOND;
 
 /// The part of a store that exists only if it may lose objects.

@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// Checks that a node of the pool has nothing left of a group in which it is no member.
+    /// Checks that a node of the pool keeps no data of a group of which it is not a member.
     pub(crate) fn judge_vacancy(&self, node: &Node, scope: Scope) -> Option<Broken> {
         let assignment = self.rosters.assignments.get(&scope.cluster)?;
         let (shard, replica) = (node.shard_of(scope.group)?, node.replica(scope)?);

@@ -282,7 +282,7 @@ impl Stack {
         if !world.can_go_back(cluster) {
             return;
         }
-        // The new founding keeps the id, so that the clients and the other regions need no restart.
+        // The newly founded cluster keeps the old id, so that the clients and the other regions need no restart.
         let members = world.nodes_of(cluster)[0].members.clone();
         let records = members
             .iter()

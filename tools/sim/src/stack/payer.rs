@@ -311,7 +311,8 @@ impl Stack {
                         let found = <[Account]>::ref_from_bytes(found.elements()).expect("rows");
                         (self.payments).balances_read(number, payer.cluster, found, world.now)?;
                     }
-                    // A contested transfer is judged by the ledgers alone.
+                    // A transfer whose id several payers race for is checked only in the ledgers, and not by its
+                    // answer.
                     _ if payer.payments.is_empty() => {}
                     _ => {
                         let results = Batches::parse(body, size_of::<CreateResult>())

@@ -19,7 +19,6 @@ pub struct ChainsWorkload {
 }
 
 impl ChainsWorkload {
-    /// Creates the workload for one client of a cluster.
     #[must_use]
     pub(crate) fn new(client: usize, cluster: usize, groups: u64) -> Self {
         Self {

@@ -48,8 +48,9 @@ pub(super) struct Process {
     pub(super) reconciliation: Option<Reconciliation>,
     early_resolver: Option<EarlyResolver>,
     sweep_at: u64,
-    /// The ids of the requests that may meet a level without their operation: those that a replica answers from its
-    /// own state, however old that is, and the checks of ids, which a coordinator skips until the level has risen.
+    /// The ids of the requests that a group may refuse because its level is too low for their operation. These are
+    /// local reads, which a lagging replica may answer, and the checks of ids, which a coordinator skips until the
+    /// level has risen.
     refusable: BTreeSet<u64>,
 }
 

@@ -23,7 +23,7 @@ pub(super) type Connection = (Actor, u64);
 /// The background services of one process.
 pub(super) struct Services {
     resolver: Runner,
-    /// The runner that sends the requests of the compliance officers.
+    /// The request runner through which the compliance officers send their requests.
     pub(super) officers: Runner,
     pub(super) port: Option<PeeringService<Connection>>,
 }

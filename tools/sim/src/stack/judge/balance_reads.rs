@@ -16,7 +16,6 @@ use super::{Payment, Payments};
 use crate::verdict::Broken;
 use crate::world::World;
 
-/// An answered read.
 struct Read {
     cluster: usize,
     sent_at: u64,
@@ -25,7 +24,6 @@ struct Read {
     sums: Vec<u128>,
 }
 
-/// The reads of balances in a run.
 #[derive(Default)]
 pub(super) struct BalanceReads {
     /// The time of each payer's latest read, and the number of accounts that it has asked for.
@@ -50,7 +48,8 @@ fn without(sums: &[u128], payment: &[u128]) -> Option<Vec<u128>> {
     pairs.map(|(sum, own)| sum.checked_sub(*own)).collect()
 }
 
-/// Returns whether some of the payments add up to the sums. It branches only on those that explain the first sum.
+/// Returns whether some subset of the payments adds up to the sums. The search branches only on the payments that
+/// contribute to the first sum.
 fn is_sum_of_some(sums: &[u128], payments: &[&[u128]]) -> bool {
     let Some(first) = sums.iter().position(|sum| *sum > 0) else {
         return true;
@@ -120,7 +119,7 @@ impl Payments {
         Ok(())
     }
 
-    /// Checks that every read has shown whole payments, and only those that the clock allows.
+    /// Checks that every read has shown whole payments, and only those that real-time order allows.
     pub(super) fn judge_balance_reads(&self, world: &World) -> Result<(), Broken> {
         let reads = &self.balance_reads;
         let has_regions = world.plan.asked.topology.clusters.len() > 1;

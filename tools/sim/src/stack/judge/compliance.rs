@@ -272,7 +272,8 @@ impl Payments {
                         ));
                     }
                 }
-                // A failed condition is passed to this judge as the same status, and has no explanation.
+                // A failed version condition reaches this checker as the same status, and has no explanation in the
+                // audit trail.
                 Some(S::CreditAccountNotFound)
                     if payment.events.len() == 1 && !payment.has_condition() =>
                 {

@@ -22,8 +22,8 @@ fn details_of(world: &World, scope: Scope, transfer: &Transfer) -> StoredDetails
     lookup.finish().remove(0).unwrap_or_default()
 }
 
-/// Returns whether an account had this version with the balances that a transfer found, or would have had it without
-/// its latest expiries. A two-phase commit checks the version first, and cannot delay an expiry until it is posted.
+/// Returns whether an account had this version when a transfer was applied to it, or would have had it without its
+/// latest expiries. A two-phase commit checks the version when it prepares, and a hold may expire before it posts.
 fn had_version(
     world: &World,
     account: (Scope, u128),
@@ -125,14 +125,15 @@ impl Payments {
         events
     }
 
-    /// Returns the transfers of these payments, each after the pieces of its details.
+    /// Returns the transfers of these payments. Each is preceded by the extra events that carry its details.
     pub(super) fn with_details(&self, payments: &[usize], transfers: &[Transfer]) -> Vec<Transfer> {
         <[Transfer]>::ref_from_bytes(&self.encode(payments, transfers.iter()).bytes)
             .expect("events")
             .to_vec()
     }
 
-    /// Returns the transfer at a position of a payment's chain, in which the pieces of details count too.
+    /// Returns the transfer at a position of a payment's chain. The extra events that carry details have positions
+    /// too.
     pub(super) fn transfer_at(&self, number: usize, position: usize) -> Option<&(Scope, Transfer)> {
         let events = &self.all[number].events;
         let encoded = self.encode(&[number], events.iter().map(|(_, event)| event));
@@ -141,7 +142,8 @@ impl Payments {
             .nth(position)
     }
 
-    /// Returns one result for each transfer. For the other judges, a failed condition becomes an ordinary status that spends the id.
+    /// Returns one result for each transfer. For the other checkers, a failed version condition becomes an ordinary
+    /// status that uses up the id.
     pub(super) fn without_pieces(
         &self,
         payments: &[usize],

@@ -16,7 +16,6 @@ use crate::verdict::Broken;
 /// The number of the latest payments from which a lookup chooses.
 const RECENT: usize = 24;
 
-/// An answered lookup.
 struct Lookup {
     sent_at: u64,
     answered_at: u64,
@@ -24,7 +23,6 @@ struct Lookup {
     payments: Vec<(usize, bool)>,
 }
 
-/// The lookups of a run.
 #[derive(Default)]
 pub(super) struct Lookups {
     /// The time and the payments of each payer's latest lookup.
@@ -34,7 +32,7 @@ pub(super) struct Lookups {
     pub(super) confirmed_at: BTreeMap<usize, u64>,
 }
 
-/// A payment or a lookup, with the bounds of its instant.
+/// A payment or a lookup, with the earliest and the latest time at which it can have taken effect.
 #[derive(Clone, Default)]
 struct Instant {
     earliest: u64,
@@ -43,7 +41,8 @@ struct Instant {
     unplaced_predecessors: usize,
 }
 
-/// Places the instants in topological order, each as early as it can be. Returns the index of one that has no place.
+/// Orders the payments and lookups topologically, each as early as possible. Returns the index of one that cannot
+/// be placed.
 fn misplaced(instants: &mut [Instant]) -> Option<usize> {
     let is_free = |at: &usize| instants[*at].unplaced_predecessors == 0;
     let mut free = Vec::from_iter((0..instants.len()).filter(is_free));

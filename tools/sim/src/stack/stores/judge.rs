@@ -117,7 +117,7 @@ impl StoreRun<'_> {
         format!("{}{replicas}", self.world.status_text(0))
     }
 
-    /// Waits until every node that cannot read some row says so.
+    /// Waits until every node that cannot read some row reports that.
     pub(super) fn await_true_health(&mut self) -> Result<(), Broken> {
         self.await_steady(Self::judge_health)
     }

@@ -70,12 +70,12 @@ impl Load {
         load
     }
 
-    /// Lets each group get this many more transfers.
+    /// Schedules this many more transfers for each group.
     pub(super) const fn add(&mut self, transfers: u64) {
         self.wanted += transfers;
     }
 
-    /// Lets the transfers of these rows be sent again.
+    /// Schedules the transfers of these rows to be sent again.
     pub(super) fn repeat(&mut self, group: u64, rows: [u64; 3]) {
         self.repeats.extend(rows.map(|row| (group, row)));
     }

@@ -24,7 +24,7 @@ const YEAR_NS: i64 = (365 * DAY * SECOND).cast_signed();
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Procedure {
-    /// Leaves the cluster to the faults.
+    /// The operator does nothing, and only the faults strike.
     Wait,
     /// Adds a key, rotates the store, and destroys the older keys once the check passes.
     RotateKeys,
