@@ -80,7 +80,7 @@ pub(crate) fn formatted<R: Serialize>(
     }
 }
 
-/// Takes the result of a write to standard output, and returns false if the reader has closed the pipe.
+/// Checks the result of a write to standard output, and returns false if the reader has closed the pipe.
 pub(crate) fn is_still_read(written: io::Result<()>) -> Result<bool, Failure> {
     match written {
         Ok(()) => Ok(true),

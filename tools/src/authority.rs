@@ -54,7 +54,6 @@ pub(crate) const REVOKED: &str = "revoked.txt";
 /// The reason why a certificate could not be created or read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthorityError {
-    /// A file operation failed.
     #[error("cannot {action} {path}: {source}")]
     File {
         action: &'static str,
@@ -113,7 +112,7 @@ impl Authority {
                 _lock: lock(&partial)?,
             };
             authority.generate(&partial)?;
-            // A rename does not replace a folder that has files, so only one of two commands wins.
+            // A rename does not replace a folder that has files, so only one of two concurrent commands succeeds.
             fs::rename(&partial, dir).map_err(file("create", dir))?;
             sync(parent).map(|()| authority)
         };
@@ -453,8 +452,8 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
 /// Writes the new content of a file durably under a temporary name.
 fn stage(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
     let partial = path.with_extension("partial");
-    // The file of an interrupted command could have a wider mode. If it cannot be removed, the
-    // creation below fails.
+    // A file left by an interrupted command could have wider permissions. If it cannot be removed, the creation
+    // below fails.
     let _ = fs::remove_file(&partial);
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(mode);

@@ -62,7 +62,6 @@ pub(crate) struct Nodes {
 /// The reason why a node's state is unknown.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum QueryError {
-    /// The query failed.
     #[error(transparent)]
     Connection(#[from] ClientError),
     /// The node's answer cannot be parsed.

@@ -97,7 +97,7 @@ pub(crate) fn of_engine(error: &EngineError, location: &str) -> Failure {
     with_advice(Failure::new(entry, error.to_string(), location), error)
 }
 
-/// Adds the fixes and the flags that belong to one error, and not to all errors with its code.
+/// Adds the fixes and the flags that apply to this particular error, and not to all errors with its code.
 fn with_advice(failure: Failure, error: &EngineError) -> Failure {
     match error {
         EngineError::PortOpen { cluster, nodes, .. } => {

@@ -176,7 +176,8 @@ impl Table {
 
     /// Aligns the columns of numbers right, and the others left.
     pub(crate) fn to_text(&self) -> String {
-        // Each cell is formatted once, into `cells`. `sizes` has its end there, and its width.
+        // Each cell is formatted once, into `cells`. For each cell, `sizes` has its end offset there and its
+        // display width.
         let (mut cells, mut sizes) = (String::new(), Vec::new());
         let mut layouts = vec![(0_usize, false); self.shown];
         let header = Vec::from_iter(

@@ -54,7 +54,7 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
         engine::keys::forbid_core_dumps();
     }
     crate::private::withhold(match verb {
-        // These write public files, such as certificates, which a node may read as another user.
+        // These commands write public files, such as certificates, which a node may read as another user.
         Verb::Bench(_) | Verb::Cert(_) | Verb::Man(_) | Verb::Rules(_) => 0o022,
         _ => 0o007,
     });

@@ -246,7 +246,8 @@ fn a_move_that_an_accepted_loss_has_discarded_does_not_return_with_an_old_disk()
 #[test]
 fn an_impossible_assignment_is_refused_with_its_cause_and_changes_nothing() {
     let mut cluster = founded(4);
-    // The client judges a durability by the cluster as it is then, and not as it was at the start.
+    // The client checks a durability demand against the cluster's present members, and not against those at its
+    // start.
     let client = LedgerClient::connect_by_name(CLUSTER, &[cluster.address(0).into()], None)
         .expect("a client");
     let before = holders(&change(&cluster, "--copies 2"));

@@ -35,6 +35,7 @@ pub(crate) fn abandon(
     assert_eq!(answer.state.get(), State::Reserved as u32);
 }
 
+/// A chain whose coordinator has disappeared is voided by the nodes, and releases everything that it holds.
 #[test]
 fn a_reservation_that_its_gateway_has_left_is_given_back() {
     let cluster = Cluster::of(3).groups(2).started();

@@ -1,5 +1,5 @@
-//! Tests on real processes that the histories of two foundings, a copy and its original, or two state
-//! machines never mix.
+//! Tests on real processes that different histories never mix: those of two separately founded clusters, of a copy
+//! and its original, or of two state machines.
 
 use std::fs;
 

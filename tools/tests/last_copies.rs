@@ -169,7 +169,7 @@ fn a_cluster_that_was_formatted_again_leaves_its_forerunners_store_alone() {
         |cluster: &Cluster| cluster.local().document("backup ls --cold @store")["segments"].clone();
     let before = segments(&cluster);
 
-    // With that store, the node would not even found the cluster again.
+    // With the old store, the node would refuse to found the cluster again.
     cluster.format(0);
     cluster.start(0, "");
     create_accounts(&mut cluster.client(1));

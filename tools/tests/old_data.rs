@@ -54,6 +54,7 @@ fn each_replica_replays_its_log_to_the_old_digest(release: &str) {
     }
 }
 
+/// This version reads the files of every earlier release.
 fn a_killed_cluster_rises_by_itself_and_ends_its_chains_whole(release: &str) {
     let mut fixture = Fixture::unpack(release, "cluster");
     let chapters = fixture.chapters(0);
@@ -205,7 +206,7 @@ fn a_backup_begins_after_an_erased_text_of_level_6() {
     until("the backup is redacted", || {
         store.join("v2/0000000000000000/redactions").exists()
     });
-    // The release has stored its segments for ever, so no period ends them.
+    // The release stored its segments without a retention period, so they never expire.
     let first = format!("{}{:020}-", cold::name::segments_of(0), 1);
     let is_first = |path: &std::path::PathBuf| path.to_string_lossy().contains(&first);
     until("the sweep has deleted the start of the log", || {

@@ -119,7 +119,7 @@ fn upgrade_running(older: &Path, codec: &str) {
             cluster.stop(&[node]);
             cluster.program = program.to_owned();
             cluster.start(node, "").says("has caught up");
-            // A leadership that has moved again and again returns only after minutes.
+            // After repeated changes of leader, leadership returns to the preferred node only after minutes.
             if step == 0 {
                 until("both versions lead", || {
                     cluster.leads(0) && (cluster.leads(1) || cluster.leads(2))

@@ -137,7 +137,6 @@ pub(crate) fn lengthen_log(client: &mut Client, bytes: usize) {
     reply.expect("the request is acknowledged");
 }
 
-/// Waits until a condition holds.
 #[track_caller]
 pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     eventually(|| is_so().then_some(()).ok_or_else(|| what.to_owned()));

@@ -128,7 +128,7 @@ fn a_node_goes_without_its_backup_only_on_purpose() {
 #[test]
 fn the_backup_of_the_last_release_is_remembered_too() {
     let mut cluster = Cluster::of(1).formatted();
-    // That release wrote this file when it had found its store, and wrote no marker.
+    // That release wrote this file when it had found its store, but did not write the marker that a store was used.
     fs::write(cluster.path("node-1/cold-store"), "").expect("a file");
     for _ in 0..2 {
         let parts = ["E1008", "--cold", "cold-used"];

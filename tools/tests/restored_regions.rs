@@ -178,6 +178,7 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     });
 }
 
+/// If a restore makes a region lose posted payments, the other region of those payments reports the loss.
 #[test]
 fn the_payer_reports_a_restored_payee() {
     let mut bank = Bank::open(Plan::SMALL, &TWO_REGIONS, &[NORTH]);

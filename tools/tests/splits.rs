@@ -210,7 +210,8 @@ fn an_id_stays_used_when_a_ledger_is_assigned_to_another_group() {
         results_of(client.create_transfers(&[transfer]))[0].transfer_status()
     };
     open([1, 2], 2);
-    // Group 0 books one id, and spends another in the ledger that leaves.
+    // In group 0, one id is used by a booked transfer, and another by a failed transfer in the ledger that will be
+    // split off.
     assert_eq!(pay(&early, 1, 2, 1), Some(S::Created));
     assert_eq!(pay(&early, 2, 4, 3), Some(S::DebitAccountNotFound));
     cluster
@@ -650,7 +651,8 @@ fn a_reader_that_names_no_ledger_follows_all_ledgers_through_splits() {
 
 #[test]
 fn the_groups_of_many_splits_assign_disjoint_timestamps() {
-    // With 33 groups each split halves a lane, and the third one that of a group which takes no part in it.
+    // With 33 groups, each split halves one group's share of the timestamps. The third split takes the share of a
+    // group that is not involved in it.
     let cluster = Cluster::of(1).groups(33).started();
     let (shell, client) = (cluster.remote(), client_of(&cluster));
     let ledgers = [33, 66, 99, 132];

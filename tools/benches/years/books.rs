@@ -36,7 +36,6 @@ pub(crate) const HOLDS: u64 = 5_000;
 const BATCH: u64 = 50;
 const BATCHES_PER_S: f64 = 1_000.0;
 
-/// A client of a check's ledger.
 pub(crate) struct Books {
     pub(crate) session: Session,
     has_random_ids: bool,
@@ -65,7 +64,6 @@ fn require(holds: bool, otherwise: &str) -> Result<(), BenchError> {
 }
 
 impl Books {
-    /// Creates the accounts.
     pub(crate) fn open(session: Session, has_random_ids: bool) -> Result<Self, BenchError> {
         let account = |id: u64| Account::new(id.into(), 1, 1).with_flags(AccountFlags::HISTORY);
         fill(&session, (1..=ACCOUNTS).map(account), || Ok(()))?;

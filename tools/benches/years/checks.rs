@@ -14,7 +14,6 @@ use crate::{growth, lifecycle, splitting, store_trouble};
 /// The settings of a run of checks.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// The I/O driver of the nodes.
     pub(crate) io: bench::options::Io,
     /// A bucket at an endpoint on this machine, which the check `retries` needs.
     pub(crate) bucket: Option<Location>,
@@ -39,7 +38,6 @@ pub(crate) struct Check {
     run: fn(&mut CheckRun<'_>) -> Result<(), BenchError>,
 }
 
-/// All checks.
 pub(crate) const CHECKS: &[Check] = &[
     Check {
         name: "rising",
@@ -99,7 +97,6 @@ impl Check {
     }
 }
 
-/// A check that is under way.
 pub(crate) struct CheckRun<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) size: u64,

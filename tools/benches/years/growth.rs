@@ -202,7 +202,8 @@ pub(crate) fn accounts(run: &mut CheckRun<'_>) -> Result<(), BenchError> {
     let mut books = Books::open(site.session()?, false)?;
     let account = |id: u64| Account::new(id.into(), 1, 1);
     fill(&books.session, (10_001..=run.size).map(account), || Ok(()))?;
-    // Of the next three snapshots, the last two have begun after all accounts were there.
+    // Wait for three snapshots, because only the last two are certain to have begun after all accounts were
+    // created.
     let mut ends = Vec::new();
     while ends.len() < 4 {
         let written = site.number(0, "/counters/image_bytes");

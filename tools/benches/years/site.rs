@@ -31,7 +31,6 @@ const FORGET_AFTER: Duration = Duration::from_secs(20);
 pub(crate) const KEPT_EVERY: u64 = 512;
 const KEPT: u64 = 16;
 
-/// The nodes of a check, with their store.
 pub(crate) struct Site {
     // This field is dropped first, so that the nodes have ended when the store's folder is removed.
     pub(crate) nodes: Cluster,

@@ -67,8 +67,9 @@ fn paths(folder: &Folder, group: u64) -> [PathBuf; 2] {
         .map(|table| (folder.path).join(format!("{table}/group={group}/accounts.parquet")))
 }
 
-/// For each split of this group, gives the new group the exported details of its accounts, unless it has files already.
-/// They may be the last copies of lost attachments, and the next file of the old group will lack them.
+/// For each split of this group, copies the exported details of the moved accounts to the new group, unless that
+/// has files already. They may be the last copies of lost attachments, and the old group's next file will lack
+/// them.
 pub(crate) fn hand_over_details(
     folder: &Folder,
     directory: &Directory,

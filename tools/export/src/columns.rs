@@ -27,7 +27,7 @@ pub(crate) enum ColumnKind {
     Unsigned64,
     /// A timestamp in microseconds, with its exact nanoseconds in a second column.
     Time,
-    /// The word with this index.
+    /// The word at this index of the list.
     Word(&'static [&'static str]),
     /// The text with this index among the row's [`Row::text`], or null.
     Text,
@@ -38,7 +38,6 @@ pub(crate) enum ColumnKind {
 /// The name and the kind of a field, and the function that takes it from a row.
 pub(crate) type Column<R> = (&'static str, ColumnKind, fn(&R) -> u128);
 
-/// A row of a file.
 pub(crate) trait Row {
     /// The number of rows in a row group, all of which are in memory while it is written.
     const GROUP_ROWS: usize = 1 << 16;

@@ -159,7 +159,8 @@ const LEDGER_COLUMNS: &[Column<LedgerDefinition>] = &[
     ("scale", ColumnKind::Short, |row| row.scale.into()),
 ];
 
-/// The definitions of the ledgers, which group 0 has, and their states, in which their own groups correct currencies.
+/// The definitions of the ledgers, which group 0 stores, and each ledger's state in its own group, which has any
+/// corrected currency.
 #[derive(Debug, Default)]
 pub(crate) struct Ledgers {
     definitions: Vec<LedgerDefinition>,

@@ -125,7 +125,6 @@ pub(crate) fn footer(path: &Path) -> Result<Footer, ExportError> {
     })
 }
 
-/// A file that is being written.
 pub(crate) struct Writer<'a, R: 'static> {
     folder: &'a Path,
     file: SerializedFileWriter<File>,

@@ -92,12 +92,13 @@ impl Export {
             .try_for_each(|file| std::fs::remove_file(&file).map_err(ExportError::at(&file)))
     }
 
-    /// Brings the files of one group up to date. With the group's share of a `cut`, they get exactly its rows, so that
-    /// all groups together have whole chains. `progress` is called with each number of rows that were read.
+    /// Brings the files of one group up to date. If the group's part of a consistent `cut` across all groups is
+    /// given, the files get exactly its rows, so that all groups together have whole chains. `progress` is called
+    /// with each number of rows that were read.
     ///
     /// # Errors
-    /// Fails if the source cannot be read or lacks what was exported before, or if a file cannot be
-    /// used. The folder is then intact, and a later call continues.
+    /// Fails if the source cannot be read or lacks what was exported before, or if a file cannot be used. The
+    /// folder is then intact, and a later call continues.
     pub fn update(
         &self,
         source: &mut impl Source,

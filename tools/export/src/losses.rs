@@ -12,7 +12,6 @@ use zerocopy::FromBytes;
 /// A source whose reads skip the rows whose loss an operator has accepted.
 pub(crate) struct Remains<'a, S> {
     source: &'a mut S,
-    /// The number of lost rows.
     pub(crate) rows_lost: u64,
 }
 

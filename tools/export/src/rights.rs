@@ -48,7 +48,8 @@ pub(crate) fn check(
             return Err(ExportError::Incomplete(ledger));
         }
     }
-    // If a crash brought back an earlier record, it would vouch for rows that were exported with other rights.
+    // The hash is written durably. If a crash brought back the earlier hash, rows that were exported with other
+    // rights would go unchecked.
     let write = || {
         let mut file = File::create(&path)?;
         file.write_all(record.as_bytes())?;

@@ -1,11 +1,12 @@
 //! Exports a group's transfers and expiries, in files of one day and at most a million rows.
 //!
-//! The newest file is written again with the new rows until it is full, so that an export which
-//! follows the ledger leaves no small files. That happens only while the source still gives the rows
-//! of that file. It does not after an accepted loss, or if the caller's rights have changed.
+//! The newest file is written again with the new rows until it is full, so that an export which follows the ledger
+//! leaves no small files. That happens only while the source still gives the rows of that file. It does not after
+//! an accepted loss, or if the caller's rights have changed.
 //!
-//! The late parts of a cut are not the next rows of the stream, so they have a file of their own. The next export
-//! empties that file, and writes them in their places.
+//! An export ends at a consistent cut across all groups. A *late part* is a leg of a chain that belongs to the cut,
+//! but that its group posted after it. Late parts are not the next rows of the stream, so they have a file of their
+//! own. The next export empties that file, and writes them in their places.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -202,7 +203,8 @@ pub(crate) fn count_in_source(
 ) -> Result<BTreeMap<u32, u64>, ExportError> {
     let End { after, last, .. } = End::read(file)?;
     let [start, end] = [after, last].map(|cursor| cursor.map_or(0, Cursor::next));
-    // The cursors are not verified, because their changes may be lost, or hidden by now.
+    // The cursors are not verified, because the changes at them may since have been lost, or hidden from this
+    // client.
     let (mut filter, mut counts) = (ChangesFilter::new_zeroed(), BTreeMap::new());
     (filter.number_min, filter.limit) = (start.into(), (PAGE as u32).into());
     filter.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
@@ -275,7 +277,8 @@ pub(crate) fn update(
     ))
 }
 
-/// Writes the late parts among the next rows, and returns the time of the last one, or 0.
+/// Writes the legs that belong to this export's chains but were posted after its end. Returns the time of the last
+/// one, or 0.
 fn write_late_file(
     folder: &Folder,
     rows: &mut Rows<'_, impl Source>,
@@ -299,7 +302,8 @@ fn write_late_file(
     Ok(time)
 }
 
-/// Empties the newest file of late parts. If it were removed, a copy of the folder could keep it, and have its rows twice.
+/// Empties the newest file of legs that were posted late. If it were removed, a synchronised copy of the folder
+/// could keep it, and have its rows twice.
 fn empty_late_file(folder: &Folder, group: GroupId) -> Result<(), ExportError> {
     let days = folder::newest_first(&dir_of(folder, group), "day=", "")?;
     let mut files = days.iter().map(|day| day.join(LATE_FILE));

@@ -44,7 +44,8 @@ struct Follower<'a> {
     version: u64,
 }
 
-/// Stands for a version of the rules that was in force until one of the audit records that follow a loss.
+/// A placeholder for a version of the rules whose number is unknown, because the audit record that put it in force
+/// is lost.
 const UNKNOWN_VERSION: u64 = u64::MAX;
 
 impl<'a> Follower<'a> {

@@ -97,7 +97,7 @@ pub(crate) fn renamed<'a>(old: &'a Policy, new: &'a Policy) -> Vec<(&'a Rule, &'
 struct Sum {
     /// The sum of all its transfers.
     item: Item,
-    /// The time of the latest transfer, whose account, ledger and name of the rule the item has.
+    /// The time of the latest transfer. The item's account, ledger and rule name come from that transfer.
     latest: u64,
     /// The lowest threshold that was in force for any transfer in the sum.
     threshold: u128,
@@ -173,7 +173,7 @@ struct Judges {
     marks: Vec<String>,
     /// The versions that report nothing, and 0, which stands for the time without rules.
     silent: BTreeSet<u64>,
-    /// For each rule of each version, a number that it keeps in later versions, also if it is renamed.
+    /// For each rule of each version, a number that identifies the rule across versions, even if it is renamed.
     identities: BTreeMap<u64, Vec<usize>>,
 }
 
@@ -321,7 +321,7 @@ pub fn run(source: &mut impl Source, groups: u64, day: &Day) -> Result<Vec<Item>
             }
         }
     };
-    // The versions have consecutive numbers, so without a gap none is lost.
+    // Versions have consecutive numbers, so if there is no gap, no version is lost.
     let is_silent = judges.by_version.is_empty()
         && judges
             .silent

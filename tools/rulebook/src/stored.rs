@@ -234,8 +234,8 @@ pub fn is_version_lost(source: &mut impl Source, number: u64) -> bool {
         && matches!(version(source, 0, number), Err(ReadError::Lost(_)))
 }
 
-/// Returns whether a read of the trail has ended at a lost record. That is no failure for a caller who can do with the
-/// newer records.
+/// Returns whether a read of the audit trail has ended at a lost record. That is no failure for a caller who needs
+/// only the newer records.
 pub(crate) fn is_cut(read: Result<(), ReadError>) -> Result<bool, ReadError> {
     match read {
         Err(ReadError::Lost(_)) => Ok(true),

@@ -45,7 +45,7 @@ pub fn joined(words: impl IntoIterator<Item = impl ToString>, last: &str) -> Str
     }
 }
 
-/// Returns a name as it stands in a sentence. One that could be read as several has quotes.
+/// Returns a name for use in a sentence. It is quoted if it could be misread as several names.
 fn named(name: &String) -> String {
     match name.contains(|letter: char| letter.is_whitespace() || ",;()\"".contains(letter)) {
         true => format!("{name:?}"),

@@ -302,7 +302,7 @@ fn add(authority: &Authority, holder: Holder, out_flags: &OutputFlags) -> Result
     Ok(row(&dir, &signed))
 }
 
-/// Fails for a revoked certificate, so that a routine renewal of all folders lets nobody back in.
+/// Fails for a revoked certificate, so that a routine renewal of all folders readmits no revoked holder.
 fn refuse_revoked(dir: &Path, authority: Option<&Path>) -> Result<(), Failure> {
     let opened = Authority::open(authority.unwrap_or(&dir.join("..").join(AUTHORITY)));
     let checked = opened.and_then(|authority| authority.refuse_revoked(dir));

@@ -1,9 +1,8 @@
-//! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any
-//! position. The module `all` prints those of several groups, to which it turns when group 0 is split.
+//! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any position. When group
+//! 0 is split, it switches to the module `all`, which prints the changes of several groups.
 //!
-//! A ledger that was restored from a backup reuses the numbers of its lost changes. To detect this,
-//! every request starts one change early and checks that this change is still the one that was
-//! printed.
+//! A ledger that was restored from a backup reuses the numbers of its lost changes. To detect this, every request
+//! starts one change early and checks that this change is still the one that was printed.
 
 mod all;
 
@@ -47,7 +46,8 @@ const IDLE: Duration = Duration::from_millis(200);
 /// The pause of `--follow` after a read that has failed.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The first character of a cursor in group 0 and its descendants. No other cursor begins with it.
+/// The first character of a cursor over group 0 and the groups that were split off it. No other cursor begins with
+/// it.
 const FAMILY_PREFIX: char = 'f';
 /// The most bytes that are read from standard input, which is more than the longest cursor of any cluster.
 const CURSOR_BYTES_MAX: u64 = 128 << 20;
@@ -97,9 +97,9 @@ pub(crate) struct Arguments {
 /// The cursor of a line.
 #[derive(Clone, Debug)]
 enum After {
-    /// The line is of a single group.
+    /// The line was printed for a single group.
     OneGroup(Cursor),
-    /// The line is of group 0 or of a group that descends from it, and was printed after a split.
+    /// The line was printed after a split, for group 0 or a group that was split off it.
     Family(Position),
     /// The line was printed with `--all`.
     All(Position),

@@ -1,4 +1,4 @@
-//! `quorate demo` runs a sample bank on temporary nodes, and takes commands that break and mend it.
+//! `quorate demo` runs a sample bank on temporary nodes, and takes commands that inject failures and end them.
 
 mod customers;
 mod test_ledger;

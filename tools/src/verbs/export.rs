@@ -186,7 +186,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 
 fn open_store(address: &str, arguments: &Arguments) -> Result<Session, Failure> {
     let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
-    // `--keys none` leaves only `--cold-keys` to name a key service.
+    // With `--keys none`, only `--cold-keys` can name a key service.
     match cold_keys.and_then(Path::to_str) {
         Some(service) if service.starts_with("command:") => {
             Session::with_keys(address, "--store", None, Some(service))
@@ -260,7 +260,7 @@ impl ExportRun<'_> {
         Ok(())
     }
 
-    /// Fails if the ledger is encrypted, and its export would lie in clear.
+    /// Fails if the ledger is encrypted, and its export would be stored unencrypted.
     fn check_encryption(&self, is_encrypted: bool) -> Result<(), Failure> {
         if !is_encrypted || self.is_out_protected() {
             return Ok(());
@@ -306,7 +306,8 @@ impl ExportRun<'_> {
 /// A store, and the groups that have been rebuilt from it.
 struct Backup {
     session: Session,
-    /// The rebuilt copy of each group. A cut needs all of them at once, and `--follow` keeps them for its next update.
+    /// The rebuilt copy of each group. A consistent cut across the groups needs all of them at once, and `--follow`
+    /// keeps them for its next update.
     copies: BTreeMap<u64, GroupCopy>,
     folder: TempDir,
     /// The cluster number and the origin of the timeline that the copies belong to. A *timeline* is a
@@ -381,7 +382,8 @@ impl Backup {
         run.truncate(groups)
     }
 
-    /// Returns the latest cut up to `time` of which the copies have every chain whole. One group needs none.
+    /// Returns the latest consistent cut up to `time`, at which the copies have every chain whole. A single group
+    /// needs no cut.
     fn cut(&mut self, groups: u64, time: u64) -> Result<Vec<GroupCut>, ClientError> {
         if groups == 1 {
             return Ok(Vec::new());

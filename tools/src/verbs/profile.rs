@@ -145,7 +145,6 @@ fn trace(port: &Port) -> Result<Fetched, Failure> {
     Ok((text.into_bytes(), ("requests", requests), content))
 }
 
-/// A node's admin port.
 struct Port {
     address: Place,
     token: Option<String>,

@@ -149,8 +149,9 @@ fn staying_ledgers(
     Ok(staying)
 }
 
-/// Returns the splits that were made. The rules may forbid one, which must not prevent the moves. It does prevent the
-/// later splits, whose new groups would get other numbers, and so other cores, than the plan has assumed.
+/// Makes the planned splits, and returns those that were made. If the rules forbid one, the moves still go ahead.
+/// The later splits do not, because their new groups would get other numbers, and so other cores, than the plan has
+/// assumed.
 fn make_splits(arguments: &Arguments, splits: Vec<Split>) -> Result<Vec<Split>, Failure> {
     let (mut made, count) = (Vec::new(), splits.len());
     for (number, split) in (1..).zip(splits) {

@@ -24,7 +24,7 @@ const FAULTS_MAX: usize = 10;
 /// The labels that identify a row of totals even if it also sums other columns, as pandas does.
 const TOTAL_WORDS: [&str; 4] = ["total", "sum", "somme", "gesamt"];
 
-/// The prefix of a cell whose text is meant exactly as it stands. No file contains it.
+/// An internal prefix that marks a cell whose text must be taken exactly as it is. No file contains this prefix.
 pub(crate) const VERBATIM: char = '\0';
 
 /// The options that tell the reader how to interpret a file.
@@ -274,7 +274,7 @@ impl<'a, T: Event> Builder<'a, T> {
                 self.events.lines.push(line);
                 self.last_ledger = Some(event.ledger());
                 let rows = self.events.all.len();
-                // A chain that is certainly too long ends the part too.
+                // A chain that is already too long for a request ends the part too.
                 if rows >= PART_ROWS && (!event.has("linked") || rows > 2 * PART_ROWS) {
                     self.end_part();
                 }
@@ -416,8 +416,8 @@ impl<'a, T: Event> Builder<'a, T> {
             ));
         }
         self.faults.extend(last);
-        // The check for rounding needs all rows. It is reported without them if another fault advises `--exact`, so that
-        // nobody turns it off without having seen it.
+        // The check for rounding normally waits for all rows. It is reported early if another fault advises
+        // `--exact`, so that nobody turns the check off without having seen its result.
         if self.faults.is_empty()
             || self
                 .faults

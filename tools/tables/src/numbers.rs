@@ -152,7 +152,7 @@ fn readings<'a>(text: &'a str, separators: &[char]) -> Vec<NumberReading<'a>> {
     all
 }
 
-/// Returns the fault of a text that has no reading. `fix` serves if no likelier cause is found.
+/// Returns the fault of a text that cannot be read as a number. `fix` is the advice if no likelier cause is found.
 fn unreadable(text: &str, fix: &str) -> Fault {
     let mantissa = text.split_once(['e', 'E']).map(|(mantissa, _)| mantissa);
     let has_exponent = text.replace(',', ".").parse::<f64>().is_ok() && mantissa.is_some();

@@ -23,7 +23,7 @@ pub(crate) struct Text<'a> {
     window: String,
     /// The start of the text in the window that was not taken yet.
     start: usize,
-    /// The number of bytes after `start` that [`Read::read`] has returned.
+    /// The number of bytes after `start` that [`Read::read`] has already returned.
     handed: usize,
     /// The fault for which `Read::read` has failed.
     pub(crate) fault: Option<Fault>,

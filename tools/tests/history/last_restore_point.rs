@@ -103,7 +103,7 @@ fn the_last_node_warns_of_changes_in_a_group_that_was_split_off() {
     cluster.remote().text("cluster split --ledgers 3");
     let split_at = engine::clock::SystemClock.wall();
     until("a restore point has the new group", || {
-        // A barrier in group 0 requests a restore point.
+        // A barrier (a log entry that asks the leader to upload its log) in group 0 requests a restore point.
         _ = cluster
             .client(2)
             .request(GroupId(0), operation::MARK_MOMENT, vec![0; 8]);

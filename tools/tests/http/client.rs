@@ -22,7 +22,6 @@ pub(crate) fn dial(address: SocketAddr) -> TcpStream {
 }
 
 impl Http {
-    /// Connects to the API of a node.
     pub(crate) fn of(cluster: &Cluster, node: usize) -> Self {
         Self::to(cluster.ports[node].http)
     }

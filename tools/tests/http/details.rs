@@ -331,7 +331,8 @@ fn the_key_of_an_erased_attachment_leaves_the_disks_of_an_idle_cluster() {
     events.replacement(1, 1, b"Erika Mustermann", secret, 0);
     let mut client = cluster.client(1);
     (client.request(GroupId(1), PUT_ATTACHMENTS, events.bytes)).expect("it is answered");
-    // The piece with the key ends with the ledger, the length 0, the flag `linked` and the tag of all pieces.
+    // The extra event that carries the key ends with the ledger, the length 0, the flag `linked` and the tag of all
+    // such events.
     let end = [1, 1 << 16, 0, 0xDE7A_1150].map(u32::to_le_bytes).concat();
     let key_in = |log: Vec<u8>| {
         let at = memchr::memmem::find(&log, &end)?;

@@ -26,7 +26,8 @@ fn describe_accounts(cluster: &Cluster) -> [[u8; 16]; 1] {
         assert_eq!(statuses, ["created"]);
     };
     create(1, "Erika");
-    // The piece with the key ends with the ledger, the length 0, the flag `linked` and the tag of all pieces.
+    // The extra event that carries the key ends with the ledger, the length 0, the flag `linked` and the tag of all
+    // such events.
     let end = [1, 1 << 16, 0, 0xDE7A_1150].map(u32::to_le_bytes).concat();
     let key_in = |log: Vec<u8>| {
         let at = memchr::memmem::find(&log, &end)?;

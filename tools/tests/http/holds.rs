@@ -253,7 +253,7 @@ fn the_commands_judge_a_post_by_the_hold_as_it_is_now() {
 fn concurrent_captures_and_their_copies_stay_within_the_hold() {
     let (cluster, mut http) = books();
     reserve(&mut http, "@card", 1_000);
-    // Each command is a process of its own, so these race without taking turns.
+    // Each command is a process of its own, so no queue in a node serializes these captures.
     let capture = |at: usize| {
         let line = format!("transfer capture @card --amount 300 --id=@part-{}", at / 2);
         cluster.remote().run(&with_ids(&line)).0
@@ -304,7 +304,7 @@ fn random_changes_captures_and_repetitions_agree_with_the_model() {
     };
     let (mut random, mut sent) = (SplitMix64::new(99), Vec::new());
     for id in 1..=25 {
-        // Neither request leaves nothing reserved, which would end the hold.
+        // Both requests leave some amount reserved, because the hold would otherwise end.
         let amount = Some(random.below(600)).filter(|amount| *amount != model.reserved);
         let (kind, amount, expected) = match amount.filter(|_| random.below(2) == 0) {
             Some(amount) => ("captures", amount, model.capture(amount)),

@@ -147,7 +147,7 @@ fn the_pages_of_a_backdated_import_are_the_same_with_the_index_and_without() {
         deposit(id, json!({ "amount": id, "value_date": date }))
     };
     http.pay(&Vec::from_iter((1..=2_400).map(event)));
-    // The command has no index.
+    // The command does not have the API's index of value dates.
     let shop = engine::id_of_name("shop");
     let june = format!("account statement {shop} --by-value-date --since 2020-06 --to 2020-06");
     let mut expected = column(&cluster.remote().json(&june)["lines"], "balance").split_off(1);

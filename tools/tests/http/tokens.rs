@@ -69,7 +69,7 @@ fn a_token_has_its_roles_rights_beside_certificates_until_it_is_revoked() {
             "{headers}"
         );
     }
-    // A proxy's certificate lends its rights to nobody.
+    // The rights of a proxy's certificate do not extend to the requests that it forwards.
     for (headers, expected) in [(&*shop, 200), (JSON, 401)] {
         let headers = format!("{headers}X-Forwarded-For: 192.0.2.1\r\n");
         let mut proxy = connect(api, &tls, Some("client-old"));

@@ -16,7 +16,7 @@ use crate::processes::{CLUSTER, eventually, files_below, until};
 
 /// The level from which a cluster with a store keeps a backup.
 const BACKUP_LEVEL: u8 = 5;
-/// The transfers that a test adds to each group. With 16 rows in a chapter they move the horizon.
+/// The transfers that a test adds to each group. With 16 rows in a chapter, they move older rows into old history.
 const NEW_TRANSFERS: u128 = 400;
 
 /// The part of a fixture's file `facts.json` that describes its nodes.
@@ -108,7 +108,7 @@ impl Fixture {
         (0..self.cluster.count()).for_each(|node| self.start(node, flags));
     }
 
-    /// Waits until the cluster has risen and ended its chains, and then checks all its answers.
+    /// Waits until the cluster has raised its level and ended its chains, and then checks all its answers.
     pub(super) fn check(&mut self) {
         check(&self.cluster, LEVEL_MIN, &mut self.expected);
     }

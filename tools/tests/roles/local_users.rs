@@ -105,6 +105,7 @@ fn ports_that_serve(cluster: &Cluster, user: u32) -> Option<[bool; 4]> {
     ])
 }
 
+/// By default, a port without credentials admits only root, the node's user and the listed users.
 #[test]
 fn every_port_without_credentials_serves_the_same_users() {
     let mut cluster = Cluster::of(1).with_gateways().with_http().formatted();

@@ -154,7 +154,7 @@ fn a_reply_has_its_own_clients_spelling_of_the_cluster_number() {
     let Effect::Ask { head, .. } = effects.remove(0) else {
         panic!("group 0 is not asked");
     };
-    // The verdict has the index 1, the time 1, the session 1 and the outcome "done".
+    // The session's reply header has the index 1, the time 1, the session 1 and the outcome "done".
     let verdict = [1_u64; 3].as_bytes().to_vec().into();
     coordinator.answer(0, &head.reply(Status::Ok), verdict, Time(2), &mut effects);
     let cluster_of = |effect: &Effect| match effect {

@@ -530,7 +530,8 @@ fn closing_a_period_needs_the_right_to_mark_and_reopening_it_the_right_to_unmark
     );
 }
 
-/// Checks that such a repetition neither tells a right description from a wrong one, nor has an unknown outcome.
+/// Checks that a repeated request from a client without the right neither reveals whether its description matches,
+/// nor has an unknown outcome.
 fn check_repetitions_without_the_right<S: Read + Write>(wide: &mut Http<S>, narrow: &mut Http<S>) {
     let transfer = json!({ "id": 95, "debit_account_id": 20, "credit_account_id": 21, "amount": 0, "ledger": 2, "code": 1 });
     let account = json!({ "id": 95, "ledger": 2, "code": 1 });

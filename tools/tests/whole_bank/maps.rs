@@ -193,7 +193,7 @@ fn a_node_refuses_a_map_that_gives_away_a_ledger_with_local_accounts() {
     };
     await_refusal(&bank);
 
-    // A restart does not put it in force either, so the ledger stays local.
+    // A restart does not put the refused map in force either, so the ledger stays local.
     bank.start(DE, "de.toml");
     let further = [Account::new(2_000_000, 77, 1)];
     assert_eq!(bank.client(DE).create_accounts(&further), [CREATED]);

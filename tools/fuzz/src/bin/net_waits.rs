@@ -1,4 +1,4 @@
-//! Fuzzes the parser of the waits that follow the head of a request.
+//! Fuzzes the parser of the waiting times that a client appends to the head of a request.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! `quorate bench drill` restores a cluster from its backup, and proves what has survived.
+//! `quorate bench drill` restores a cluster from its backup, and verifies which transfers have survived.
 
 use std::time::Duration;
 

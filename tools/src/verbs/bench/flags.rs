@@ -15,7 +15,6 @@ use crate::choices::Io;
 use crate::failure::Failure;
 use crate::quantity::{parse_duration, parse_positive_duration, parse_size};
 
-/// All shared flags.
 #[derive(Clone, Debug, Parser)]
 pub(super) struct SharedFlags {
     /// Number of replicas; each is a process on this machine

@@ -218,7 +218,7 @@ impl Booked for Transfer {
     }
 }
 
-/// The number of ids in one lookup. It leaves half of the reply for ids that several groups have.
+/// The number of ids in one lookup. It leaves half of the reply free for ids that exist in several groups.
 pub(super) const IDS_AT_ONCE: usize = 4_000;
 
 /// Records by their id. Each group may have its own with the same id.
@@ -332,7 +332,8 @@ pub(super) fn send<T: Booked>(
     Ok(outcomes)
 }
 
-/// Returns the ids of the posts and the voids that are stored as they were given, but for the successor of their hold.
+/// Returns the ids of the posts and the voids that are stored as they were given, except that they ended a later
+/// pending transfer of the same hold.
 fn ending_successors<'e, T: Booked + 'e>(
     ledger: &Ledger,
     events: impl Iterator<Item = &'e T>,

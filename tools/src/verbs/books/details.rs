@@ -141,7 +141,6 @@ pub(super) fn scales(ledger: &Ledger) -> Result<BTreeMap<u32, u8>, Failure> {
     }
 }
 
-/// Returns the defined ledgers.
 pub(super) fn definitions(ledger: &Ledger) -> Result<BTreeMap<u32, LedgerDefinition>, Failure> {
     let read = ledger.read(async |client| api::books::definitions(client).await);
     Ok(read?.into_iter().map(|one| (one.ledger, one)).collect())
@@ -153,14 +152,14 @@ fn undefined(cause: String) -> Failure {
 }
 
 impl Scaling {
-    /// Shows decimals if a command has read its amounts with the defined places.
+    /// Shows amounts as decimals if the command has parsed its amounts with the ledgers' defined decimal places.
     pub(super) fn like(amounts: &Amounts) -> Self {
         Self {
             decimals: amounts.decimals.contains(&Decimals::Defined).then_some(()),
         }
     }
 
-    /// Rewrites a table's amounts if the flag demands that. Rows that name no ledger are of the ledger `usual`.
+    /// Rewrites a table's amounts if the flag demands that. Rows that name no ledger belong to the ledger `usual`.
     pub(super) fn apply(
         self,
         ledger: &Ledger,

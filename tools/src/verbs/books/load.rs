@@ -1,12 +1,12 @@
 //! `quorate account load` and `quorate transfer load` book the rows of a file, in its order.
 //!
-//! The file is read several times, and only one part of it is in memory:
+//! The file is read in several passes, and only one part of it is in memory:
 //!
-//! 1. The first reading checks the file on its own.
-//! 2. If it has posts or voids, or ids that may be repeated, a second one finds the rows that those concern.
-//! 3. The next one checks it against the cluster, and plays it through on the present balances. If those would not cover a
-//!    row, it is repeated with a search for spent ids, because such rows move no money.
-//! 4. The last one sends the rows.
+//! 1. The first pass checks the file on its own.
+//! 2. If it has posts or voids, or ids that may be repeated, a second pass finds the rows that those concern.
+//! 3. The next pass checks it against the cluster, and simulates it on the present balances. If those would not
+//!    cover a row, the pass is repeated with a search for ids that failed earlier, because such rows move no money.
+//! 4. The last pass sends the rows.
 
 mod balances;
 mod checks;
@@ -170,7 +170,7 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
     Ok(Answer { text, exit })
 }
 
-/// A file that may be sent.
+/// A file that has passed all checks, and may be sent.
 struct Checked<'a> {
     /// The options with which its rows are to be read.
     options: Options,
@@ -240,8 +240,8 @@ fn check<'a, T: Booked>(
     })
 }
 
-/// Checks the file on its own, and returns its pending transfers that it also posts or voids. With `has_decimals`, the unit of a
-/// post's amount depends on its ledger.
+/// Checks the file without the cluster, and returns those of its pending transfers that it also posts or voids.
+/// With `has_decimals`, the unit of a post's amount depends on its ledger.
 fn check_alone<T: Booked>(
     input: &mut Input,
     options: &Options,
@@ -268,7 +268,7 @@ fn check_alone<T: Booked>(
     Ok(pendings)
 }
 
-/// The result of a reading with the final options.
+/// The result of a pass over the file with the final options.
 struct Judged {
     totals: BTreeMap<u32, Totals>,
     /// The rows that the present balances would not cover.
@@ -276,7 +276,7 @@ struct Judged {
     remarks: Remarks,
 }
 
-/// Adds the file up, and checks it against the cluster if there is one.
+/// Computes the file's totals, and checks it against the cluster if there is one.
 fn judge<T: Booked>(
     input: &mut Input,
     options: &Options,

@@ -122,7 +122,8 @@ fn lines_of(
     let (groups, cuts) = match arguments.ledger {
         Some(ledger) => (vec![directory.group_of(ledger)], Vec::new()),
         None if time.is_some() => ((0..directory.groups()).collect(), Vec::new()),
-        // No single time would do for the present, because each group posts its part of a chain at another one.
+        // The present needs a consistent cut and not a single time, because each group posts its part of a chain at
+        // a different time.
         None => ((0..directory.groups()).collect(), client.cut()?),
     };
     let mut lines = Lines::new();

@@ -53,7 +53,7 @@ Limit such queries to the positions before or after them.
 /// The time between two queries to a group that is still searching.
 const QUERY_EVERY: Duration = Duration::from_millis(200);
 
-/// The nanoseconds after which a query makes the leader examine the lost files again.
+/// The interval, in nanoseconds, after which a query makes the leader examine the lost files again.
 const EXAMINED_NS: u64 = 2_500_000_000;
 
 /// Flags of `quorate backup accept-loss`.

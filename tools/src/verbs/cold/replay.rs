@@ -1,4 +1,4 @@
-//! `quorate backup verify --replay`, which proves a backup by rebuilding its groups one at a time.
+//! `quorate backup verify --replay`, which verifies a backup by rebuilding its groups one at a time.
 
 use std::collections::BTreeSet;
 

@@ -89,7 +89,8 @@ fn read(core: &mut Core) -> Result<Reading, QueryError> {
 struct Readings(BTreeMap<(u32, usize), Reading>);
 
 impl Readings {
-    /// Takes new readings, and returns the values since the last ones. A core's first reading has none.
+    /// Takes new readings, and returns the values that were recorded since the last ones. A core's first reading
+    /// yields no values.
     fn advance(&mut self, nodes: Vec<(u32, Vec<Reading>)>) -> Histograms {
         let mut all = Histograms::default();
         for (node, cores) in nodes {

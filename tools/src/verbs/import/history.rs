@@ -28,7 +28,6 @@ pub(super) fn page(source: &mut Client, from: u64) -> Result<Vec<ChangeEvent>, C
 /// A summary of the source's history, as far as it has been read.
 #[derive(Default)]
 pub(super) struct History {
-    /// The number of transfers.
     pub(super) transfers: u64,
     /// The number of pending transfers that expired.
     pub(super) expired: u64,

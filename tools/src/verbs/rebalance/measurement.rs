@@ -22,7 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of polls in a row that may fail, as they do just after a start or a move.
 const ATTEMPTS: usize = 5;
 
-/// The measured load of a cluster.
 #[derive(Default)]
 pub(super) struct Measurement {
     /// The nodes, in the order in which the cluster's configuration lists them.

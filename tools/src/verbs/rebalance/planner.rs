@@ -63,7 +63,6 @@ pub(super) enum MoveKind {
     Copy,
 }
 
-/// One step of a plan.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(super) struct Move {
     pub(super) group: u64,

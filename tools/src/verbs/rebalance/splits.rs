@@ -1,9 +1,10 @@
 //! Chooses the groups to split, and the ledgers that each gives away. It is a pure function.
 //!
-//! A split cannot be undone. So it is proposed only if a model of the cluster says that the busiest core of the two
-//! parts has clearly less to do than the busiest core of the whole group, in every period of the measurement.
+//! A split cannot be undone. So it is proposed only if a model of the cluster predicts that the busiest core has
+//! clearly less to do after the split than before, in every period of the measurement.
 //!
-//! - The new group runs on the core that its number selects, on its parent's nodes or on those to which it can move.
+//! - The new group runs on the core that its number selects, on its parent's nodes or on those to which it can
+//!   move.
 //! - Each part costs more than its share of the transfers, and much more for each chain that crosses to the other.
 //! - Ledgers that the measurement has not listed stay, and a chain with an unnamed ledger counts as crossing.
 
@@ -42,7 +43,6 @@ pub(super) struct MeasuredLedgers {
     chains: BTreeMap<[u32; 2], Load>,
 }
 
-/// The cluster for which splits are planned.
 #[derive(Clone, Copy)]
 pub(super) struct Cluster<'a> {
     pub(super) nodes: &'a [MeasuredNode],
@@ -52,7 +52,6 @@ pub(super) struct Cluster<'a> {
     pub(super) may_move: bool,
 }
 
-/// One split of a plan.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(super) struct Split {
     pub(super) group: u64,
@@ -186,7 +185,8 @@ impl MeasuredLedgers {
         })
     }
 
-    /// Returns the sets of ledgers that stay together, each with its rate. One of them has [`OTHER_LEDGERS`].
+    /// Returns the sets of ledgers that must stay together, each with its rate. One set contains [`OTHER_LEDGERS`],
+    /// which stands for all unlisted ledgers.
     fn chained_sets(&self, rates: &BTreeMap<u32, Load>) -> Vec<(Vec<u32>, Load)> {
         let mut sets = Vec::from_iter(rates.iter().map(|(ledger, rate)| (vec![*ledger], *rate)));
         sets.push((vec![OTHER_LEDGERS], Load::default()));
@@ -230,7 +230,8 @@ mod tests {
         staying: Vec<u32>,
     }
 
-    /// Returns the ledgers that leave, in a case that `change` has made from that of one node with two idle cores.
+    /// Returns the ledgers that the plan splits off. The case starts as one node with two idle cores, and `change`
+    /// modifies it.
     fn planned(change: impl FnOnce(&mut Case)) -> Vec<u32> {
         let mut case = Case {
             nodes: vec![vec![0.0; 2]],

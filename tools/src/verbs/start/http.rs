@@ -74,7 +74,6 @@ impl TokenFlags {
     }
 }
 
-/// Opens the tokens of a starting node.
 pub(super) fn tokens(arguments: &Arguments, admin: Admin) -> Result<Option<Tokens>, Failure> {
     let tokens = arguments.tokens.open()?;
     Ok(tokens.map(|tokens| {
@@ -82,7 +81,6 @@ pub(super) fn tokens(arguments: &Arguments, admin: Admin) -> Result<Option<Token
     }))
 }
 
-/// Starts the API of a running node.
 pub(super) fn start(
     arguments: &Arguments,
     listener: TcpListener,

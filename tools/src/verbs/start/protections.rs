@@ -1,5 +1,5 @@
-//! Adds the protections of the command's own ports to those that the engine remembers, and words the
-//! refusal of a start that forgets one.
+//! Records which protections, such as tokens, the command's own ports have had, in addition to those that the
+//! engine records. It also formulates the refusal of a start that omits one.
 
 use engine::Options;
 use engine::folder::Folder;
@@ -40,7 +40,7 @@ pub(super) fn check(
     check_ports(arguments).and_then(|()| require(arguments, &of_node))
 }
 
-/// Acts as [`check`] for the protections that a reload can take from a running node.
+/// Acts as [`check`] for the protections that a reload can remove from a running node.
 pub(super) fn check_ports(arguments: &Arguments) -> Result<(), Failure> {
     require(arguments, &of_ports(arguments))
 }

@@ -197,7 +197,7 @@ fn a_node_keeps_its_keys_while_the_provider_has_none_or_asks_for_a_pause() {
         (new("429 Too Many Requests\r\nretry-after: 300", ""), "429"),
     ] {
         *answer.lock().expect("no thread has panicked") = next;
-        // A token with an unknown key makes the node fetch.
+        // A token with an unknown key makes the node fetch the provider's keys.
         assert_eq!(ask(&cluster, 2, &usual()).0, 503);
         (cluster.remote())
             .status_when(|status| trouble(status, "api_credentials", cause).is_some());

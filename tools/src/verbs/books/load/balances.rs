@@ -22,7 +22,8 @@ pub(super) struct Refusal {
     pub(super) ledgers: Vec<u32>,
     /// The account that the row would overdraw.
     overdrawn: Key,
-    /// That account, if the file as a whole would not overdraw it. The rows are then probably in the wrong order.
+    /// The overdrawn account, if the file as a whole would not overdraw it. The rows are then probably in the wrong
+    /// order.
     pub(super) covered_later: Option<u128>,
 }
 
@@ -33,7 +34,7 @@ pub(super) struct Part<'a> {
     pub(super) is_booked: &'a [bool],
 }
 
-/// What the cluster has of the rows so far.
+/// The accounts and transfers that the cluster already has for the rows read so far.
 #[derive(Clone, Copy)]
 pub(super) struct Stored<'a> {
     pub(super) accounts: &'a ById<Account>,
@@ -44,11 +45,11 @@ pub(super) struct Stored<'a> {
 /// An account's id and its ledger.
 type Key = (u128, u32);
 
-/// Plays the parts of a file through.
+/// Simulates the rows of a file on the present balances, part by part.
 pub(super) struct Forecast {
     limited: Run,
-    /// The same rows without any limit. Like the search for spent ids, which takes further requests, it is needed only if the
-    /// refusals are shown, or decide whether the file is sent.
+    /// A second simulation of the same rows without any limit. It runs only if the refusals are shown, or decide
+    /// whether the file is sent. The same holds for the search for used-up ids, which takes further requests.
     unlimited: Option<Run>,
     refusals: Vec<Refusal>,
 }
@@ -111,7 +112,7 @@ impl Forecast {
     }
 }
 
-/// Returns an account's debits with the pending ones, and its credits likewise.
+/// Returns an account's posted plus pending debits, and its posted plus pending credits.
 fn committed(account: &Account) -> [u128; 2] {
     [
         (account.debits_posted.get()).saturating_add(account.debits_pending.get()),
@@ -244,7 +245,8 @@ impl Run {
         Ok(Status::Created)
     }
 
-    /// Returns whether an account with a limit is beyond it. Its credit limit is read only if that decides.
+    /// Returns whether an account with a limit exceeds it. Its credit limit is read only if the result depends on
+    /// it.
     fn is_overdrawn(&mut self, account: &Account, ledger: &Ledger) -> Result<bool, Failure> {
         let [debits, credits] = committed(account);
         let overdraft = match (account.flags()).has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS) {

@@ -1,6 +1,6 @@
 //! The file of a load, which is read several times so that it need not fit into memory.
 //!
-//! Every reading sees the bytes that the first one has seen, or fails. So no row is sent that was not checked.
+//! Every pass sees the same bytes as the first one, or fails. So no row is sent that was not checked.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek};

@@ -27,7 +27,7 @@ pub(super) enum Rejection {
     AccountInLedger(u128, u32),
     AccountClosed(u128),
     NoPending(u128),
-    /// The row would overdraw this account, which later rows would fill.
+    /// The row would overdraw this account, which later rows would fund.
     CoveredLater(u128),
     /// The row's id is stored with other values, in this ledger.
     StoredDifferently(u32),
