@@ -1,4 +1,4 @@
-//! Tests the batching client against real nodes whose state machine knows nothing of repetitions.
+//! Tests the batching client against real nodes whose state machine does not detect repeated requests itself.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -25,7 +25,7 @@ const ENTRIES: u8 = 3;
 const FAIL: u8 = 4;
 pub(crate) const GROUP: GroupId = GroupId(0);
 
-/// Hands out the numbers from 1 on, so that a second execution leaves a gap.
+/// A state machine that hands out consecutive numbers from 1 on, so a command that is executed twice leaves a gap.
 #[derive(Default)]
 struct Tickets {
     taken: u64,
@@ -181,7 +181,7 @@ fn a_list_runs_in_order_and_each_command_fails_alone() {
 fn a_call_waits_for_room_and_is_not_sent_if_its_caller_gives_up_before() {
     let mut cluster = tickets(small_layout(1, 1, 1));
     let client = client_of(&cluster.layout);
-    // These occupy the group's sessions while no node runs.
+    // These clients take up the group's sessions while no node runs.
     let first = [(); 4].map(|()| client.submit_all(GROUP, taking(&[&[]])));
     wait_until("they are taken", || client.room() == QUEUE_BYTES_MAX);
     let filling = client.submit(GROUP, TAKE, &vec![0; QUEUE_BYTES_MAX]);

@@ -143,7 +143,6 @@ impl Cluster {
         Ok(connection.receive(TIMEOUT)?.bulk)
     }
 
-    /// Returns the status of the first node's core 0.
     pub(crate) fn status(&self) -> Value {
         let status = self.core_status(NodeId(1), 0).expect("the node answers");
         serde_json::from_slice(&status).expect("a status is JSON")

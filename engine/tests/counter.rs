@@ -142,7 +142,8 @@ impl StateMachine for Counter {
                 Box::new(SystemClock.now().0 + number(slice.payload))
             });
             if end.downcast_ref() > Some(&SystemClock.now().0) {
-                // A core that only polls the clock would slow down the other tests.
+                // The thread parks between readings of the clock, because a busy loop would slow down the other
+                // tests.
                 std::thread::park_timeout(std::time::Duration::from_millis(1));
                 return None;
             }

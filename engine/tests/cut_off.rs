@@ -91,7 +91,7 @@ fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl F
     let store = tempfile::tempdir().expect("a folder elsewhere");
     let barrier = store.path().join("v1");
     let mut alone = single_node(io, disk, store.path(), archive_bytes);
-    // A founding needs the store's answer, so the cluster is founded without a store.
+    // A cluster is founded only after its store has answered, so this one is founded without a store.
     let history = alone.options.history.take();
     alone.start(1);
     found(&mut alone.client(), 1);

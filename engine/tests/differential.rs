@@ -44,7 +44,7 @@ struct Pair {
     /// The ids of all accounts and transfers that were sent.
     accounts: Vec<u128>,
     transfers: Vec<u128>,
-    /// The ledger that each spent id's transfer has named.
+    /// For each id that a failed transfer has used up, the ledger which that transfer named.
     spent: BTreeMap<u128, u32>,
     /// The number of transfers with each status.
     statuses: BTreeMap<u32, usize>,
@@ -191,7 +191,8 @@ impl Pair {
         }
         let mut rows = [self.one.changes(), self.several.changes()];
         for rows in &mut rows {
-            // A spent id has no timestamp and no ledger, so it keeps its place only if its transfer has named one.
+            // The row of a used-up id has no timestamp and no ledger. It is sorted by the ledger that its failed
+            // transfer named, if any.
             rows.sort_by_key(|one| {
                 let id = one.transfer_id.get();
                 match self.spent.get(&id).copied().unwrap_or(one.ledger.get()) {

@@ -31,7 +31,7 @@ use engine::monitor::{Monitor, Places};
 use engine::restore::RestoreOptions;
 use engine::security::Security;
 use engine::tls::Tls;
-// These are all the items at the root, of which the manual promises every one.
+// These are all the items at the crate's root, and the manual documents every one.
 use engine::{
     Account, AccountFlags, Admission, Asker, ByteSize, Caller, Change, ChangeKind, ChapterBytes,
     Client, ClientError, ClosedPeriod, Command, CreateAccountStatus, CreateResult,

@@ -142,7 +142,7 @@ pub(crate) fn fill(cluster: &Cluster) -> RangeInclusive<u64> {
         read(&mut cluster.client(), 0),
     );
     assert!(possible.contains(&sum), "{sum} is not in {possible:?}");
-    // Unless the sum has every write, it lacks at least the one that is queued.
+    // If the sum lacks any write, then one write is still queued and will be applied later.
     (sum + 1).min(acknowledged + doubtful)..=acknowledged + doubtful
 }
 

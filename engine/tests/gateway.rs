@@ -18,7 +18,6 @@ use crate::cluster::{Cluster, small_layout};
 use crate::machines::bank;
 use crate::ports::free_address;
 
-/// The status of an event that was created.
 pub(crate) const CREATED: u32 = u32::MAX;
 
 pub(crate) fn statuses(results: &[CreateResult]) -> Vec<u32> {
@@ -58,7 +57,8 @@ impl Bank {
     pub(crate) fn start(&mut self, index: usize) {
         self.cluster.options.tigerbeetle = Some(GatewayOptions {
             address: self.gateways[index],
-            // The gateway then tells its clients apart by their addresses, of which one user has many.
+            // On this address the gateway identifies clients by their IP address and not by their local user, so
+            // one test can act as many clients.
             anywhere: true,
         });
         self.cluster.start(index as u32 + 1);

@@ -48,7 +48,7 @@ fn chains_keep_their_order_and_moments_go_on_when_one_group_is_a_month_ahead() {
     let closed = cluster.client().request(GroupId(0), STAMP, vec![0; 8]);
     closed.expect("an answer");
     cluster.stop(1);
-    // Without its record, the folder opens with any state machine.
+    // The file that names the folder's state machine is removed, so that the folder opens with any state machine.
     std::fs::remove_file(cluster.dir(1).join("founding")).expect("the first start has written it");
 
     let mut options = quick_options(Io::Threads);

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 
 use node::NodeAddress;
 
-/// The benchmark's testbed has the ports above these.
+/// The benchmark's testbed uses the ports above this range.
 const PORTS: Range<u16> = 10_000..15_000;
 const BLOCK_PORTS: u16 = 20;
 

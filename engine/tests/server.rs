@@ -16,7 +16,7 @@ fn start(folder: &Path, layout: &Layout) -> Result<Server, EngineError> {
         .start()
 }
 
-/// Starts a new server with the accounts 1 and 2, and lets it reserve and post this amount.
+/// Starts a new server with the accounts 1 and 2, and makes and posts a pending transfer of this amount.
 fn paid(folder: &Path, amount: u128) -> Server {
     let layout = Layout::single_node(8, crate::ports::free_address(1), 1);
     let server = start(folder, &layout).expect("it starts");
@@ -76,7 +76,7 @@ fn assert_closed_to_others(path: &Path) {
 #[test]
 fn a_server_creates_nothing_that_other_users_may_read() {
     let base = tempfile::tempdir().expect("a folder");
-    // The usual umask of 022 would leave all of these open.
+    // With the usual umask of 022, other users could read all of these files.
     let server = paid(&base.path().join("bank/ledger"), 10);
     server.stop().expect("it ends without an error");
     assert_closed_to_others(&base.path().join("bank"));

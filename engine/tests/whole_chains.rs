@@ -24,7 +24,8 @@ fn rows<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
     call.expect("there is room").wait().expect("an answer")
 }
 
-/// Returns the exchange with this number, which credits the accounts 2 and 4 alike. Either group may decide it.
+/// Returns the exchange with this number, which credits the accounts 2 and 4 by the same amount. Its chain may
+/// begin in either group.
 fn exchange(number: u64) -> [Transfer; 2] {
     let id = u128::from(2 * number);
     let mut legs = [transfer(id, 1, 1, 2), transfer(id + 1, 2, 3, 4)];
@@ -48,7 +49,7 @@ fn while_exchanging_in(bank: &Bank, read: impl Fn(&LedgerClient, u64)) {
     std::thread::scope(|scope| {
         for payer in (0..PAYERS).map(|_| bank.connect()) {
             scope.spawn(move || {
-                // The limit ends the payers if the reader has failed.
+                // The limit ends the paying threads even if the reader has panicked.
                 while !is_over.load(Ordering::Relaxed) && begun.load(Ordering::Relaxed) < 5_000 {
                     let legs = exchange(begun.fetch_add(1, Ordering::Relaxed) + 1);
                     assert_eq!(statuses(&rows(payer.create_transfers(&legs))), [CREATED; 2]);

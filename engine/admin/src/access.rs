@@ -26,10 +26,10 @@ pub struct Access {
     names: Vec<String>,
 }
 
-/// What the connection of a request says about its sender.
+/// What is known about the sender of a request from its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// The connection speaks neither for nor against the request.
+    /// The connection gives no reason to refuse the request.
     Usual,
     /// A local user who is not allowed.
     Stranger,
@@ -147,7 +147,7 @@ impl Access {
         let is_forwarded = PROXY_HEADERS.iter().any(|name| header(name).is_some());
         match self.token {
             _ if matches!(path, "/live" | "/ready") => {}
-            // A browser would ask for the token after a 401.
+            // This refusal is not a 401, after which a browser would ask for the token.
             _ if sender == Sender::InClear => return Err(IN_CLEAR),
             None if sender == Sender::Stranger => return Err(STRANGER),
             None if is_forwarded && self.names.is_empty() => return Err(FORWARDED),

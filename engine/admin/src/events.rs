@@ -65,7 +65,6 @@ impl Format {
     }
 }
 
-/// One logged event.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Line {
     pub(crate) time: String,

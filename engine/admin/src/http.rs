@@ -87,7 +87,8 @@ impl Budget {
     }
 }
 
-/// The budget of `/histograms`, and that of all other paths. They are apart so that a large log costs no scrape.
+/// The budget of `/histograms`, and that of all other paths. They are separate so that a large histogram log cannot
+/// make a scrape of the metrics fail.
 type Budgets = [Mutex<Budget>; 2];
 
 /// The state that all connections of the port share.
@@ -198,7 +199,7 @@ async fn exchange(stream: impl AsyncRead + AsyncWrite, sender: Sender, port: &Po
         .header_read_timeout(READ_LIMIT)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX)
-        // `quorate profile` looks for `Content-Length` in this spelling.
+        // `quorate debug profile` looks for `Content-Length` in this spelling.
         .title_case_headers(true)
         .serve_connection(
             TokioIo::new(tokio::io::join(Paced(&mut reader, None), writer)),

@@ -68,7 +68,7 @@ impl Peers {
         lock(&self.known).clone()
     }
 
-    /// Makes the thread look at the state. A full queue wakes it too.
+    /// Wakes the thread, so that it checks the state. If the queue is full, a wake-up is already pending.
     pub(crate) fn wake(&self) {
         let _ = self.wanted.try_send(());
     }

@@ -188,7 +188,8 @@ counters! { core:
     store_received_bytes max core.store[3],
 }
 
-/// Makes a trouble name the methods of an application's builder, in place of the flags of `quorate start`.
+/// Rewrites a trouble's text so that it names the methods of an application's builder, in place of the flags of
+/// `quorate start`.
 pub(crate) fn word_for_application(trouble: &mut Trouble) {
     for text in [&mut trouble.text, &mut trouble.what_to_do] {
         *text = node::config::methods::in_place_of_flags(text);

@@ -142,7 +142,7 @@ impl Admin {
         change(&mut lock(&self.0.watch).profile);
     }
 
-    /// Shows what is wrong with the tokens or the certificate of the HTTP API, if anything is.
+    /// Publishes a problem with the tokens or the certificate of the HTTP API, or clears it.
     pub fn report_api(&self, causes: &[String], is_failure: bool) {
         let fix = "mend the named file or server, which the node reads again by itself; a restart would lose what it still has";
         let warning = Trouble::warning(kinds::API_CREDENTIALS, causes.join("; "), fix);

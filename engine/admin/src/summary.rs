@@ -15,9 +15,7 @@ use crate::kinds;
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Summary {
-    /// The node's id.
     pub node: u32,
-    /// The version of the node's binary.
     pub version: String,
     /// The name that the operator has given to the node's location.
     pub location: String,

@@ -26,7 +26,7 @@ impl Systemd {
 
     pub(crate) fn notify(&self, message: &str) {
         if let Some((socket, address)) = &self.0 {
-            // A supervisor that does not listen is no reason to stop.
+            // A failed notification is ignored, because the node can run without its supervisor.
             let _ = socket.send_to_addr(message.as_bytes(), address);
         }
     }

@@ -236,7 +236,7 @@ fn core_busy(watch: &Watch) -> Option<Trouble> {
 fn requests_slow(watch: &Watch) -> Option<Trouble> {
     let p99_of = |stage: Stage| histogram::quantile(&watch.recent[stage as usize], 0.99);
     let p99 = p99_of(Stage::Server)?;
-    // A client says for how long its calls have waited, and must not be able to raise an alarm that way.
+    // The waiting time that a client reports is excluded, so that a client cannot raise an alarm by inflating it.
     let own = STAGES[Stage::Receive as usize..Stage::Server as usize].iter();
     let longest = own.filter_map(|stage| p99_of(*stage)).max();
     let after_arrival = p99.saturating_sub(p99_of(Stage::Arrive).unwrap_or(0));

@@ -8,7 +8,7 @@ use rkyv::Archived;
 
 const PAGE_ROWS: usize = 4_096;
 
-/// The points of accounts that are numbered from 0. A page is copied when it changes while a snapshot has it.
+/// The points of accounts that are numbered from 0. A page is copied on write while a snapshot shares it.
 #[derive(Default)]
 pub(crate) struct Points {
     pages: Vec<Arc<[u64; PAGE_ROWS]>>,

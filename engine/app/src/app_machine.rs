@@ -47,7 +47,7 @@ pub fn use_small_chapters() {
     CHAPTER_SIZE.get_or_init(|| ChapterSize::new(64, 1 << 20).expect("it is within the limits"));
 }
 
-/// What the machines of one node have in common.
+/// The configuration that all state machines of one node share.
 #[derive(Clone, Debug)]
 pub(crate) struct Factory {
     pub(crate) versions: Arc<Versions>,
@@ -71,7 +71,7 @@ impl Factory {
         self.machine(PageCache::new(OFFLINE_CACHE_BYTES))
     }
 
-    /// Returns an empty machine. It is the only group until `assign_group` says otherwise.
+    /// Returns an empty machine, which assumes that it is the only group until `assign_group` is called.
     pub(crate) fn machine(&self, cache: PageCache) -> AppMachine {
         let (group, groups) = (0, 1);
         AppMachine {
@@ -96,7 +96,8 @@ impl Factory {
 
 /// One replica of one group.
 pub(crate) struct AppMachine {
-    /// The group's version. Until it has one, `rules` are an empty state of the program's version.
+    /// The version of the application at which the group runs. Until the group has one, `rules` is an empty state
+    /// of the program's version.
     tag: Option<Tag>,
     rules: Box<dyn Rules>,
     pub(crate) resources: Resources,
@@ -140,8 +141,8 @@ impl AppMachine {
         if is_write && caught(|| (version.admits)(place, archive)) != Ok(true) {
             return Err(Refusal::MalformedBody);
         }
-        // A request of a newer version waits for the upgrade. A replica without a version may have yet to apply
-        // the entry that decides it, which matters only if the program has several.
+        // A request for a newer version waits for the upgrade. It also waits on a replica that has not yet applied
+        // the entry which sets the group's version, but only if the program contains several versions.
         let awaits_version = self.tag.map_or(versions.are_several(), |own| own != tag);
         match awaits_version || (is_write && self.resources.journal.is_busy()) {
             true => Err(Refusal::Busy),
@@ -155,7 +156,7 @@ impl AppMachine {
             self.fire_timers(TIMERS_AT_ONCE, reply);
             return Ok(Outcome::Done);
         }
-        // A command must not overtake any timer, or it could spend what has expired.
+        // All due timers fire before the command, because it could otherwise spend something that has expired.
         self.fire_timers(usize::MAX, reply);
         let is_known = command.operation == UPGRADE || COMMANDS.contains(&command.operation);
         let Some((archive, tag)) = Tag::split(command.payload).filter(|_| is_known) else {
@@ -180,7 +181,8 @@ impl AppMachine {
         })
     }
 
-    /// Applies the commands of up to `most` timers that are due, and drops their replies from `scratch` again.
+    /// Applies the commands of up to `most` timers that are due, and discards the replies that they write to
+    /// `scratch`.
     fn fire_timers(&mut self, most: usize, scratch: &mut Vec<u8>) {
         let start = scratch.len();
         for _ in 0..most {

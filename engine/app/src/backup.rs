@@ -41,7 +41,8 @@ impl<A: App> Host<A> {
         Self::restorer().verify(store, keys)
     }
 
-    /// Returns what the three functions above use, for a caller that wants to show their progress.
+    /// Returns the restorer behind `restore`, `standby` and `verify`, for a caller that wants to show their
+    /// progress.
     #[must_use]
     pub fn restorer() -> Restorer {
         restorer(Factory::of::<A>())

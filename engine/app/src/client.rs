@@ -68,7 +68,7 @@ impl<A: App> Client<A> {
         self.router.groups
     }
 
-    /// Returns a client that sends everything to one group, which is how a request without a key gets there.
+    /// Returns a client that sends all requests to one group. Use it for requests that have no key.
     #[must_use]
     pub fn in_group(&self, group: u64) -> Self {
         let mut client = self.clone();

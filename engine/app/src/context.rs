@@ -38,7 +38,7 @@ pub(crate) struct Resources {
     pub(crate) record: Vec<u8>,
 }
 
-/// The surroundings of one command, which are the same on every replica.
+/// The time, the journal, the timers and the counters that a command can use. They are the same on every replica.
 pub struct Context<'a, A> {
     resources: &'a mut Resources,
     /// The archive of the command.
@@ -130,7 +130,8 @@ impl<'a, A: App> Context<'a, A> {
     pub fn set_timer<'k>(&mut self, name: impl Into<Key<'k>>, time: u64, command: &A::Command) {
         let name: Key<'k> = name.into();
         self.resources.timers.set(Timer {
-            // A timer that sets itself again must not keep its entry from ending.
+            // The timer is set at least just after the present time, so that one that keeps setting itself cannot
+            // loop within one log entry.
             time: time.max(self.resources.now.saturating_add(1)),
             name: name.as_ref().to_vec(),
             command: encode(command),

@@ -123,7 +123,8 @@ impl<A: App> Host<A> {
     }
 }
 
-/// Lets clients send commands and queries, auditors queries, and operators give up lost records. Only nodes upgrade a group.
+/// Decides by role: clients may send commands and queries, auditors may send queries, and operators may accept the
+/// loss of records. Only nodes may upgrade a group.
 fn allows(holder: &Holder, operation: u8) -> bool {
     allows_with(holder, operation, |holder| match holder {
         Holder::Client(_) => {
@@ -255,13 +256,14 @@ fn failed(source: io::Error) -> EngineError {
     EngineError::Start { core: 0, source }
 }
 
-/// What the supervisor starts: a machine for each group, and the thread that upgrades them.
+/// The application as the node's supervisor sees it. It creates a state machine for each group, and the thread that
+/// upgrades them.
 struct Groups {
     factory: Factory,
     layout: Layout,
     /// Each core's cache of old records.
     caches: Vec<PageCache>,
-    /// The version that the folder had recorded at the start.
+    /// The application's version that was recorded in the data folder when the node started.
     recorded: Option<Tag>,
 }
 

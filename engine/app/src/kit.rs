@@ -34,7 +34,8 @@ const SECOND: u64 = 1_000_000_000;
 /// The time of the kit's clock at first, which is the start of the year 2030, and its step for each command.
 const FIRST_TIME: u64 = 1_893_456_000 * SECOND;
 const STEP: u64 = 1_000;
-/// The least time between two entries that fire timers, and the most entries in a row that may follow so closely.
+/// The shortest time between two entries that fire timers. The next constant limits how many entries in a row may
+/// be that close.
 const TIMER_STEP: u64 = 1_000_000;
 const HASTY_ENTRIES_MAX: usize = 100;
 const CLIENT: u128 = 1;
@@ -78,7 +79,7 @@ pub enum Finding {
 pub struct TestKit<A> {
     group: Group,
     router: Router,
-    /// True if the build would hide an overflow from the kit.
+    /// True if integer overflow wraps in this build, so that the kit would not notice it.
     wraps: bool,
     app: PhantomData<fn() -> A>,
 }
@@ -178,7 +179,7 @@ impl Role {
     }
 }
 
-/// An entry, with what the reference has shown after it.
+/// A log entry, with the observed state of the reference replica after it.
 struct Step {
     entry: Entry,
     commands: usize,
@@ -227,7 +228,7 @@ impl Group {
 
     fn submit(&mut self, operation: u8, payload: Vec<u8>) -> Result<Vec<u8>, Finding> {
         match self.replicas[0].app().admit(operation, &payload) {
-            // A client would wait, and the kit has nothing to wait for.
+            // A client would retry after "busy", but in the kit nothing would change meanwhile.
             Ok(_) | Err(Refusal::Busy) => {}
             Err(_) => return Err(Error::Refused(Status::Malformed).into()),
         }
@@ -244,14 +245,14 @@ impl Group {
             payload,
         };
         let mut reply = self.append(entry.clone())?;
-        // The client has lost the reply, and sees only that of its repetition.
+        // This simulates a client that loses the reply, repeats the request, and sees only the second reply.
         while self.random.below(4) == 0 {
             reply = self.append(entry.clone())?;
         }
         Ok(reply)
     }
 
-    /// Applies an entry on all replicas, disturbs two of them, and returns the reply.
+    /// Applies an entry on all replicas, restores or crashes two of them, and returns the reply.
     fn append(&mut self, entry: Entry) -> Result<Vec<u8>, Finding> {
         let expected = self.replicas[0].apply(&entry).map_err(Finding::Stopped)?;
         if self.log.is_empty() {
@@ -342,7 +343,8 @@ impl Group {
     }
 
     fn finish(&mut self) -> Result<u128, Finding> {
-        // Rules that read the clock in whole seconds agree within one second.
+        // Wait for the next second, because rules that wrongly read the clock in whole seconds would give the same
+        // result within one.
         while SystemClock.wall() / SECOND == self.first_second {
             thread::park_timeout(Duration::from_nanos(SECOND - SystemClock.wall() % SECOND));
         }

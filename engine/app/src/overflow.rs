@@ -12,7 +12,8 @@ use std::{panic, thread};
 pub(crate) const REFUSAL: &str = "the program was built without overflow checks, so an amount could wrap unnoticed; \
     add `overflow-checks = true` under `[profile.release]` in its Cargo.toml";
 
-/// Returns true if an overflow would go unnoticed. A program that aborts on a panic cannot be asked, and gives false.
+/// Returns true if an overflow would go unnoticed. Returns false in a program that aborts on a panic, because the
+/// test would end it.
 pub(crate) fn wraps<A>() -> bool {
     cfg!(panic = "unwind") && !thread::panicking() && !panics_quietly(overflow::<A>)
 }

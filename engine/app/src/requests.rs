@@ -63,7 +63,7 @@ impl Router {
             (_, Some(chosen)) if chosen >= self.groups => Err(Error::WrongGroup),
             (Some(group), _) | (_, Some(group)) => Ok(GroupId(group)),
             (None, None) if self.groups == 1 => Ok(GroupId(0)),
-            // Any default would answer from a group that may not have the data.
+            // There is no default group, because it might not have the data and would answer wrongly.
             (None, None) => Err(Error::NoKey),
         }
     }

@@ -1,4 +1,4 @@
-//! An application without its types, so that one state machine can run any version of it.
+//! The type-erased form of an application, so that one state machine can run any version of it.
 
 use std::any::Any;
 
@@ -65,7 +65,8 @@ impl<A: App> Rules for Typed<A> {
                 result.append_to(answer);
                 Outcome::Done
             }
-            // If records were only not at hand, the journal discards this outcome.
+            // If the records only had to be fetched first, the journal discards this outcome and runs the query
+            // again.
             Some(_) => Outcome::UnreadableRecord,
         }
     }

@@ -29,7 +29,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// The part of a snapshot that the engine keeps for the application.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct Head {
-    /// The group's version. Without one it has no state either.
+    /// The application's version in this group. A group without a version has no state yet.
     pub(crate) tag: Option<Tag>,
     pub(crate) now: u64,
     pub(crate) timers: Vec<Timer>,
@@ -162,7 +162,7 @@ fn copy(source: &mut Cursor<Vec<u8>>, budget: usize, piece: &mut Vec<u8>) -> io:
 pub(crate) struct Loading {
     /// The length of the head and its archive, until they are complete.
     first_bytes: Vec<u8>,
-    /// The head, in which `journal_bytes` counts down.
+    /// The snapshot's head. Its `journal_bytes` is reduced as the journal's part is read.
     pub(crate) head: Option<Head>,
     pub(crate) state: Pieces,
 }

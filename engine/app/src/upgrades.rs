@@ -38,7 +38,7 @@ pub(crate) fn check_folder(dir: &Path, versions: &Versions) -> Result<Option<Tag
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         text => text.map_err(EngineError::file("open", dir.join(FILE)))?,
     };
-    // The node refuses another name itself, and a damaged file is written again.
+    // Another application's name is left for the node to refuse, and a damaged file is rewritten.
     let tag = str::from_utf8(&text).ok().and_then(|text| {
         let numbers = text.strip_prefix(versions.name())?.strip_prefix(' ')?;
         let (version, shape) = numbers.trim_end().split_once(' ')?;
@@ -101,7 +101,8 @@ impl Upgrades {
         }
     }
 
-    /// Asks a group to run at the program's version, or returns a member that is not known to have it.
+    /// Asks a group to run at the program's version. If a member is not known to have that version, it returns that
+    /// member instead.
     fn upgrade(&mut self, group: GroupId, own: Tag) -> Result<(), NodeId> {
         // The local replica may only be behind its leader.
         match self.client.request(group, GET_TAGS, Vec::new()) {

@@ -25,7 +25,8 @@ pub struct Stored<R> {
     pub record: R,
 }
 
-/// The records that a query needs are not at hand. Pass this on with `?`, because any answer would be discarded.
+/// The records that a query needs must be fetched first. Pass this error on with `?`, because any answer would be
+/// discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the records are not at hand")]
 pub struct Unavailable(());

@@ -29,7 +29,8 @@ impl Cluster {
         format!("file://{}", self.store_folder().display())
     }
 
-    /// Puts a file in the place of the store, and returns the store's new place.
+    /// Makes the store fail by replacing its folder with a file, and returns the path to which the folder was
+    /// moved.
     fn break_store(&self) -> PathBuf {
         let (store, aside) = (self.store_folder(), self.dir.path().join("aside"));
         fs::rename(&store, &aside).expect("the store is there");
@@ -226,7 +227,7 @@ fn a_backup_is_restored_only_by_its_application_and_by_no_earlier_version() {
     );
     assert!(!options.dir.exists());
 
-    // The later version replays the deposit by the rules of the earlier one.
+    // The later version replays the deposit with the rules of the earlier version.
     let host = cluster.restored::<LimitedWallets>(None);
     assert_eq!(done(host.client().query(wallet)).unwrap().0.free, 5_000);
 

@@ -77,7 +77,7 @@ impl Cluster {
         nodes.map(|node| (node.id, self.start(node.id))).collect()
     }
 
-    /// Returns a client of no node, which has found the cluster by its addresses.
+    /// Returns a remote client, which has found the cluster by its addresses.
     pub(crate) fn connect<A: App>(&self) -> Client<A> {
         let nodes = self.layout.nodes.iter();
         let addresses = Vec::from_iter(nodes.map(|node| node.address.to_string()));
@@ -91,15 +91,15 @@ impl Cluster {
     }
 }
 
-/// Returns the entry with this number, which pays that amount plus one from the bank to one of seven customers.
+/// Returns the entry with this number, which pays `number + 1` from the bank to one of seven customers.
 pub(crate) fn payment(number: u64) -> Entry {
     let (customer, amount) = (format!("customer/{}", number % 7), number as i64 + 1);
     let legs = vec![("bank/cash".to_owned(), -amount), (customer, amount)];
     Entry { legs }
 }
 
-/// Books the payments with these numbers in empty books or after their predecessors. Each must get its number as its
-/// position, which shows that no payment was lost or repeated.
+/// Books the payments with these numbers, which must continue the earlier ones. Each must get its number as its
+/// position in the journal, which shows that no payment was lost or repeated.
 pub(crate) fn pay(client: &Client<Books>, numbers: std::ops::Range<u64>) {
     let replies = done(client.submit_all(numbers.clone().map(payment)));
     let expected = numbers.map(|number| Ok(Reply::Booked(number)));

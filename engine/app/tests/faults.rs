@@ -43,7 +43,7 @@ impl Drop for Process {
     }
 }
 
-/// Returns what a node knows of the members, after it has been asked for this change.
+/// Asks a node for this change of members, and returns its view of the members afterwards.
 fn progress(address: std::net::SocketAddr, change: Option<&Target>) -> Option<Progress> {
     let mut core =
         node::client::connect(address, CLUSTER, &Default::default(), TIMEOUT, None).ok()?;

@@ -78,7 +78,8 @@ impl Site {
             Some(Ok(RECORDS))
         );
         wait_until("the oldest chapters are evicted", || {
-            // A chapter stays on the disk until newer snapshots do without it.
+            // A chapter (a file of old records) stays on the disk until no snapshot needs it, so write padding that
+            // causes new snapshots.
             let padding = (None::<u64>, vec![0_u8; 8 << 10]);
             assert_eq!(done(host.client().submit(padding)), Ok(RECORDS));
             (0..8)

@@ -211,7 +211,8 @@ fn timers_fire_once_at_their_time_through_crashes_and_restores() {
     kit.finish().expect("no finding");
 }
 
-/// A command sets so many timers, and replies with the number of those that have fired.
+/// An application whose command sets the given number of timers, and replies with the number of timers that have
+/// fired.
 #[derive(Archive, Serialize, Deserialize, Default, Hash)]
 struct Alarms(u32);
 

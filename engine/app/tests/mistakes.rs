@@ -1,4 +1,4 @@
-//! The mistakes of a new user, and what becomes of each on a real node.
+//! Tests what happens on a real node after each typical mistake of a new user.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -102,7 +102,7 @@ fn invalid_and_oversized_commands_are_refused_beside_valid_ones() {
     audit(&host.client(), 1);
 }
 
-/// The books as a client has them that was built without their check.
+/// The books example without its `check`, as in a client that was built from other code.
 #[derive(Archive, Serialize, Deserialize, Default, Hash)]
 struct Careless(Books);
 

@@ -37,7 +37,8 @@ fn pay_until_evicted(cluster: &Cluster, client: &Client<Books>) -> u64 {
             pay(client, paid..paid + 200);
             paid += 200;
         } else {
-            // A chapter stays on the disk until newer snapshots do without it, and refused entries bring those about.
+            // A chapter (a file of old records) stays on the disk until no snapshot needs it, so send refused
+            // entries that cause new snapshots.
             let legs = vec![("x".repeat(8 << 10), -1), ("bank/cash".to_owned(), 1)];
             assert_eq!(done(client.submit(Entry { legs })), Ok(Reply::Overdrawn));
         }

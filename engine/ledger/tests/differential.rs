@@ -561,6 +561,7 @@ fn forty_worlds_have_the_digest_that_was_recorded() {
     assert_eq!(format!("{sum:032x}"), "01bcba9a24053c8f00e53801c5732785");
 }
 
+/// Every transfer follows the rules of the ledger, debits equal credits, and a repeated transfer moves no money.
 #[test]
 fn ledger_and_model_agree_in_every_status_and_balance() {
     let events = setting("LEDGER_EVENTS").unwrap_or(cases(EVENTS_BY_DEFAULT)) as usize;

@@ -107,6 +107,8 @@ const fn is_table(file: u64) -> bool {
 
 /// The history is long enough for three levels of index volumes, and the disk keeps only the files that
 /// cannot be evicted.
+/// Old history leaves the disk only when the store has it, and every answer is the same as if it had stayed in
+/// memory.
 #[test]
 fn answers_reach_back_to_the_first_row_and_the_disk_stays_small() {
     for ids in [rising, scattered, rising_with_strays] {

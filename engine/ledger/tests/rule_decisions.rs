@@ -424,6 +424,7 @@ fn check_explanation(mut reply: &[u8], refused: Refused) {
     );
 }
 
+/// Every transfer is judged by the version of the rules that is in force, and no total is exceeded.
 #[test]
 fn the_ledger_and_the_model_agree() {
     let wanted = std::env::var("LEDGER_EVENTS").map_or(crate::script::cases(100_000), |text| {

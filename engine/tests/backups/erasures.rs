@@ -126,7 +126,7 @@ fn a_restore_keeps_an_attachment_unless_it_was_erased_later() {
             );
             if time == after {
                 let mut all = all.clone();
-                // The new cluster has another log.
+                // The restored cluster starts a new log, in which the old indexes mean nothing.
                 all.iter_mut().for_each(|erasure| erasure.log_end.set(0));
                 assert_eq!(recorded(ledger), all);
             } else if level == 7 {

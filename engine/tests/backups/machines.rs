@@ -1,4 +1,4 @@
-//! The backup of a node whose state machine is its user's own.
+//! Tests the backup of a node that runs a custom state machine.
 
 use std::path::Path;
 

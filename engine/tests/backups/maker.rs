@@ -191,7 +191,8 @@ fn moments_wait_for_the_store_and_the_groups_and_go_on_without_help() {
         }
     }
 
-    // A leader forgets its barrier before it has uploaded it, and nothing changes afterwards.
+    // A leader forgets its barrier (the entry up to which it must upload) before it has uploaded it, and nothing
+    // changes afterwards.
     cluster.groups[1].borrow_mut().uploads = false;
     let change = cluster.write(1, 0);
     cluster.pass(5, &[]);
@@ -479,7 +480,7 @@ fn a_redaction_waits_for_its_restore_point_and_reports_what_it_cannot_read() {
         }
         cluster.pass(10, &[]);
         assert_eq!(cluster.report().redaction_error, None);
-        // The entries of this cluster have no heads, so no redaction can read them.
+        // The entries of this cluster lack the header of real entries, so a redaction cannot parse them.
         cluster.groups[0].borrow_mut().uploads = true;
         cluster.pass(10, &[]);
         let has_tried = cluster.report().redaction_error.is_some();

@@ -360,7 +360,8 @@ fn a_chapter_that_the_log_cannot_give_fails_a_restore_unless_its_loss_is_accepte
         assert_eq!(refusal, ReplayError::ChapterLost { group: 0, cause });
     }
     let (_, findings) = aged.restore(&MemoryStore::new(1), (false, true)).unwrap();
-    // The only stored snapshot before chapter 40 has the chapters 2 and 3 as old history, and needs neither.
+    // The only stored snapshot before chapter 40 refers to the chapters 2 and 3 as old history, but a replay from
+    // it reads neither.
     let cause = ObjectError::Missing(name::history_block(0, 40, 0, 0));
     let (group, chapters) = (0, 2..4);
     let expected = [

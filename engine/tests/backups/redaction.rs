@@ -98,7 +98,8 @@ impl Cluster {
         self.fixture.publish(segment);
     }
 
-    /// Redacts some days later, and returns the days left for texts in clear, and whether that is a failure.
+    /// Runs a redaction some days later. Returns the days until the backup gives up the unencrypted attachments,
+    /// and whether it reports that as a failure.
     fn notice_after(&mut self, days: u64, period: Option<u64>) -> Option<(u64, bool)> {
         self.fixture.wall += days * DAY;
         let mut redaction = GroupRedaction::default();
@@ -278,7 +279,7 @@ fn a_later_redaction_reads_only_the_segments_with_keys_of_its_accounts() {
     cluster.attach_encrypted(&[(1, "")]);
     let mut redaction = GroupRedaction::default();
     while cluster.redact(&mut redaction).replaced > 0 {}
-    // The object of a segment without keys cannot be read, and nothing notices.
+    // A segment that holds no erased key is made unreadable. The redaction must not need to read it.
     let first = cluster.manifest().segments()[0].segment.object();
     cluster.fixture.damage(&first);
     cluster.attach_encrypted(&[(2, "")]);
@@ -318,7 +319,8 @@ fn the_times_that_need_an_erased_text_of_level_6_are_given_up_after_a_notice() {
     };
     assert_eq!(cluster.notice_after(0, None), Some((30, false)));
     assert_eq!(cluster.notice_after(25, None), Some((5, true)));
-    // A retention period overrules the notice, and a start without it needs a new one.
+    // A configured retention period replaces the period of notice. After a start without retention, the notice
+    // begins again.
     assert_eq!(
         cluster.notice_after(9, Some(90 * 86_400)),
         Some((90, false))

@@ -123,7 +123,7 @@ impl Cluster {
         self.session = self.finish(effects).expect("a session").0;
     }
 
-    /// Registers a further client, which has groups only while they are [lent](Self::lend) to it.
+    /// Registers a further client. It can send requests only while the groups are [lent](Self::lend) to it.
     pub(super) fn another_client(&mut self, client: u128) -> Self {
         let mut other = Self::without_groups(self.layout.clone(), client);
         self.lend(&mut other, Self::register);
@@ -156,7 +156,8 @@ impl Cluster {
         self.groups[group].apply(command, &mut Vec::new());
     }
 
-    /// Replaces the coordinator by a ledger client's, which relies on beginning each request only once.
+    /// Replaces the gateway's coordinator by that of a ledger client, which assumes that each request is started
+    /// only once.
     pub(super) fn of_client(self) -> Self {
         let coordinator = Coordinator::of_client(self.layout.clone(), Arc::default());
         Self {

@@ -1,4 +1,5 @@
-//! Gives the same random changes of credit limits and the same transfers to one group and to four. They share their ids.
+//! Sends the same random changes of credit limits and the same transfers to one group and to four. The changes and
+//! the transfers draw their ids from the same set.
 
 use std::collections::BTreeSet;
 

@@ -53,7 +53,8 @@ impl Run {
         (first..first + length).map(|at| (at % 251) as u8).collect()
     }
 
-    /// Draws details. A condition names the present version, which earlier events of the request may change.
+    /// Draws random details. A condition names the account's present version, which earlier events of the request
+    /// may change.
     fn details_for(&mut self, event: &Transfer) -> Details {
         let mut details = Details::attaching(self.attachment());
         details.value_date =
@@ -70,7 +71,8 @@ impl Run {
 
     fn request(&mut self) -> Vec<(Transfer, Details)> {
         let mut events = self.random.request();
-        // If a chain is open or an import is invalid, the manual leaves open which of several errors is named.
+        // If a chain is left open or an import is invalid, the manual does not specify which of several errors is
+        // reported.
         events.last_mut().expect("it has an event").flags &= !F::LINKED.0;
         let detailed = |mut event: Transfer| {
             event.flags &= !F::IMPORTED.0;

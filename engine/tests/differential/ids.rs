@@ -1,5 +1,5 @@
-//! Tests that an id is used once in races, after an upgrade and under the operator's setting, and that a request of
-//! several batches gets no status that stands for waiting.
+//! Tests that an id is used only once: in races, after an upgrade, and with each setting of `unique-ids`. It also
+//! tests that a request with several batches never gets an internal status that means "wait".
 
 use engine::coordinator::Effect;
 use engine::{Account, AccountFlags, CreateResult, CreateTransferStatus as S, Details};
@@ -31,7 +31,7 @@ pub(super) fn pay(cluster: &mut Cluster, batches: &[&[Transfer]]) -> Vec<S> {
     Vec::from_iter(results.iter().flat_map(CreateResult::transfer_status))
 }
 
-/// Returns the number of groups that have booked or spent an id.
+/// Returns the number of groups in which a transfer, successful or failed, has used an id.
 fn users(cluster: &Cluster, id: u128) -> usize {
     let has_used = |at: &usize| {
         let mut used = Vec::new();
@@ -66,7 +66,7 @@ fn one_of_the_clients_that_race_for_an_id_uses_it() {
             let effects = client.begin(op::CREATE_TRANSFERS, &[&events]);
             racers.push((client, events, effects));
         }
-        // This client leaves behind a claim that nobody ends.
+        // This client announces its ids to the groups and then disappears, so its claim on them is never released.
         let mut gone = cluster.another_client(20);
         let mut effects = gone.begin(op::CREATE_TRANSFERS, &[&[payment(1, 1)]]);
         for _ in 0..random.below(4) {
@@ -241,7 +241,8 @@ fn an_expiry_between_two_batches_makes_no_transfer_answer_pendings_full() {
     .concat();
     cluster.apply(0, op::RESERVE, &reserve);
     assert!(cluster.groups[0].hooks().waiting.is_unfinished());
-    // The debit of 900 fails while the hold is open, and depends on the intent once the hold has expired.
+    // The debit of 900 fails while the hold is open. Once the hold has expired, its result depends on the open
+    // cross-group transaction.
     cluster.wall += 2_000_000_000;
     let statuses = pay(&mut cluster, &[&[payment(4, 1)], &[debit(5, 900)]]);
     assert_eq!(statuses, [S::Created, S::ExceedsCredits]);

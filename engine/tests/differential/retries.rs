@@ -1,4 +1,5 @@
-//! Tests that a retry gets the first answer, although the lookups for its posts without a ledger find something else.
+//! Tests that a retry gets the first answer, even if the lookups for posts that name no ledger find other pending
+//! transfers by then.
 
 use engine::{CreateResult, CreateTransferStatus as S, Transfer, TransferFlags as F};
 use ledger::instruction::operation as op;

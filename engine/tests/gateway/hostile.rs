@@ -259,6 +259,7 @@ fn a_client_that_reads_nothing_loses_its_connection() {
     is_served(&mut customer, 1);
 }
 
+/// Overload causes backpressure, and the queues and their memory stay bounded.
 #[test]
 fn a_flood_is_answered_or_dropped_and_bounded() {
     let (bank, mut customer) = bank_with_customer();

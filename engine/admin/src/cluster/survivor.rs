@@ -47,7 +47,7 @@ pub(super) fn advice<'a>(
             true => "start the missing nodes, which may have more. If they are lost",
             false => "if the nodes have not repaired each other within a minute",
         };
-        // Continuing from empty logs would replace the ledger by an empty one.
+        // If the group continued from empty logs, the ledger would be empty.
         let fix = match has_entries {
             true => format!(
                 "{first}, stop node {node} and continue from it: `quorate start --accept-loss {listed}` with its usual flags"

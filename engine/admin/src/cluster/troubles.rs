@@ -142,7 +142,8 @@ pub(super) fn find(
     in_order(found, answers)
 }
 
-/// Puts failures before warnings, and words them for the kind of program that the nodes are.
+/// Sorts failures before warnings, and adapts their wording to the program that the nodes run: the ledger or an
+/// application.
 fn in_order(mut found: Vec<Finding>, answers: &[Answered]) -> Vec<Finding> {
     let pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
     let mut statuses = pages.filter_map(|page| page.beside.as_ref());

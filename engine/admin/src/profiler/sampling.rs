@@ -36,7 +36,7 @@ pub(super) struct Sampling {
 }
 
 impl Sampling {
-    /// Begins a sampling without any thread.
+    /// Starts a sampling, to which no thread has been added yet.
     pub(super) fn start() -> io::Result<Self> {
         // The first walk initialises the unwinder, which must not happen in the handler.
         backtrace::trace(|_| true);

@@ -104,7 +104,7 @@ fn loaded_at(address: usize) -> Option<Loaded> {
     }
 }
 
-/// Gives the memory of dropped [`Symbols`] back to the system. glibc would keep it for the thread's arena.
+/// Returns the memory of dropped [`Symbols`] to the system. glibc would otherwise keep it in the thread's arena.
 pub(super) fn return_free_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: The call takes the allocator's own locks, and touches only free memory.

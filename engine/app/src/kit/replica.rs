@@ -42,7 +42,7 @@ impl Observation {
     }
 }
 
-/// A snapshot, or its beginning.
+/// A complete snapshot, or the part of one that has been written so far.
 #[derive(Default)]
 struct Saved {
     applied: usize,
@@ -152,7 +152,7 @@ impl Replica {
             .map_or(&[][..], |saved| &saved.bytes[..]))
     }
 
-    /// Loses the memory, and restores the last whole snapshot in pieces of this size.
+    /// Discards the state in memory, and restores the last complete snapshot in pieces of this size.
     pub(super) fn crash(&mut self, factory: &Factory, piece_bytes: usize) -> Result<(), String> {
         let Self {
             mut chapters,

@@ -73,6 +73,7 @@ fn a_folder_with_data_that_has_lost_its_id_takes_none_from_a_new_cluster() {
     assert!(ids(&world)[2] == 0 && has_trouble(&world, 3, "other_cluster"));
 }
 
+/// Nodes on new disks never replace a ledger that another founding node still has.
 #[test]
 fn two_new_disks_found_nothing_whenever_the_survivor_returns() {
     for away_ns in [0, SECOND / 1_000, 10 * SECOND] {
@@ -112,6 +113,7 @@ fn a_founder_begins_only_once_its_store_has_shown_no_history() {
     }
 }
 
+/// Two separately founded clusters never mix, even under the same cluster number.
 #[test]
 fn a_node_of_another_founding_gets_no_entry_and_gives_no_vote() {
     let mut world = World::new(3, 1);

@@ -221,6 +221,7 @@ fn pipelined_reads_wait_for_memory_and_are_all_answered() {
     assert_eq!(world.shard(leader).reply_counts().deaf, 0);
 }
 
+/// A reply's size is charged to a memory limit before the reply is built.
 #[test]
 fn clients_that_do_not_read_share_one_bound_and_lose_it_to_others() {
     let mut world = World::new(1, 1);

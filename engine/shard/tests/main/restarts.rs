@@ -68,6 +68,7 @@ fn with_a_different_bad_chapter_each() -> World {
     world
 }
 
+/// A corrupt chapter is repaired from a peer, as long as one valid copy of it exists.
 #[test]
 fn three_nodes_with_different_bad_chapters_fetch_only_these() {
     let mut world = with_a_different_bad_chapter_each();

@@ -37,7 +37,7 @@ async fn read_all(store: &Store, group: u64, route: &GroupRoute) -> Result<(), O
     Ok(())
 }
 
-/// Returns whether the first route to the newest restore point passes over nothing, and can be read.
+/// Returns whether the preferred way to restore the newest restore point skips no damaged object, and can be read.
 fn is_restorable(cluster: &mut Cluster) -> bool {
     let read = cluster.run(async |store| {
         let route = catalog::route(store, None).await?;
@@ -84,7 +84,7 @@ fn a_lost_object_of_any_kind_is_repaired_in_a_busy_and_in_an_idle_cluster() {
                 false => flip(&mut cluster, &name),
             }
             assert!(!is_restorable(&mut cluster), "{name}");
-            // If a restore can get around the loss, an idle cluster waits for its next restore point.
+            // If a restore can avoid the lost object, an idle cluster repairs it only at its next restore point.
             cluster.pass(9 * PERIOD, busy);
             let report = cluster.report();
             assert!(is_restorable(&mut cluster), "{name}: {report:?}");

@@ -62,6 +62,7 @@ fn exchanges_before_a_balancing_transfer() -> Option<u64> {
     None
 }
 
+/// Events that wait for open chains are served in order.
 #[test]
 fn a_balancing_transfer_gets_its_turn_on_an_account_that_is_never_idle() {
     assert_eq!(exchanges_before_a_balancing_transfer(), Some(2));
