@@ -55,7 +55,8 @@ enum Sleeper {
 impl Sleeper {
     fn sleep(&self) {
         match self {
-            // The only possible error is an interruption, with which the kernel posts a completion.
+            // The only possible error is `EINTR`, which means that the kernel has posted a
+            // completion.
             Self::Ring(ring) => _ = poll(&mut [PollFd::new(ring, PollFlags::IN)], None),
             Self::Socket(socket) => {
                 rustix::net::recv(socket, &mut [0_u8; 256][..], RecvFlags::empty())

@@ -386,10 +386,10 @@ pub trait Archive {
         let _ = (now_ns, group);
     }
 
-    /// Starts to offer a parent group's files, without copying them, to the archive of the core that
-    /// runs a newly split group. `manifest` names the new group's first manifest, for which `Finished`
-    /// or `Failed` follows. If no files are given, the call records that this node must never offer any
-    /// to that group. The default returns false.
+    /// Starts to offer a parent group's files, without copying them, to the archive of the core
+    /// that runs a newly split group. `manifest` names the new group's first manifest, for which
+    /// `Finished` or `Failed` follows. If no files are given, the call records that the new group
+    /// must fetch its files from other nodes. The default returns false.
     fn hand_down(&mut self, _now_ns: u64, _manifest: Name, _files: Option<Inheritance>) -> bool {
         false
     }

@@ -42,10 +42,8 @@ use crate::record::{self, Found};
 #[cfg(feature = "testing")]
 use crate::segment;
 
-/// Bytes of a block's header.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 96;
 
-/// First four bytes of a block.
 pub(crate) const BLOCK_MAGIC: [u8; 4] = *b"QBLK";
 
 /// The block format that this version writes, and the newest that it reads.

@@ -22,9 +22,7 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Okm, Prk, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of a data key.
 pub(crate) const KEY_BYTES: usize = 32;
-/// Bytes of a salt.
 pub(crate) const SALT_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 

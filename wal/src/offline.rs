@@ -100,9 +100,10 @@ impl<D: Device> NewLog<D> {
         }
     }
 
-    /// Stores the watermarks of the log's groups, in the order of their indexes, and the peers' reports
-    /// about their own logs. The reports are stored from index `PEER_MARKS_MAX` on, so that a starting
-    /// core, which moves them to lower indexes, overwrites none that it has yet to move.
+    /// Stores the watermarks of the log's groups, in the order of their indexes, and the peers'
+    /// reports about their own logs. The reports are stored from index `PEER_MARKS_MAX` on. A
+    /// starting core moves them to lower indexes, and thus cannot overwrite one that it has not
+    /// moved yet.
     pub fn mark(&mut self, groups: &[Option<GroupMark>], peers: &[PeerMark]) {
         self.wal.reserve_marks(groups.len());
         for (index, group) in groups.iter().enumerate() {

@@ -30,7 +30,8 @@ const RETRY_NS: u64 = 1_000_000_000;
 /// The state of a log's purge.
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
-    /// The stale files by slot. A free one has the number of the segment that was the newest when it was first seen free.
+    /// The files that still hold old records, by slot. For a free file, the value is the log's newest segment at the
+    /// time when the file was first seen free.
     stale: BTreeMap<u32, Option<u64>>,
     /// The file that is being overwritten, and the offset of its next write.
     current: Option<(u32, u64)>,
@@ -67,7 +68,8 @@ impl Purge {
         self.stale.entry(slot).and_modify(|since| *since = None);
     }
 
-    /// Returns whether stale files are free, and all of them wait for a segment after `newest`.
+    /// Returns whether some files with old records are free, and none of them may be overwritten before the log has
+    /// begun a segment after `newest`.
     pub(crate) fn awaits_segment(&self, newest: u64) -> bool {
         self.stale.values().flatten().min() == Some(&newest)
     }

@@ -245,7 +245,6 @@ pub(crate) struct Found<'a> {
     pub offset: u32,
     /// The number of bytes that the record takes in the block.
     pub bytes: u32,
-    /// The checksum of the record's header.
     pub header_crc: u32,
 }
 

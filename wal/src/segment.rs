@@ -27,7 +27,6 @@ use crate::identity::{Identity, Life};
 /// Bytes of a segment's header; the first block follows.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 4096;
 
-/// First eight bytes of a segment.
 pub(crate) const SEGMENT_MAGIC: [u8; 8] = *b"QUORLOG\0";
 
 /// The segment format that this version writes, and the newest that it reads.

@@ -219,7 +219,7 @@ impl Space {
         Some(slot)
     }
 
-    /// Marks all files as stale.
+    /// Marks all files as holding old records, which the purge must overwrite.
     pub(crate) fn begin_purge(&mut self) {
         let used = self.used.iter().map(|segment| segment.slot);
         let others = self.retired.iter().map(|(_, slot)| slot).chain(&self.free);
@@ -241,8 +241,9 @@ impl Space {
             || self.purge.is_stale(newest.slot) && has_clean_file
     }
 
-    /// Returns whether the purge waits for the release of the oldest segment. While the newest segment is stale too, it
-    /// does so only if it lacks a file, because the caller would have to release entries twice.
+    /// Returns whether the purge needs the caller to release the entries of the oldest segment. While the newest
+    /// segment has old records too, the purge asks only if it lacks a free file, because the caller would otherwise
+    /// have to release entries twice.
     pub(crate) fn purge_needs_release(&self) -> bool {
         let is_stale = |segment: &Segment| self.purge.is_stale(segment.slot);
         let lacks_file = self.free.len() <= RESERVED && !self.has_some_soon();

@@ -760,7 +760,8 @@ impl<D: Device> Wal<D> {
         now_ns: u64,
     ) {
         let segment_bytes = self.device.segment_bytes();
-        // The error may concern an ordinary block too, as that of a repair may.
+        // The kernel may report a file's write error only once, to any writer. This error can therefore concern an
+        // ordinary block too.
         if let Err(error) = (self.space.purge).written(&operation, result, segment_bytes, now_ns) {
             self.failed.get_or_insert(Failure::Write(error));
         }
@@ -1075,7 +1076,7 @@ impl<D: Device> Wal<D> {
         self.watermarks.settle();
     }
 
-    /// Returns why the log has failed, if it has.
+    /// Returns the reason if the log has failed permanently.
     pub const fn failed(&self) -> Option<Failure> {
         self.failed
     }

@@ -18,7 +18,7 @@ use crate::support::{SEGMENT_BYTES, UringDisk};
 struct Owner(OwnedFd);
 
 impl Owner {
-    /// Also returns the function with which other threads wake the owner.
+    /// Creates the epoll, and returns it with the function by which other threads wake its owner.
     fn new() -> (Self, Arc<dyn Fn() + Send + Sync>) {
         let owner = Self(epoll::create(epoll::CreateFlags::CLOEXEC).expect("an epoll"));
         let counter = eventfd(0, EventfdFlags::CLOEXEC).expect("an eventfd");

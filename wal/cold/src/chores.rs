@@ -114,7 +114,7 @@ impl MaintenanceState {
     }
 }
 
-/// The workflow of one group, and the slot through which it borrows the state.
+/// The maintenance of one group, and the slot into which the shared state is moved for each poll.
 type MaintenanceRun = (Workflow<Result<(), JobError>>, Shared<MaintenanceState>);
 
 /// The scheduler of store maintenance for all groups. There is one per store.
@@ -129,7 +129,6 @@ pub(crate) struct Chores {
 }
 
 impl Chores {
-    /// Creates the scheduler with these settings.
     #[must_use]
     pub(crate) const fn new(plan: Plan) -> Self {
         Self {
@@ -203,7 +202,7 @@ impl Chores {
         Some((workflow, shared))
     }
 
-    /// Takes the result of a job of the tier, if that job belongs to store maintenance.
+    /// Takes the result of a job on the object store, if that job belongs to store maintenance.
     pub(crate) fn deliver(&self, ending: Ending) {
         if let Some((workflow, _)) = &self.running {
             workflow.deliver(ending);
@@ -216,7 +215,6 @@ impl Chores {
         self.running.is_none() && self.waiting.is_empty()
     }
 
-    /// Returns the counters.
     #[must_use]
     pub(crate) const fn counts(&self) -> ChoreCounts {
         self.state.counts

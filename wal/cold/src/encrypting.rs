@@ -4,8 +4,9 @@
 //!   restore point changes. A reader that meets the replacement reads the object again.
 //! - The replacement is atomic, and conditional on the object being unchanged. A pass may therefore be
 //!   interrupted and repeated, and several nodes may run it at once.
-//! - Afterwards the [remnants](Task::ListRemnants) in clear are deleted, once their locks have ended. A
-//!   replacement is locked at least as long as the version that it replaces.
+//! - Afterwards unencrypted [old versions and temporary files](Task::ListRemnants) are deleted,
+//!   once their locks have ended. A replacement is locked at least as long as the version that it
+//!   replaces.
 
 use bytes::Bytes;
 use foundation::executor::try_join_all;
@@ -27,13 +28,14 @@ const SMALL_BYTES_MAX: u64 = 4 << 20;
 /// The number of reads after which a header counts as damaged. Reporting that is left to the scrub.
 const HEADER_READS_MAX: usize = 4;
 
-/// The objects and remnants that a pass has had to leave in clear.
+/// The objects, old versions and temporary files that a pass has had to leave unencrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeftInClear {
-    /// Those that a lock or a retention policy protects.
+    /// The objects that a lock or a retention policy protects.
     pub locked: Examples,
-    /// Those that are damaged, or whose replacement or deletion the store has refused for another reason.
+    /// The objects that are damaged, or whose replacement or deletion the store has refused for
+    /// another reason.
     pub failed: Examples,
     /// The latest known end of a lock, in Unix seconds, or 0.
     pub locked_until: u64,
@@ -58,14 +60,15 @@ impl Examples {
     }
 }
 
-/// The reason why one object or remnant stays in clear.
+/// The reason why an object, or an old version of one, stays unencrypted.
 enum Obstacle {
     /// It is locked until this Unix time in seconds, which is 0 if the store does not tell.
     Locked(u64),
     Failed(String),
 }
 
-/// Returns the name of an object or remnant that has ledger data in clear, if there is one.
+/// Returns the name of an object, old version or temporary file that has unencrypted ledger data,
+/// if there is one.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -94,7 +97,8 @@ pub struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Encrypts every object that is in clear, and deletes every such remnant.
+    /// Encrypts every object that is unencrypted, and deletes all unencrypted old versions and
+    /// temporary files.
     ///
     /// # Errors
     /// Fails if the store or the key provider cannot be reached, or if a listing is refused.
@@ -153,7 +157,7 @@ impl Pass<'_> {
             self.lock(object, until).await?;
             return Ok(Some(Obstacle::Locked(until)));
         }
-        // The remnant may be the last good copy of an object that is still needed.
+        // The old version may be the last good copy of an object that is still needed.
         let may_be_gone = Kind::of(object).is_some_and(|it| it.row().deleter != Deleter::Nobody);
         match self.store.download(object, None, Depth::Verify).await {
             Err(JobError::Store(StoreError::NotFound)) if !may_be_gone => {
@@ -186,7 +190,8 @@ impl Pass<'_> {
     }
 }
 
-/// Returns the parsed and the stored header of an object or remnant, if it is in clear.
+/// Returns the header of an object or an old version, both parsed and as stored, if it is
+/// unencrypted.
 async fn clear_header(store: &StorePort, name: &str) -> Result<Option<(Segment, Bytes)>, JobError> {
     for _ in 0..HEADER_READS_MAX {
         let start = match store.get(name, 0..HEAD_BYTES_MAX as u64).await {
@@ -200,7 +205,7 @@ async fn clear_header(store: &StorePort, name: &str) -> Result<Option<(Segment, 
     Ok(None)
 }
 
-/// A listing of all objects with ledger data, followed by all such remnants.
+/// A listing of all objects with ledger data, followed by their old versions and temporary files.
 #[derive(Default)]
 struct Pages {
     part: Part,

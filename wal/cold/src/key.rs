@@ -132,7 +132,7 @@ impl FileKeeper {
         Ok(keys)
     }
 
-    /// Checks that a file is fit to hold keys.
+    /// Checks that a file has permissions that are strict enough for keys.
     ///
     /// # Errors
     /// Fails with `Exposed`.

@@ -39,8 +39,8 @@ pub enum Kind {
     Page,
     /// A restore point, which states that all groups can be restored to one time.
     Moment,
-    /// An empty object whose name records a forward jump of the ledger's time, over a span that no node
-    /// observed.
+    /// An empty object whose name records a span by which the ledger's time has jumped ahead. Retention does not
+    /// count that span towards any age.
     Leap,
     /// The list of the blocks that make up a stored snapshot and its chapters.
     State,
@@ -57,10 +57,10 @@ pub enum Kind {
     Loss,
     /// A list of accounts whose attachments were erased, which a restore to an earlier time erases again.
     Erasures,
-    /// An empty object whose name says for which erasures a group's objects have been redacted.
+    /// An empty object whose name identifies the erasures whose keys have been overwritten in a group's objects.
     Redaction,
-    /// An empty object whose name says up to which index a group's backup has erased data that cannot be redacted,
-    /// and how many seconds after this object that part is removed.
+    /// An empty object that announces the removal of a group's old backup, which holds erased data that cannot be
+    /// overwritten. Its name has the last affected index and the delay in seconds.
     Notice,
 }
 
@@ -238,8 +238,8 @@ pub fn copy_of(name: &str) -> Option<(&str, u64)> {
     Some((shared, copy.parse().ok()?))
 }
 
-/// Splits the name of a [remnant](Task::ListRemnants) with ledger data into its object's name and its
-/// id.
+/// Splits the name of an [old version or temporary file](Task::ListRemnants) with ledger data into its object's
+/// name and its id.
 #[must_use]
 pub fn remnant_of(name: &str) -> Option<(&str, &str)> {
     name.split_once('#').filter(|(name, _)| holds_ledger(name))
@@ -288,7 +288,7 @@ impl<S> Enforced<S> {
             (Some(row), Task::Delete { .. }) if row.deleter == Deleter::Nobody => {
                 "must never be deleted"
             }
-            // A redaction replaces the table of a stored snapshot's blocks.
+            // To remove an erased key, a stored snapshot's table of blocks is overwritten.
             (Some(row), Task::Replace { .. }) if row.kind == Kind::State && !self.is_encrypted => {
                 return None;
             }

@@ -75,7 +75,6 @@ pub(crate) struct Lookups {
 }
 
 impl Lookups {
-    /// Creates the lookups with a cache of `cache_bytes`.
     #[must_use]
     pub(crate) fn new(cache_bytes: u64) -> Self {
         let (reader, ended) = (Reader::new(cache_bytes), BTreeMap::new());
@@ -118,7 +117,7 @@ impl Lookups {
         self.downloads.lock().ended.clear();
     }
 
-    /// Takes the result of a job of the tier. Returns it if the job does not belong to a lookup.
+    /// Takes the result of a finished job. Returns it if the job does not belong to a lookup.
     pub(crate) fn deliver(&self, ending: Ending) -> Option<Ending> {
         let mut running = self.running.iter();
         let (id, result) = running.try_fold(ending, |ending, one| one.1.deliver(ending))?;

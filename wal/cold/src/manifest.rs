@@ -102,9 +102,9 @@ pub struct Manifest {
     /// The number of the last edit that was applied, or 0 if there is none.
     pub number: u64,
     segments: Vec<Stored>,
-    /// The edits that added each of `segments`.
+    /// For each of `segments`, the range of edits in which it was added.
     added: Vec<Added>,
-    /// The pages whose segments are not in `segments`.
+    /// The links to pages that have not been read. Their segments are not in `segments`.
     links: Vec<Link>,
     /// The number of the newest edit that named a root, or 0.
     checkpoint: u64,
@@ -113,9 +113,9 @@ pub struct Manifest {
     closed: Option<Arc<Manifest>>,
     /// The names of the pages that could not be read.
     damaged: Vec<String>,
-    /// Objects that the last sweep released and that may still exist.
+    /// Objects that the last sweep marked for deletion and that may still exist.
     swept: BTreeSet<String>,
-    /// The highest last index among all segments whose objects were ever released.
+    /// The highest last index among all segments whose objects were ever marked for deletion.
     swept_upto: u64,
 }
 
@@ -162,8 +162,8 @@ pub enum ManifestError {
     /// The manifest has as many segments as older releases can read, and pages are not allowed.
     #[error("the manifest is full; finish the upgrade of all nodes, which removes its limit")]
     Full,
-    /// A sweep released the object before an edit could reference it, so the file must be stored
-    /// under another name.
+    /// Garbage collection marked the object for deletion before an edit could reference it, so the
+    /// file must be stored under another name.
     #[error("a sweep released the object before the manifest referenced it")]
     Swept,
     /// An edit is missing although later edits exist.
@@ -259,7 +259,7 @@ impl Manifest {
         })
     }
 
-    /// Returns whether the last sweep released the object with this name.
+    /// Returns whether the last sweep marked the object with this name for deletion.
     #[must_use]
     pub(crate) fn has_swept(&self, object: &str) -> bool {
         self.swept.contains(object)
@@ -334,8 +334,8 @@ impl Manifest {
         }
     }
 
-    /// Returns the next edit, which releases these unreferenced objects. They can never be
-    /// referenced afterwards.
+    /// Returns the next edit, which marks these unreferenced objects for deletion. They can never
+    /// be referenced afterwards.
     #[must_use]
     pub(crate) const fn sweep(&self, objects: BTreeSet<String>) -> Edit {
         Edit {
@@ -458,8 +458,8 @@ pub struct Edit {
     pub gone: Vec<u64>,
     /// The segment that is added, if any. It replaces all segments that it covers.
     pub put: Option<Stored>,
-    /// The names of the released objects. The writer of this edit deletes them, and nobody may
-    /// reference them afterwards.
+    /// The names of the objects that this edit marks for deletion. The writer of this edit deletes
+    /// them, and nobody may reference them afterwards.
     pub swept: BTreeSet<String>,
 }
 

@@ -264,7 +264,7 @@ impl<S: ObjectStore> Offloads<S> {
         self.known.manifests.get(&group)
     }
 
-    /// Returns the next finished job that another user of the tier started.
+    /// Returns the next finished job that does not belong to an upload.
     pub(crate) fn next_other(&mut self) -> Option<crate::tier::Ending> {
         self.others.pop_front()
     }

@@ -65,7 +65,6 @@ pub(crate) struct Prefetch {
 }
 
 impl Prefetch {
-    /// Creates a predictor that has recorded no reads.
     #[must_use]
     pub(crate) fn new() -> Self {
         Self::default()

@@ -164,7 +164,7 @@ impl StorePort {
         self.page(Task::List { prefix, after }).await
     }
 
-    /// Acts as [`Self::list`] for the store's [remnants](Task::ListRemnants).
+    /// Acts as [`Self::list`] for the store's [old versions and temporary files](Task::ListRemnants).
     ///
     /// # Errors
     /// Fails if the store fails.
@@ -253,7 +253,8 @@ impl StorePort {
         }
     }
 
-    /// Returns the end of the lock of an object or a remnant in Unix seconds, or 0 if the store tells of none.
+    /// Returns the end of the lock of an object or an old version in Unix seconds, or 0 if the store tells of
+    /// none.
     ///
     /// # Errors
     /// Fails if the store cannot be reached.

@@ -83,7 +83,7 @@ pub struct TierCounts {
     pub downloaded_bytes: u64,
 }
 
-/// The lowest task token that belongs to the port of `Tier::shared_port`. Lower tokens are the ids of
+/// The lowest token of the tasks that come from `Tier::shared_port`. Lower tokens are the ids of
 /// jobs.
 const SHARED_TOKENS: u64 = 1 << 47;
 

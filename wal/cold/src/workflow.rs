@@ -53,7 +53,7 @@ impl StoreState {
 
 /// An `async` procedure that uses the object store, as it is held by the code that polls it.
 pub(crate) struct Workflow<T> {
-    /// The lock makes the owner `Sync`, which a bare procedure is not.
+    /// The workflow's future. It is behind a lock so that its owner is `Sync`.
     procedure: Shared<Procedure<'static, T>>,
     pub(crate) scope: Scope,
 }
@@ -95,7 +95,7 @@ impl<T> Workflow<T> {
     }
 }
 
-/// A workflow's access to the tier. Clones share it.
+/// A workflow's handle for starting jobs on the object store. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Scope(Shared<Context>);
 

@@ -49,7 +49,7 @@ fn snapshot(number: u64, more: &str) -> Vec<u8> {
     signed(text)
 }
 
-/// The end of a snapshot's header in commit 28e0af38. Commit 3cd7a42 has nothing there.
+/// The end of a snapshot's header in 0.1.1. Release 0.1.0 has nothing there.
 const SWEPT_UPTO: &str = ",\"swept_upto\":0";
 
 /// Returns a store in which each of `count` edits has added one segment.

@@ -39,7 +39,6 @@ pub(crate) mod write;
 /// The format that this version writes, and the newest that it reads.
 pub(crate) const SEGMENT_VERSION: u32 = 1;
 
-/// Bytes of the file's header.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
 
 /// The size in bytes of the envelope, the fixed trailer that follows the footer.
@@ -179,7 +178,6 @@ pub enum SegmentError {
 pub(crate) struct Header {
     magic: [u8; 8],
     version: U32,
-    /// CRC-32 of the magic and the version.
     prefix_crc: U32,
     cluster: U128,
     group: U64,
@@ -204,7 +202,6 @@ pub(crate) struct Envelope {
     pub(crate) file_bytes: U64,
     pub(crate) last: U64,
     pub(crate) blocks: U32,
-    /// CRC-32 of the footer.
     pub(crate) footer_crc: U32,
     pub(crate) reserved: [u8; 20],
     /// The CRC-32 of the envelope's preceding 60 bytes.

@@ -30,7 +30,8 @@ fn the_examples_of_the_document_are_what_is_written() {
     crate::worked_example::check("a segment", &segment());
 }
 
-/// The files that commit 7cfc63dd writes for [`released_entries`], with lz4_flex 0.14 and Zstandard 1.5.
+/// The files that release 0.1.3 writes for [`released_entries`], with lz4_flex 0.14 and Zstandard
+/// 1.5.
 const RELEASED: [(Codec, &[u8]); 2] = [
     (Codec::Lz4, include_bytes!("released/lz4.sealed")),
     (Codec::Zstd(1), include_bytes!("released/zstd.sealed")),

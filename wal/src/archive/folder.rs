@@ -93,7 +93,7 @@ pub struct ArchiveThread(Arc<ThreadHandle>);
 struct ThreadHandle {
     producer_commands: Option<Sender<ProducerCommand>>,
     jobs: Option<Sender<Job>>,
-    /// The queue of the producer thread's worker with idle priority.
+    /// The queue of the worker that runs only on idle processors.
     at_leisure: Sender<Work>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -589,7 +589,8 @@ fn work(commands: &Receiver<Job>, idle: &mut Idle) {
     let mut leaving = Departures::default();
     let mut is_cutting = false;
     loop {
-        // This thread reads no mapping, so it can help a core that is stuck in a foreign handler.
+        // This thread reads no mapped file, so it can reinstall our SIGBUS handler for a core that
+        // is stuck in another program's handler.
         mapping::handler::keep();
         let pause = if is_cutting { CUT_PAUSE } else { IDLE_PAUSE };
         let Job { state, command } = match commands.recv_timeout(pause) {

@@ -80,13 +80,15 @@ struct Inner {
     set_aside: Vec<Name>,
     /// The bytes that the readers of each chapter were given, until they are evicted.
     copies: BTreeMap<Name, Weak<Vec<u8>>>,
-    /// The newest version of each chapter whose readers see the disk, because that bug is planted.
+    /// The newest version of each chapter, used only with the planted bug that makes readers see
+    /// the disk instead of a verified copy.
     mapped: BTreeMap<Name, Arc<Version>>,
     /// For each of the next reads, the number that selects a bit to flip in its result.
     misreads: Vec<u64>,
 }
 
-/// The bytes of a file, which its readers lose as soon as the disk has others.
+/// One version of a file's bytes. Its readers see the next version as soon as the file changes on
+/// the disk.
 #[derive(Debug)]
 struct Version {
     bytes: Arc<Vec<u8>>,
@@ -198,7 +200,7 @@ impl MemoryStore {
         self.lock().misreads.clear();
     }
 
-    /// Returns whether a later read will still be distorted.
+    /// Returns whether a later read will still return a flipped bit.
     #[must_use]
     pub fn will_misread(&self) -> bool {
         !self.lock().misreads.is_empty()

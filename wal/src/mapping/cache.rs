@@ -60,8 +60,8 @@ pub fn memory_bytes() -> usize {
     cache().map_or(0, |cache| cache.bytes())
 }
 
-/// Returns the size of the largest file that is kept whole. Chunks that were paged in may take the same
-/// share of the cache before they replace each other.
+/// Returns the size of the largest file that is kept whole. It is also the memory that paged-in
+/// chunks may take before the oldest of them is evicted.
 pub(super) fn share_bytes() -> usize {
     BYTES_MAX.load(Relaxed) / 4
 }

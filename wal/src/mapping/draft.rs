@@ -18,7 +18,7 @@ const HUGE_PAGE_BYTES: usize = *SPARE_BYTES.start();
 /// The number of bytes that are read from the disk in one call.
 const READ_BYTES: usize = 4 * CHUNK_BYTES;
 
-/// The content of a file so far.
+/// The part of a file's content that has been written or read so far.
 pub(crate) struct Draft {
     buffer: MmapMut,
     /// The number of bytes in the buffer, and the number of those that have their checksums.

@@ -44,8 +44,8 @@ impl Seen {
         Self { tally, lost, whole }
     }
 
-    /// Returns the counts, by kind, of the lost records, if the block's own counts (`own`) are
-    /// known.
+    /// Returns how many records of each kind are lost, given the counts that the block's header
+    /// states (`own`).
     pub(crate) fn missing(&self, own: Option<Tally>) -> Option<Tally> {
         own.map(|own| own.since(self.tally))
     }

@@ -66,7 +66,7 @@ enum Found {
     Lines(Vec<Stored>),
 }
 
-/// The part of a job that opens pages.
+/// The part of a job that reads the pages of a manifest.
 #[derive(Debug)]
 pub(super) struct Opener {
     remembered: VecDeque<(Link, Found)>,
@@ -87,7 +87,7 @@ impl Opener {
         }
     }
 
-    /// Opens pages of the manifest for as long as `next` names one.
+    /// Reads pages into the manifest for as long as `next` returns a link to one.
     pub(super) async fn open(
         &mut self,
         store: &StorePort,

@@ -52,7 +52,7 @@ pub enum Change {
         /// The current Unix time in seconds.
         now: u64,
     },
-    /// Releases the unreferenced objects among these, so that the caller may delete them.
+    /// Marks the unreferenced objects among these for deletion, after which no edit may reference them.
     Sweep(BTreeSet<String>),
 }
 
@@ -91,7 +91,7 @@ impl Change {
         }
     }
 
-    /// Returns the next page that must be opened to find the edit for this change.
+    /// Returns the next page that must be read to find the edit for this change.
     fn next_page(&self, manifest: &Manifest, bounds: Bounds) -> Option<Link> {
         let mut links = manifest.links().iter().copied();
         let link = match self {
@@ -246,8 +246,8 @@ impl StorePort {
         })
     }
 
-    /// Stores `file` with a segment's entries from `first` on in its place, unless the newest manifest lacks that
-    /// segment. `known` is any earlier manifest. The old object is left to the sweep.
+    /// Replaces a segment by `file`, which has its entries from `first` on. Does nothing if the newest manifest
+    /// lacks that segment. `known` is any earlier manifest. The old object is left to the sweep.
     ///
     /// # Errors
     /// Fails if the manifest is damaged, or if the store or the key provider fails.
@@ -275,7 +275,8 @@ impl StorePort {
     }
 
     /// Removes the segments that end at or below `upto` and are not locked at the Unix time `now`. Then deletes the
-    /// unreferenced objects that begin there, which the sweep would keep for a restore.
+    /// unreferenced objects that begin at or below `upto`, because garbage collection would keep them for a
+    /// restore.
     ///
     /// # Errors
     /// Fails if the manifest is damaged, or if the store fails or refuses a deletion.
@@ -284,7 +285,7 @@ impl StorePort {
         let wanted = || Wanted::Range(0, upto.saturating_add(1));
         let mut manifest =
             Box::pin(Publisher::new(change, known, wanted(), None).run(self)).await?;
-        // An object that reaches further is needless only if the manifest has the log from there on.
+        // An object that extends beyond `upto` may be deleted only if the manifest has the entries after `upto`.
         let goes_on = manifest.holding(upto.saturating_add(1)).is_some();
         let listed = self.list_all(&name::segments_of(group), "").await?;
         let mut doomed = Vec::from_iter(listed.into_iter().map(|object| object.name));

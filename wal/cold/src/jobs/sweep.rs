@@ -270,7 +270,8 @@ impl Sweeper {
             && self.manifest.holding(first).is_none()
     }
 
-    /// Releases segments with an edit, and deletes those that nobody has referenced in the meantime.
+    /// Marks segments for deletion with an edit, and deletes those that nobody has referenced in
+    /// the meantime.
     async fn release_and_delete(&mut self, mut doomed: BTreeSet<String>) -> Result<(), JobError> {
         // Objects that the store refused to delete are released again by this edit, so that the
         // next sweep can retry them without a new edit.

@@ -118,7 +118,7 @@ pub(crate) struct Content {
     pub(crate) number: u64,
     pub(crate) links: Vec<Link>,
     pub(crate) lines: Vec<PageLine>,
-    /// The edits that added each line.
+    /// For each of `lines`, the range of edits in which that segment was added.
     pub(crate) added: Vec<Added>,
     pub(crate) swept: Vec<String>,
     pub(crate) swept_upto: u64,

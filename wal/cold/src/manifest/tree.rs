@@ -52,9 +52,8 @@ const fn finished(count: usize, size: usize) -> usize {
     (count / size).saturating_sub(1) * size
 }
 
-/// Returns the lowest index from which these ranges, newest first, reach `first` without a gap.
-/// Each range is given as its first index, the index from which it has no more gaps, and its last
-/// index.
+/// Walks back from `first` through ranges of indexes, newest first, and returns the index at which it meets
+/// a gap. Each range is given as its first index, the index after its own last gap, and its last index.
 fn reach_back(mut first: u64, ranges: impl Iterator<Item = (u64, u64, u64)>) -> u64 {
     for (begins, unbroken_from, last) in ranges {
         if last.checked_add(1) != Some(first) {

@@ -68,7 +68,7 @@ impl Conclusion {
         locked(&self.0).is_some_and(|since| since.elapsed() < CONCLUDED_FOR)
     }
 
-    /// Returns whether the last check came to this conclusion, however long ago it was.
+    /// Returns whether the last check found this behaviour, however long ago it was.
     fn was_drawn(&self) -> bool {
         locked(&self.0).is_some()
     }

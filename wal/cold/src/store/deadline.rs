@@ -72,7 +72,7 @@ impl Drop for Waiting {
     }
 }
 
-/// The source of the deadlines of one store.
+/// Creates the deadlines for the tasks of one store, and lengthens them after timeouts.
 #[derive(Debug)]
 pub(super) struct Deadlines {
     stall: Duration,

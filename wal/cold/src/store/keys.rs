@@ -223,7 +223,7 @@ impl Opened {
     }
 }
 
-/// A provider behind the cache, which also opens derived keys.
+/// A key provider together with its cache of unwrapped keys. It also opens derived keys.
 struct Cached(Box<dyn KeyKeeper>, Opened);
 
 impl KeyKeeper for Cached {

@@ -20,7 +20,7 @@ pub(super) enum Verb {
     ReadLock,
 }
 
-/// A task without its content.
+/// The kind of a task and its object's name, without the data.
 #[derive(Clone, Debug)]
 pub(super) struct TaskSummary {
     pub(super) verb: Verb,

@@ -22,7 +22,7 @@ use crate::store_port::StorePort;
 const STUCK_AFTER: u32 = 5;
 
 struct RunningJob {
-    /// The lock makes a tier `Sync`, which a bare procedure is not.
+    /// The job's future. It is behind a lock so that `Tier` is `Sync`.
     procedure: Shared<Procedure<'static, Result<Finished, JobError>>>,
     port: StorePort,
     /// The port's token for the job's one request in flight. The token that the store gets is the job's
@@ -34,7 +34,7 @@ struct RunningJob {
     progress: Progress,
 }
 
-/// The state of a job that matters even if the job does not succeed.
+/// The progress of a job, which is kept even if the job fails.
 enum Progress {
     None,
     Upload(Segment, Shared<Option<Resume>>),

@@ -39,7 +39,6 @@ pub(crate) struct BlockRow {
     pub bytes: u32,
     /// The size of the block in bytes before compression.
     pub decoded_bytes: u32,
-    /// CRC-32 of the stored bytes.
     pub stored_crc: u32,
     /// The earliest time among the entries that start in the block, or `u64::MAX` if none does.
     pub time_least: u64,
@@ -53,9 +52,7 @@ pub(crate) struct BlockRow {
 pub(crate) struct Footer {
     /// The group that the entries belong to.
     pub group: u64,
-    /// The index of the first entry.
     pub first: u64,
-    /// The index of the last entry.
     pub last: u64,
     /// The earliest time among the entries.
     pub time_least: u64,

@@ -100,7 +100,8 @@ fn refused(
         }
         (StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED, _) => {
             let rights = rights(service, summary.verb);
-            // Azure's firewall answers with the same status as its check of the rights.
+            // Azure refuses a request with the same status whether its firewall or a missing
+            // permission is the cause.
             let network = match service {
                 Service::Azure => ", and that the account's firewall admits this machine",
                 Service::S3 | Service::Google => "",

@@ -79,7 +79,8 @@ impl Azure {
         (self.send(Method::DELETE, path, query.as_slice()).await).map(drop)
     }
 
-    /// Requests the next page of a listing of versions. Azure's marker takes the place of the walk's version.
+    /// Requests the next page of a listing of versions. Azure continues a listing by a token, which is kept in the
+    /// place of the version in `walk.next`.
     pub(super) async fn list_versions(&self, walk: &Walk<'_>) -> Result<String, Error> {
         let mut query = vec![
             ("restype", "container"),
@@ -140,7 +141,7 @@ struct Properties {
     bytes: u64,
 }
 
-/// Advances a walk by a page of [`Azure::list_versions`]. Returns `None` if that is malformed.
+/// Advances a listing of versions by a page of [`Azure::list_versions`]. Returns `None` if that is malformed.
 pub(super) fn take_versions(walk: &mut Walk<'_>, text: &str) -> Option<()> {
     let page: Page = quick_xml::de::from_str(text).ok()?;
     let marker = Some(page.next_marker).filter(|marker| !marker.is_empty());
@@ -201,7 +202,7 @@ fn with_connection_string(
             );
         }
     };
-    // Without the kind, the library would prefer a workload identity to a signature.
+    // Unless the kind of credential is named, the library prefers a workload identity to a shared access signature.
     Ok(builder
         .with_config(key, secret)
         .with_config(AzureConfigKey::CredentialType, kind))

@@ -204,7 +204,7 @@ impl Hidden {
         Ok(None)
     }
 
-    /// Returns those objects that are present, or that were hidden while they were locked.
+    /// Returns the objects that are present, or that a delete marker hid while they were locked.
     async fn kept(
         &self,
         signed: &Signed,
@@ -287,7 +287,7 @@ async fn has_marker(
     }
 }
 
-/// Returns those hidden objects whose lock ends after the time of their marker.
+/// Returns those hidden objects whose lock ends after the time of their delete marker.
 async fn were_locked(
     signed: &Signed,
     summary: &TaskSummary,
@@ -329,7 +329,7 @@ pub(super) struct Object {
     version: String,
     bytes: u64,
     written_ms: u64,
-    /// The time of the marker that hides it, if there is one.
+    /// The time of the delete marker that hides it, if there is one.
     hidden_ms: Option<u64>,
 }
 

@@ -41,8 +41,8 @@ impl BucketClient {
             before.pop();
             walk.next = Some((before, None));
         }
-        // The versions of a key are not sorted by their ids. The surplus ensures that the listing, once it
-        // is cut to its size, lacks none of its last key.
+        // The versions of a key are not sorted by their ids. Fetch more than a listing holds, so that no
+        // version of its last key is missing when it is cut to size.
         while found.len() <= 2 * LIST_MAX && walk.next.is_some() {
             match self.next_versions(&mut walk, summary).await {
                 Err(StoreError::Unsupported) => break,

@@ -85,7 +85,8 @@ impl Root {
     }
 }
 
-/// Takes other users' access from a store's folder, which hides the objects that were created with it.
+/// Removes other users' permissions from a store's folder, which also protects older objects that
+/// they could read.
 fn close_to_others(root: BorrowedFd<'_>) {
     let mode = fstat(root).map(|about| Mode::from_raw_mode(about.st_mode));
     // A sticky folder is shared with other programs.
