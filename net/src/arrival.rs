@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::tls::stream::Socket;
 
-/// The longest wait that is believed.
+/// The longest plausible wait. A longer one is taken for a step of the wall clock.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Makes the kernel stamp what a socket receives from now on. Accepted sockets inherit this from their
@@ -94,7 +94,7 @@ impl Arrival {
     }
 }
 
-/// A socket whose reads note their [`Arrival`].
+/// A socket whose reads record when their bytes arrived; see [`Arrival`].
 pub(crate) struct Stamping<'a, S>(pub(crate) &'a mut S, pub(crate) &'a mut Arrival);
 
 impl<S: AsFd> Read for Stamping<'_, S> {

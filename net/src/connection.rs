@@ -61,7 +61,8 @@ pub enum End {
 enum ConnectionStage {
     AwaitHello,
     AwaitWelcome(Hello),
-    /// The peer that has sent this HELLO has yet to show its founding id.
+    /// The peer has sent this HELLO, and must still send its founding id, which distinguishes clusters with the
+    /// same number.
     AwaitFounding(Hello),
     Open(Remote),
     Parting,
@@ -227,7 +228,8 @@ impl Connection {
         }
     }
 
-    /// Answers a HELLO. The connection is then open, unless a peer has yet to show its founding id.
+    /// Answers a HELLO. The connection is then open, unless a peer must still send its
+    /// [founding id](crate::founding).
     fn greet(
         &mut self,
         context: &EndpointContext,

@@ -173,9 +173,9 @@ impl Dialer {
         });
     }
 
-    /// Sets the further peers (cores with another number than this one) to dial on `node`, each with
-    /// its address. `is_second` says that they are expected to dial this core, and so get time to
-    /// connect first.
+    /// Sets the cores of `node` that this core dials besides the one with its own number, each with
+    /// its address. If `is_second` is true, those cores are expected to dial this one, and get time
+    /// to connect first.
     pub(crate) fn set_further(
         &mut self,
         node: u32,

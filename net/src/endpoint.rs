@@ -773,8 +773,8 @@ impl Endpoint {
                 }
                 End::Refused(Refusal::Superseded)
             }
-            // This core did not refuse the connection itself, so `SelfConnection` too means that
-            // something else has its address.
+            // This core has not refused the connection itself, so even a `SelfConnection` refusal
+            // means that another process listens at its address.
             End::Told(refusal)
                 if self.dials_self
                     && self.dialled(id) == Some(own)

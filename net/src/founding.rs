@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::refusal::Refusal;
 
-/// Fails if two sides are known to belong to different foundings.
+/// Fails if both sides know their founding ids, and these differ.
 pub(crate) const fn compare(own: u64, other: u64) -> Result<(), Refusal> {
     match own == 0 || other == 0 || own == other {
         true => Ok(()),
@@ -27,7 +27,8 @@ pub struct ExpectedFounding {
 }
 
 impl ExpectedFounding {
-    /// Demands the id that a node keeps in `id`, for the clients within that node.
+    /// Creates the expectation for a node's own clients, which demand the id that the node stores
+    /// in `id`.
     #[must_use]
     pub const fn of_node(id: Arc<AtomicU64>) -> Self {
         let is_of_node = true;
@@ -38,7 +39,7 @@ impl ExpectedFounding {
         self.id.load(Ordering::Relaxed)
     }
 
-    /// Records the id of a node that knows a leader, unless the client has one.
+    /// Adopts the founding id of a node that knows a leader, unless the client already has one.
     pub(crate) fn learn(&self, id: u64) {
         if !self.is_of_node {
             let _ = (self.id).compare_exchange(0, id, Ordering::Relaxed, Ordering::Relaxed);

@@ -34,7 +34,7 @@ pub const LEVEL_MAX: u8 = 7;
 /// The first format level at which the handshake between nodes compares their founding ids.
 pub(crate) const FOUNDING_LEVEL: u16 = 7;
 
-/// What a client that knows no founding id sends in its place, to ask for the node's.
+/// The value that a client sends to ask for the node's founding id, if it knows none yet.
 pub(crate) const ANY_FOUNDING: u64 = u64::MAX;
 
 /// The lowest format level at which a cluster runs, which every peer must therefore support.

@@ -20,8 +20,9 @@ pub(crate) const REPORT_HEAD_BYTES: usize = 16;
 pub enum Topic {
     /// The node's groups, leaders, peers, limits and counters.
     Status = 0,
-    /// The latency histograms of the stages of the event loop. An argument other than 0 selects a page of
-    /// those by operation, group and peer, and is one more than the number of them in the earlier pages.
+    /// The latency histograms of the stages of the event loop. An argument other than 0 selects a
+    /// page of the histograms that are labelled by operation, group and peer. It is one more than
+    /// the number of histograms to skip.
     Histograms = 1,
     /// The cluster's members, groups and cores.
     Layout = 2,

@@ -74,7 +74,8 @@ impl Session {
     /// longest replies.
     pub const POOL_BYTES: usize = 16 * MIB;
 
-    /// Creates a session for any node of this founding of `cluster`, with its HELLO already queued.
+    /// Creates a session with its HELLO already queued. It accepts any node of `cluster` that has the expected
+    /// founding id.
     pub fn new(cluster: u64, codec: Codec, pool: Pool, founding: ExpectedFounding) -> Session {
         let Limits {
             client_queue_bytes_max,
@@ -153,7 +154,7 @@ impl Session {
         self.check_founding().map(|()| None)
     }
 
-    /// Fails if the client has learned another founding on another connection.
+    /// Fails if another connection of this client has meanwhile learned a different founding id.
     fn check_founding(&self) -> Result<(), SessionError> {
         let theirs = self.welcome.and_then(|it| it.founding).unwrap_or(0);
         founding::compare(self.founding.get(), theirs).map_err(SessionError::ToldOff)
@@ -184,8 +185,8 @@ impl Session {
         self.request_after(caller, &Waits::default(), 0, head, bulk, bulk_crc)
     }
 
-    /// Acts as [`Self::request_for`] for calls that have waited. `waits` has their waits until the request was
-    /// made, which was `queued_ns` ago.
+    /// Acts as [`Self::request_for`], and also tells the node how long the request's calls have queued.
+    /// `waits` has those times up to the creation of the request, which was `queued_ns` ago.
     pub fn request_after(
         &mut self,
         caller: &str,
@@ -195,7 +196,8 @@ impl Session {
         bulk: &[Bytes],
         bulk_crc: u32,
     ) -> Result<(), SendError> {
-        // A node below level 7, which sends no founding id, would take the waits for a part of the name.
+        // A node below level 7 would mistake the waiting times for a part of the caller's name. Such a node is
+        // recognized by sending no founding id.
         let takes_waits = self.welcome.is_some_and(|it| it.founding.is_some());
         self.send(Kind::REQUEST, bulk, bulk_crc, |out| {
             out.extend_from_slice(&head.encode());

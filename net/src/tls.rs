@@ -35,7 +35,7 @@ pub mod stream;
 mod trust;
 mod verifier;
 
-/// Returns the cryptography below every TLS connection.
+/// Returns the cryptography provider that all TLS connections use.
 #[must_use]
 #[allow(
     deprecated,

@@ -21,9 +21,9 @@ use crate::request::REQUEST_HEAD_BYTES;
 
 /// A wait below this many nanoseconds is not sent, and calls that arrived this close together share a run.
 const RESOLUTION_NS: u64 = 50_000;
-/// Calls also share a run if they are less than one such part of the longest wait apart.
+/// Calls also share a run if their waits differ by less than the longest wait divided by this number.
 const PARTS: u64 = 64;
-/// The most runs of a request.
+/// The maximum number of runs that one request carries.
 const RUNS_MAX: usize = 2 * PARTS as usize;
 const RUN_BYTES: usize = 6;
 
@@ -36,18 +36,18 @@ pub struct Run {
     pub waited_ns: u64,
 }
 
-/// The calls of one request, as of the time at which it was made.
+/// The number of calls that a request joins, and how long they had waited when the request was made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waits(Vec<Run>);
 
 impl Waits {
-    /// The only run of a request without waits.
+    /// The run that stands for a request which carries no waiting times: one call, sent at once.
     const AT_ONCE: Run = Run {
         calls: 1,
         waited_ns: 0,
     };
 
-    /// Groups calls that have waited for these nanoseconds, the oldest usually first.
+    /// Groups calls into runs by their waiting times in nanoseconds. The oldest call usually comes first.
     pub fn of(waits: impl IntoIterator<Item = u64>) -> Self {
         let mut waits = waits.into_iter().peekable();
         let first = waits.next().unwrap_or(0);

@@ -36,7 +36,7 @@ impl Certificate {
     }
 }
 
-/// The position of a certificate among those on which a process depends.
+/// The role of a certificate in the chain that a process presents or trusts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Link {
@@ -46,8 +46,8 @@ pub enum Link {
     Intermediate,
     /// The trusted authority at which the leaf's chain ends.
     Root,
-    /// The last to expire among the other role's authorities. For a node those are the authorities
-    /// of clients, and for a client those of nodes.
+    /// The authority that expires last among those that sign for the other side: the authorities of
+    /// clients for a node, and those of nodes for a client.
     OtherRoot,
 }
 

@@ -47,7 +47,7 @@ impl Cause {
         (now < period.since).then_some(Cause::AuthorityBegins(period.link, period.since))
     }
 
-    /// Returns the diagnosis of this holder's certificate.
+    /// Adds the holder of the refused certificate to this diagnosis.
     pub(super) fn of(self, holder: Holder) -> Diagnosis {
         let fault = match self {
             Cause::AuthorityEnded(_, at) => Fault::Expired(holder, at),

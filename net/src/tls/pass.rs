@@ -23,7 +23,6 @@ pub type Allows = fn(&Holder, u8) -> bool;
 /// The identity and the rights of a connection's other side, taken from its verified certificate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pass {
-    /// The certificate's holder.
     pub holder: Holder,
     /// The function that decides which operations the holder may request.
     pub allows: Allows,

@@ -21,7 +21,7 @@ use crate::tls::name::{Holder, Name};
 use crate::tls::trust::{Authorities, Chain, Roots, Trust};
 pub(super) use crate::tls::verifier::examiner::Examiner;
 
-/// The rules by which this end judges certificates.
+/// The settings by which this side verifies the other side's certificates.
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// This side's own name. The other side must have the same domain and cluster.

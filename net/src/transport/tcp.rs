@@ -72,7 +72,8 @@ pub enum TcpError {
     Poll(#[from] io::Error),
 }
 
-/// An accepted connection, its source address, and the reason why it may not go on without a certificate.
+/// An accepted connection and its source address. If there is a refusal, the connection may
+/// continue only with a certificate.
 pub type Verdict = (TcpStream, IpAddr, Option<Refusal>);
 
 /// A check of accepted connections that runs on another thread, and triggers the transport's waker

@@ -25,7 +25,7 @@ pub(super) enum Session {
     Server(Box<UnbufferedServerConnection>),
 }
 
-/// Prints no keys.
+/// The `Debug` form leaves out the keys, so that they cannot reach a log.
 impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Session")
