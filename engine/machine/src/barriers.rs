@@ -106,7 +106,7 @@ impl Marks {
         }
     }
 
-    /// Returns the reply to [`GET_MARKS`] in a group at this format level.
+    /// Returns the reply to [`GET_MARKS`], with `level` as the group's format level.
     #[must_use]
     pub fn at_level(&self, level: u8) -> Self {
         Self {

@@ -34,7 +34,7 @@ const TOO_LONG: u32 = u32::MAX;
 /// No further command is executed once a batch's reply is longer than this, so a session can keep it.
 const FULL_BYTES: usize = KEPT_BYTES_MAX - size_of::<Verdict>() - LENGTH_BYTES - REPLY_BYTES_MAX;
 
-/// A list of commands, encoded as a batch has them.
+/// A list of commands in the encoding of a batch.
 #[derive(Clone, Debug, Default)]
 pub struct Commands {
     bytes: Vec<u8>,
@@ -131,7 +131,7 @@ impl<'a> Batch<'a> {
         Some(Self { operation, rest })
     }
 
-    /// Returns the operation under which the batch is measured.
+    /// Returns the operation under which the histograms count this batch.
     #[must_use]
     pub const fn operation(&self) -> u8 {
         self.operation

@@ -63,8 +63,8 @@ impl Caller {
         Some(Self { bytes, length })
     }
 
-    /// Returns the client of this name if the name has no role and is none of the constants. The rules
-    /// limit only clients, so such a name would otherwise have every right.
+    /// Turns a name without a role into that of a client (`client/NAME`), unless it is one of the constants.
+    /// The rules restrict only clients, so a name without a role would otherwise have every right.
     #[must_use]
     pub const fn with_role(self) -> Self {
         const CLIENT: &[u8] = b"client/";
@@ -75,7 +75,8 @@ impl Caller {
         if at < name.len() || matches!(self, Self::LOCAL | Self::RESOLVER | Self::PEERING) {
             return self;
         }
-        // A name that does not fit is in no certificate. It is dropped, which leaves a client without rights.
+        // No certificate has a name that is too long for the prefix. Such a name is dropped, which leaves a
+        // client without rights.
         let kept = if CLIENT.len() + at <= Self::BYTES_MAX {
             at
         } else {

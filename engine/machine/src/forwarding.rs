@@ -57,7 +57,7 @@ macro_rules! forward_chapters {
     };
 }
 
-/// A boxed state machine has no [name](StateMachine::name) of its own.
+/// A boxed state machine cannot forward [`StateMachine::name`], which takes no `self`.
 impl<M: StateMachine + ?Sized> StateMachine for Box<M> {
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         (**self).admit(operation, payload)

@@ -29,7 +29,7 @@ pub struct Hooks<'a> {
     pub waiting: &'a dyn Waiting,
     /// Gives the state's time, its scheduled commands and its backup barrier.
     pub schedule: &'a dyn Schedule,
-    /// Says where the group's data is and may be.
+    /// Limits the sites and stores that may hold the group's data, and says which keys the group owns.
     pub placement: &'a dyn Placement,
     /// Encrypts and erases parts of the log.
     pub secrets: &'a dyn Secrets,
@@ -52,7 +52,7 @@ impl Hooks<'_> {
 /// Returns the [`Upkeep`] of a state machine that needs none.
 #[must_use]
 pub fn no_upkeep() -> &'static mut dyn Upkeep {
-    // An empty value takes no memory.
+    // Boxing a zero-sized value allocates nothing, so this leaks no memory.
     Box::leak(Box::new(()))
 }
 
@@ -155,7 +155,8 @@ pub trait Waiting {
         false
     }
 
-    /// Returns the numbers of the unfinished work that must end before a linearizable read begins.
+    /// Returns the ids of the unfinished work, such as prepared transactions, that must end before this linearizable
+    /// read begins.
     fn awaited_by(&self, operation: u8, payload: &[u8]) -> Vec<u128> {
         let _ = (operation, payload);
         Vec::new()
@@ -168,7 +169,7 @@ pub trait Waiting {
     }
 }
 
-/// The state's time, and what the leader does without a client's request.
+/// The hooks for the state's clock, for commands that the leader proposes by itself, and for the backup's barriers.
 pub trait Schedule {
     /// Returns the hooks to which the other methods forward.
     fn wrapped(&self) -> Option<&dyn Schedule> {
@@ -181,8 +182,8 @@ pub trait Schedule {
         self.wrapped().map_or(0, |it| it.time())
     }
 
-    /// Returns whether the state has used up the timestamps for an entry with this time. The leader then
-    /// answers "busy" to writes until its clock has caught up.
+    /// Returns whether the state has no unused timestamp left for an entry with this time. The leader then answers
+    /// "busy" to writes until its clock has advanced.
     fn lacks_timestamps(&self, time: u64) -> bool {
         self.wrapped().is_some_and(|it| it.lacks_timestamps(time))
     }
@@ -213,7 +214,7 @@ pub trait Schedule {
     }
 }
 
-/// What a state machine knows about the places of its data.
+/// The hooks that say where a group's data may be stored, and which keys belong to the group.
 pub trait Placement {
     /// Returns the limits on where the group's data may be, if there are any.
     fn residency(&self) -> Option<&dyn Residency> {
@@ -242,8 +243,9 @@ pub trait Secrets {
     /// Returns the payload that the log stores for an admitted write, if a part of it must be encrypted, or depends
     /// on what only the leader knows. It has the same length.
     ///
-    /// The shard asks only for entries from format level 7 on. It uses the result only if the state has applied every
-    /// entry of an earlier leader, level or secret, so the same replica has encrypted all entries in between.
+    /// The shard asks only for entries from format level 7 on. It uses the result only after the state has applied
+    /// all entries of earlier terms and levels, and those from before the secret was renewed. This replica has
+    /// therefore encrypted every entry that is still unapplied.
     fn encrypt(&self, operation: u8, payload: &[u8]) -> Option<Vec<u8>> {
         self.wrapped()?.encrypt(operation, payload)
     }
@@ -260,14 +262,15 @@ pub trait Secrets {
         self.wrapped()?.discards()
     }
 
-    /// Returns a redactor with the erasures that the state has made after its time `after`, or `None` if the state
-    /// machine encrypts nothing. With `u64::MAX` it has no erasures, and only finds keys.
+    /// Returns the object that removes erased keys from stored entries and snapshots, for the erasures after the time
+    /// `after`. Returns `None` if the state machine encrypts nothing. With `u64::MAX` the object knows no erasures,
+    /// and only locates keys.
     fn redactor(&self, after: u64) -> Option<Arc<dyn Redactor>> {
         self.wrapped()?.redactor(after)
     }
 }
 
-/// The condition of a state.
+/// The hooks that report damage, failures and full tables.
 pub trait Health {
     /// Returns the hooks to which the other methods forward.
     fn wrapped(&self) -> Option<&dyn Health> {
@@ -357,8 +360,9 @@ pub trait Upkeep {
         }
     }
 
-    /// Is called with the events of a whole request before its batches are applied as separate commands,
-    /// and with `None` afterwards. None of these events had to wait, and that must stay true until the last batch.
+    /// Is called with the events of a whole request before its batches are applied as separate commands, and with
+    /// `None` afterwards. The request was found not to need a wait, so the state machine must not let a later batch
+    /// of it wait either.
     fn note_batches(&mut self, all: Option<Command<'_>>) {
         if let Some(it) = self.wrapped() {
             it.note_batches(all);

@@ -45,8 +45,9 @@ pub const RULES_LEVEL: u8 = 5;
 /// to, and an operator can accept the loss of old rows.
 pub const ORIGINS_LEVEL: u8 = 6;
 
-/// The first level at which receipts name their store, and a group records the losses that were settled
-/// by hand. A node that supports this level compares its replicas' digests, at whatever level they run.
+/// The first level at which the confirmation of an upload names its object store, and a group records that an
+/// operator has settled another region's lost payments. A node that supports this level compares its replicas'
+/// digests, at whatever level they run.
 pub const DIGESTS_LEVEL: u8 = 7;
 
 /// The highest level that this version supports.
@@ -96,8 +97,8 @@ pub struct Features {
     pub fair_waiting: bool,
     /// The id of a new account is checked against all groups of the cluster.
     pub unique_account_ids: bool,
-    /// The deciding group of a transaction can vote last, and post its events without preparing them
-    /// first.
+    /// The group that decides a transaction can be asked last, and then executes its events without preparing them
+    /// (the last-agent optimization).
     pub last_agent: bool,
     /// A group does not validate a linked chain while an earlier chain of the same request may still be
     /// retried.
@@ -106,9 +107,9 @@ pub struct Features {
     pub details: bool,
     /// A ledger's period can be closed, and its currency cannot change once the ledger has accounts.
     pub ledger_states: bool,
-    /// A group sums up the transfers of an account that have distant value dates.
+    /// A group keeps a summary of each account's transfers whose value dates are far from their booking times.
     pub date_zones: bool,
-    /// A transfer can demand that a note is stored.
+    /// A transfer can be made conditional on a note, which is a write-once text in its group.
     pub note_conditions: bool,
     /// A request can claim the ids of its transfers, so that they are used once in the whole cluster.
     pub unique_transfer_ids: bool,
@@ -125,7 +126,7 @@ pub struct Features {
     /// A split that waits for open transactions stops only new transactions, and only until an open
     /// one stalls.
     pub draining_splits: bool,
-    /// No two groups share a lane, however many groups there are.
+    /// No two groups assign the same timestamp, however many groups there are.
     pub exclusive_lanes: bool,
     /// After a split, a group drops the other group's pending transfers and sums, and the new group keeps no
     /// inherited transfers in memory.

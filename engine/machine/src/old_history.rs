@@ -90,7 +90,7 @@ pub enum FileError {
 /// The answer to a [`FileOrder`]. Only a read returns bytes.
 pub type FileAnswer = Result<Vec<u8>, FileError>;
 
-/// The facts about a replica's surroundings that decide what happens to its old history.
+/// The settings and the state of a replica's node, which decide where its old history is kept.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Conditions {
@@ -112,7 +112,7 @@ pub struct Conditions {
     pub needed_chapter: u64,
     /// The number of members that are not connected, and whose disks therefore cannot be read.
     pub absent_peers: usize,
-    /// True while the store fails, or is not known to be this cluster's.
+    /// True while the object store fails, or is not known to belong to this cluster.
     pub doubts_store: bool,
     /// True if this replica may replace a file that the store has lost, whether or not it leads.
     pub may_repair: bool,
@@ -213,8 +213,8 @@ pub struct Report {
     /// True if the replica has indexed all of its old history, and its disk has all the files that
     /// belong there.
     pub is_complete: bool,
-    /// True while some old history is not on this node's disk, and the store has not shown that it
-    /// has that history.
+    /// True while some old history is not on this node's disk, and has not been confirmed to be in
+    /// the object store.
     pub is_unconfirmed: bool,
     /// The number of files that the store lacks and that could not be uploaded again, although a
     /// node has them.

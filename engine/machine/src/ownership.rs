@@ -10,7 +10,8 @@ const VERSIONED: u64 = 0xFFFF_D1EC;
 /// The only operation by which a state machine may split its group.
 pub const SPLITTING_OPERATION: u8 = 244;
 
-/// The operations that a split needs: its proposal, the end of the open transactions, and the split itself.
+/// The operations that must be served while a split is pending: the one that proposes it, the one that ends
+/// open transactions, and the split itself.
 pub const OPERATIONS_OF_SPLIT: [u8; 3] = [222, 205, SPLITTING_OPERATION];
 
 /// The most groups that splits may add to a cluster.
@@ -28,7 +29,8 @@ pub trait Ownership {
     /// true for events that only a cross-group transaction can execute correctly.
     fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool;
 
-    /// Returns whether a session may have these events executed only after it has claimed their ids.
+    /// Returns whether a session must first claim the ids of these events, so that other groups can see
+    /// that they are in use.
     fn needs_claim(&self, _operation: u8, _events: &[u8]) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! The removal of erased data's keys from stored log entries and snapshots.
+//! Redaction, which removes the encryption keys of erased data from stored log entries and snapshots.
 //!
 //! - A redaction overwrites keys with zeros, and changes no length.
 //! - Redacted entries and snapshots lead to the same replies to writes and to the same digests as the originals.
@@ -9,16 +9,16 @@ use std::ops::Range;
 
 use crate::state_machine::{Command, RestoreError};
 
-/// A key in the payload of a log entry. It may be zeroed already.
+/// The location of an encryption key in the payload of a log entry. The key may already be zeroed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPlace {
     /// The id of the record whose data the key encrypts.
     pub owner: u128,
     /// The position of the key in the unpacked payload. It is empty if the entry has the data in clear.
     pub bytes: Range<usize>,
-    /// The entry stores the data only if the owner's data has last changed at or before this time.
+    /// The entry's condition: it stores its data only if the owner's data has not changed after this time.
     pub version: u64,
-    /// A hash by which the data differs from other data of the owner.
+    /// A hash that distinguishes this data from other versions of the owner's data.
     pub fingerprint: [u8; 8],
 }
 
@@ -36,8 +36,8 @@ impl KeyPlace {
     }
 }
 
-/// A list of erasures, with the knowledge of where a state machine's entries and snapshots have keys. It is
-/// independent of the state, so another thread can use it.
+/// A list of erasures, and the code that finds their keys in a state machine's entries and snapshots. It does not refer
+/// to the state, so another thread can use it.
 pub trait Redactor: Send + Sync {
     /// Returns all keys in the unpacked payload of an entry that has this format level.
     fn keys(&self, level: u8, operation: u8, payload: &[u8]) -> Vec<KeyPlace>;
@@ -45,8 +45,8 @@ pub trait Redactor: Send + Sync {
     /// Returns whether an erasure covers a key in the entry at `index` of a group's log.
     fn is_erased(&self, group: u64, index: u64, key: &KeyPlace) -> bool;
 
-    /// Returns an entry's unpacked payload with zeros for the erased data that it has in clear, or `None` if that
-    /// changes nothing.
+    /// Returns an entry's unpacked payload with its erased plaintext overwritten by zeros, or `None` if that changes
+    /// nothing.
     fn blank(&self, group: u64, level: u8, command: Command<'_>) -> Option<Vec<u8>>;
 
     /// Returns the owners that have erased keys in a group's log or snapshots, each with the time of its latest erasure.

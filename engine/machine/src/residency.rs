@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-/// The sites and object stores that may hold a group's data, and the number of sites that its replies
-/// may have to wait for.
+/// The sites and object stores that may hold a group's data, and the number of sites that must
+/// store an entry before its reply.
 pub trait Residency {
     /// Returns whether a node may receive the group's entries and files. `site` is empty if the node
     /// has not reported it, and `address` is `None` if it is unknown.

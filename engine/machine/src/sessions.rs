@@ -43,8 +43,8 @@ pub const FORGOTTEN: u64 = u64::MAX;
 /// The bit that marks a request's number as one of [`ExactlyOnce`].
 const IN_SESSION: u64 = 1 << 63;
 
-/// The value that replaces an [`Outcome`] in the table while a request has only made a claim, and is
-/// yet to be executed. No reply has it.
+/// The value that replaces an [`Outcome`] in the table while a request has reserved (claimed) its
+/// ids but has not been executed. No reply has it.
 pub const CLAIMED: u32 = 6;
 
 /// The trailer of a reply that a session keeps, which says whether and where the request was executed.

@@ -74,7 +74,8 @@ pub struct BackupMark {
 }
 
 impl BackupMark {
-    /// Creates a barrier from the values of its fields.
+    /// Creates the description of a barrier from the indexes up to which the log and a snapshot
+    /// must be uploaded.
     #[must_use]
     pub const fn new(index: Index, snapshot_at: Option<Index>) -> Self {
         Self { index, snapshot_at }
@@ -365,7 +366,8 @@ pub trait TransferRows {
     /// Returns the ledger of the transfer in one of those rows, or `None` if the row holds something else.
     fn ledger_at(&self, row: u64) -> Option<u32>;
 
-    /// Returns whether the transfer in one of those rows is in one chain with the next.
+    /// Returns whether the transfer in one of those rows is linked to the next one, so that both
+    /// succeed or fail together.
     fn is_linked(&self, _row: u64) -> bool {
         false
     }

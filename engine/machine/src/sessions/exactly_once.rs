@@ -140,8 +140,8 @@ impl<M: StateMachine> ExactlyOnce<M> {
         }
     }
 
-    /// Stores the reply that begins at `start`. Of a longer one than a session keeps, only the fact remains
-    /// that its request was executed.
+    /// Stores the reply that begins at `start`. If it is too long for a session, only the fact that the
+    /// request was executed is stored.
     fn keep(&mut self, asked: &Asked, used_at: u64, reply: &mut Vec<u8>, start: usize) {
         let (end, mut verdict) = (reply.len(), Verdict::new_zeroed());
         let fits = end - start + size_of::<Verdict>() <= KEPT_BYTES_MAX;
@@ -179,7 +179,8 @@ impl<M: StateMachine> StateMachine for ExactlyOnce<M> {
         let Some(asked) = self.asked(asker) else {
             return self.execute(asker, command, reply);
         };
-        // The eviction of an invented, high number would use up the numbers of all other clients.
+        // Refuse a session number that was never offered. Evicting such a high number would make the
+        // sessions of all other clients count as evicted.
         if asked.session > self.table.next_session(asked.client) {
             self.is_forgotten = true;
             return;
@@ -289,8 +290,8 @@ impl<M: StateMachine> StateMachine for ExactlyOnce<M> {
         self.inner.old_history_mut()
     }
 
-    /// A request has one search at a time. A batch in which a command has to wait for old history is
-    /// therefore refused as "busy", until its client has split that command off.
+    /// A request can wait for only one search of old history. A batch in which a command needs one is
+    /// therefore refused as "busy", until its client sends that command separately.
     fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
         let Some(batch) = Batch::of(operation, payload) else {
             return self.inner.recall(operation, payload, progress);
@@ -327,7 +328,7 @@ impl<M: StateMachine> Admitting for ExactlyOnce<M> {
         Some(self.inner.hooks().admitting)
     }
 
-    /// The repetition of an executed write gets its reply, even if the state would refuse the write by now.
+    /// The repetition of an executed write gets its reply, even if the state would refuse the write now.
     fn admit_for(&self, asker: Asker, _: u8, _: &[u8]) -> Option<Result<Admission, Refusal>> {
         let asked = self.asked(asker)?;
         let [session, request, _] = self.table.session_of(asked.client)?;

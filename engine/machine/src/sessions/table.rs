@@ -124,7 +124,7 @@ impl Table {
         known.max(self.floor_of(None)).saturating_add(1)
     }
 
-    /// Returns the latest time of use of any session.
+    /// Returns the highest `used_at` of any session.
     pub(crate) fn last_use(&self) -> u64 {
         let uses = self.entries.iter().map(|entry| entry.used_at);
         uses.max().unwrap_or(0)
@@ -139,18 +139,19 @@ impl Table {
         Some([entry.session, request, entry.origin])
     }
 
-    /// Returns the ids that this request has claimed, if its claim stands.
+    /// Returns the ids that this request has reserved (claimed), unless the claim has ended or was revoked.
     pub fn claim_of(&self, requester: Asker) -> Option<&[u8]> {
         let entry = &self.entries[self.position_of(requester.client)?];
         (entry.claim()).filter(|_| number(entry.session, entry.request) == requester.number)
     }
 
-    /// Returns the ids of each claim that stands.
+    /// Returns the ids that each unexecuted request has reserved (claimed).
     pub fn claims(&self) -> impl Iterator<Item = &[u8]> {
         self.entries.iter().filter_map(Entry::claim)
     }
 
-    /// Replaces each claim by the reply, if any, that `reply_for` returns for its session's number and its ids.
+    /// Calls `reply_for` with the session number and the ids of each claim, and replaces the claim by the reply
+    /// that it returns, if any.
     pub fn replace_claims(&mut self, reply_for: impl Fn(u32, &[u8]) -> Option<Vec<u8>>) {
         for position in 0..self.entries.len() {
             let (client, entry) = (self.clients[position], &self.entries[position]);
