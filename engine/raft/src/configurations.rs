@@ -11,7 +11,8 @@ use crate::rare::Rare;
 use crate::wire::CONFIGURATIONS_MAX;
 use machine::ids::Index;
 
-/// The bytes of configurations that fit into one message beside the descriptors of its entries.
+/// The maximum size in bytes of the configurations in one `Append`, which leaves room for the
+/// descriptions of its entries.
 const APPEND_BYTES_MAX: usize = 6_000;
 
 /// The configuration as of the snapshot, and those in the log after it.

@@ -1,4 +1,4 @@
-//! A follower's knowledge of its leader's log, and the acknowledgement that it owes.
+//! A follower's knowledge of its leader's log, and whether it must send an acknowledgement.
 //!
 //! - `verified` is the end of the log prefix that is known to match the leader's. It is valid for
 //!   one term.

@@ -204,8 +204,8 @@ impl Raft {
             progress.damaged = false;
         }
         if reply.damaged && !progress.damaged {
-            // A member's recovery ends with an entry that was committed after it lost its data. A no-op
-            // that was proposed for another member's recovery is too old for that.
+            // A member's recovery ends with an entry that was committed after it lost its data. A
+            // no-op that was proposed earlier, for another member's recovery, does not count.
             leader_state.proof_at = self.now;
         }
         if reply.damaged || progress.damaged {

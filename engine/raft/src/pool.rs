@@ -53,8 +53,8 @@ impl Pool {
         self.cluster.voters.contains(&node)
     }
 
-    /// Returns the target of a group with these voters. If all of them are drained of leadership
-    /// (`resting`), that restriction is dropped for the group.
+    /// Returns the target configuration of a group with these voters. If none of them may lead (all
+    /// are `resting`), that restriction is dropped for this group.
     #[must_use]
     pub fn target_with(&self, voters: &[NodeId]) -> Target {
         let mut resting = voters.to_vec();
@@ -71,7 +71,8 @@ impl Pool {
     }
 }
 
-/// An operator's change to a cluster with a pool.
+/// An operator's choice of the nodes that hold each group, in a cluster that keeps each group on
+/// only some of its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// The new pool.

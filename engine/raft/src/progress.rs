@@ -52,7 +52,7 @@ pub struct PeerStatus {
     pub damaged: bool,
 }
 
-/// `Flow` without the snapshot's index.
+/// The mode of replication, like `Flow` but without the snapshot's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Probe,
@@ -197,7 +197,8 @@ impl Progress {
         }
     }
 
-    /// Returns whether the running probe asks for the entry at `prev`.
+    /// Returns whether the unanswered probe is an `Append` whose previous entry has the index
+    /// `prev`.
     fn is_probe_at(&self, prev: Index) -> bool {
         self.mode == Mode::Probe && prev.next() == self.next
     }
@@ -236,7 +237,7 @@ impl Progress {
         self.urge = true;
     }
 
-    /// Ends the pause that `not_sent` has begun.
+    /// Resumes replication after `not_sent` has paused it.
     pub(crate) fn resume(&mut self) {
         self.urge = true;
         self.paused = false;

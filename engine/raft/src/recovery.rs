@@ -42,8 +42,7 @@ pub(crate) struct Recovery {
     /// The last entry of the log before the loss, if that is known. An undamaged replica uses the field
     /// as a floor: a candidate's log must reach this entry to get the replica's vote.
     lost_end: Option<EntryId>,
-    /// The last entry that is known to belong to the log as it was before the loss, when it ended with
-    /// `lost_end`.
+    /// The last entry of the present log that is known to have been in the log before the loss too.
     last_on_lost_timeline: Option<EntryId>,
     /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
@@ -77,8 +76,8 @@ impl Raft {
         self.suspect_memory();
     }
 
-    /// Ends the doubt that `suspect_memory` raised: the replica has lost nothing beyond the damage
-    /// that is already known.
+    /// Reverses `suspect_memory`, because the replica has lost nothing beyond the damage that is
+    /// already known.
     pub fn confirm_memory(&mut self, now: Time) {
         self.now = self.now.max(now);
         if !core::mem::take(&mut self.recovery.is_unconfirmed) {
@@ -152,9 +151,9 @@ impl Raft {
         self.follow(self.term, self.leader);
     }
 
-    /// Discards the log of a replica that its group has removed, which then starts again from the
-    /// group's `founding` configuration. Like a replica on a new disk, it counts in no quorum until a
-    /// leader has repaired it. No persist request may be in flight.
+    /// Discards the log of a replica that its group has removed. The replica starts again from the
+    /// group's first configuration, `founding`. Like a replica on a new disk, it counts in no
+    /// quorum until a leader has repaired it. No persist request may be in flight.
     pub fn discard_log(&mut self, founding: Membership, seed: u64) {
         let mut restored = Restored {
             damage: Damage::Votes,

@@ -24,7 +24,8 @@ pub struct Target {
     pub level: u8,
     /// The voters, in the order in which leaders are spread over them.
     pub voters: Vec<NodeId>,
-    /// The voters that are drained of leadership: they lead only if no other voter can.
+    /// The voters that an operator has excluded from leadership. They lead only if no other voter
+    /// can.
     pub resting: Vec<NodeId>,
     /// The policy that chooses the quorum sizes.
     pub sizes: Sizes,
@@ -62,7 +63,7 @@ pub enum TargetError {
         "a list of nodes is invalid: it has node 0, a repeated node, too many nodes, too long an address, or a resting node that is not a voter"
     )]
     Malformed,
-    /// Every voter is drained of leadership (`resting`), so no node would be left to lead.
+    /// Every voter is excluded from leadership (`resting`), so no node would be left to lead.
     #[error("every node would rest, and none lead; keep at least one voter available as a leader")]
     AllRest,
     /// The quorum sizes are invalid for the number of voters.
@@ -89,7 +90,7 @@ impl Target {
         Quorum::new(voters, election, commit, election)
     }
 
-    /// Returns whether the node is a voter of the target and is not drained of leadership.
+    /// Returns whether the node is a voter of the target and is not excluded from leadership.
     #[must_use]
     pub fn lets_lead(&self, node: NodeId) -> bool {
         self.voters.contains(&node) && !self.resting.contains(&node)
