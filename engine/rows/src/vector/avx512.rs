@@ -13,7 +13,7 @@ use crate::Row;
 
 const VECTOR_BYTES: usize = size_of::<__m512i>();
 
-/// The proof that the processor has all instructions that this file uses.
+/// A token that exists only if the processor has all instructions that this file uses.
 #[derive(Clone, Copy, Debug)]
 pub struct Avx512(());
 
@@ -91,7 +91,8 @@ fn write_varints(lines: &[[u64; 8]], to: &mut [u8]) -> Option<usize> {
     const FIRST_BYTES: u64 = u64::from_le_bytes([1; 8]);
     let each_word = |bytes: [u8; 8]| x::_mm512_set1_epi64(i64::from_le_bytes(bytes));
     let group_starts = each_word([0, 7, 14, 21, 28, 35, 42, 49]);
-    // A byte is followed by another if its number has fewer leading zeros than this.
+    // Each byte of a varint gets its continuation bit if the number has fewer leading zeros than
+    // the limit for that byte.
     let zeros_if_last = each_word([57, 50, 43, 36, 29, 22, 15, 8]);
     let (low_bits, high_bit) = (each_word([0x7F; 8]), each_word([0x80; 8]));
     let (mut any, mut end) = (x::_mm512_setzero_si512(), 0);
