@@ -1,6 +1,7 @@
 //! A chapter is an immutable file of history that is read in place.
 //!
-//! This module defines what all chapters have in common. The format of the rows is their owner's.
+//! This module defines what all chapters have in common. The state machine defines the format of
+//! the rows.
 //!
 //! ```text
 //! three sections     the rows, and whatever their format adds
@@ -68,9 +69,9 @@ pub const FOOTER_BYTES: usize = 256;
 )]
 #[repr(C)]
 pub struct Section {
-    /// The position of the first byte.
+    /// The offset of the section's first byte in the file.
     pub offset: U64,
-    /// The length.
+    /// The length of the section in bytes.
     pub bytes: U64,
 }
 
@@ -109,14 +110,13 @@ pub struct Footer {
     /// 1 if the `fields` index also records which blocks of rows contain each of the values that many
     /// rows share.
     pub common_values: U32,
-    /// The smallest and the largest id in the chapter. If it has no ids, `id_min` is greater than
-    /// `id_max`.
+    /// The smallest id in the chapter. If the chapter has no ids, this is greater than `id_max`.
     pub id_min: U128,
-    /// See `id_min`.
+    /// The largest id in the chapter.
     pub id_max: U128,
-    /// The timestamps of the first and the last row.
+    /// The timestamp of the first row.
     pub timestamp_first: U64,
-    /// See `timestamp_first`.
+    /// The timestamp of the last row.
     pub timestamp_last: U64,
     /// The byte ranges of the sections. The row format defines the first three, and the id index and
     /// the field index follow them.
@@ -125,7 +125,7 @@ pub struct Footer {
     pub content: U128,
     /// The `checksum` of the previous chapter, or 0 in the first chapter.
     pub previous: U128,
-    /// Zeros.
+    /// Reserved bytes, which are zero.
     pub padding: [u8; 48],
     /// XXH3-128 of the footer's first 240 bytes.
     pub checksum: U128,
@@ -361,9 +361,10 @@ pub fn position_bits(row_bits: u32, tier: usize) -> u32 {
     row_bits + FANOUT_BITS * tier.min(TIERS - 1) as u32
 }
 
-/// The chapters that a state machine has attached.
+/// The chapters that a state machine has attached, which means that it reads those rows from their
+/// files.
 pub trait Attached {
-    /// Returns their number in each tier.
+    /// Returns the number of attached chapters in each tier.
     fn shape(&self) -> &chapter_order::Shape;
 
     /// Returns the tier-0 chapter with this ordinal, if it is mapped.

@@ -94,14 +94,15 @@ pub struct Journal {
     size: ChapterSize,
     cache: PageCache,
     open: Draft,
-    /// The drafts that wait to be written as chapters, oldest first.
+    /// The chapters that are complete in memory (closed drafts) and wait to be written to files, oldest
+    /// first.
     closed: VecDeque<Arc<Draft>>,
-    /// The memory of an earlier draft, which would take longer to allocate than to fill.
+    /// The buffers of an earlier draft, kept because allocating them takes longer than filling them.
     spare: Draft,
     digest: u128,
     mapped: Mapped,
     tiering: Tiering,
-    /// For each closed draft whose chapter has been begun, the place of its finished footer.
+    /// For each closed draft whose file is being written, the cell that receives the finished footer.
     making: VecDeque<Arc<OnceLock<Footer>>>,
     /// The writer of the next chapter, if that work is not handed to another thread.
     writer: Option<Box<Writer>>,
@@ -174,8 +175,9 @@ impl Journal {
         self.digest
     }
 
-    /// Returns whether commands should be refused as "busy", because the writing of chapters or of
-    /// volumes lags behind. The result differs between replicas, so applying an entry must not use it.
+    /// Returns whether commands should be refused as "busy", because the writing of chapter files or of
+    /// their indexes lags behind. The result differs between replicas, so applying an entry must not use
+    /// it.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.closed.len() as u64 >= DRAFTS_MAX
@@ -186,7 +188,8 @@ impl Journal {
         (self.mapped.end() as usize) << self.size.row_bits
     }
 
-    /// Returns the row of the next record.
+    /// Returns the row number of the next record. Unlike a position, it also counts the unused rows of
+    /// earlier chapters.
     fn rows(&self) -> usize {
         self.attached_rows() + (self.closed.len() << self.size.row_bits) + self.open.starts.len()
     }
@@ -209,7 +212,7 @@ impl Journal {
         (self.restore.is_none() && !self.closed.is_empty()).then(|| self.chapters())
     }
 
-    /// Begins the next chapter after those in progress, if its draft is closed.
+    /// Returns the writer of the next chapter that is complete in memory and is not being written yet.
     fn begin_chapter(&mut self) -> Option<Box<Writer>> {
         let ordinal = self.due_chapter()? + self.making.len() as u64;
         let draft = Arc::clone(self.closed.get(self.making.len())?);

@@ -1,6 +1,6 @@
 //! The limits of chapters, which are the immutable files of a history, and of a journal's records.
 
-/// The number of rows that no history reaches.
+/// An upper bound on the number of rows in a history, against which stored values are checked.
 pub const HISTORY_ROWS_MAX: u64 = 1 << 49;
 
 /// The base-2 logarithm of the fan-out, which is the number of chapters (immutable files of history)
@@ -34,12 +34,12 @@ pub const KEYS_MAX: usize = 4_096;
 /// The most bytes of records that one query may read. Each record counts 64 bytes more than its size.
 pub const READ_BYTES_MAX: usize = 16 << 20;
 
-/// The size at which a journal's chapter closes at the latest. The checksums of eight such chapters fit into
-/// one read from a peer, as a volume's head must.
+/// The maximum size of a journal's chapter in bytes. With this limit, the page checksums of eight chapters
+/// fit into one read from a peer, which the head file of their index volume requires.
 pub(crate) const CHAPTER_BYTES_MAX: usize = 8 << 20;
 
-/// The average number of keys for each of its rows at which a journal's chapter closes. It bounds the memory
-/// that building a volume takes.
+/// A journal's chapter closes once it has this many keys for each row that it could hold. That bounds the
+/// memory for building an index volume.
 pub(crate) const KEYS_PER_ROW: usize = 4;
 
 /// The number of closed chapters in memory at which a journal takes no further commands.

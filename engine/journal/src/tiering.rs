@@ -1,8 +1,8 @@
 //! Moves a group's history from mapped chapters to its disk and to the object store.
 //!
-//! The *horizon* is the row at which old history ends. A log entry moves it, so it is replicated state,
-//! as are the origin and the accepted losses. Below the horizon, chapters are not mapped, a snapshot
-//! does not list them, and reads find them through [`crate::volumes`].
+//! The *horizon* is the row at which old history ends. A log entry moves it, so it is replicated state, as are
+//! the history's [`Origin`] and the losses that an operator has accepted. Below the horizon, chapters are not
+//! mapped, a snapshot does not list them, and reads find them through [`crate::volumes`].
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ use crate::volumes::row_format::RowFormat;
 /// the volumes below the horizon.
 const VOLUMES_ABOVE: usize = 2;
 
-/// New rows are refused as "busy" once too many chapters have yet to become old history,
-/// which may leave the disk. The limit is counted in volumes, each of which indexes a fixed number of chapters.
+/// New rows are refused as "busy" once the chapters above the horizon would fill this many index volumes. Those
+/// chapters cannot leave the disk, so the limit bounds its use.
 const VOLUMES_ABOVE_MAX: usize = 64;
 
 /// A group's first horizon may lag behind by at most this many index volumes. Until an upgraded
@@ -56,7 +56,8 @@ pub struct Origin {
     pub time: U64,
 }
 
-/// The position of the horizon, and the facts about the rows below it that need no search.
+/// The horizon, which is the row at which old history ends, with a summary of the rows below it that saves
+/// searching them.
 #[derive(
     Clone,
     Copy,
@@ -76,13 +77,13 @@ pub struct Horizon {
     pub rows: U64,
     /// The timestamp of the last row.
     pub timestamp_last: U64,
-    /// The largest id.
+    /// The largest id below the horizon.
     pub id_max: U128,
     /// The checksum of the footer of the last chapter below the horizon.
     pub seal: U128,
 }
 
-/// The old history of one replica: where it ends, how it is read, and its upkeep.
+/// The old history of one replica: where it ends, how it is read, and the background work on its files.
 pub struct Tiering {
     /// The end of old history.
     pub horizon: Horizon,
@@ -90,12 +91,12 @@ pub struct Tiering {
     pub origin: Option<Origin>,
     /// The rows whose loss an operator has accepted.
     pub losses: Arc<Losses>,
-    /// The access to the rows that are not mapped.
+    /// The reader of the rows that are not in memory.
     pub reader: Reader,
     /// The cluster that must be recorded as the origin; see `Conditions::origin_in`.
     origin_in: Option<u64>,
     format: &'static dyn RowFormat,
-    /// The upkeep of the volumes. It is `None` until the first volume is due.
+    /// The background work on the index volumes. It is `None` until the first volume is due.
     maintenance: Option<VolumeMaintenance>,
 }
 
@@ -113,7 +114,7 @@ impl Tiering {
         }
     }
 
-    /// Replaces the page cache, and begins the upkeep again.
+    /// Replaces the page cache, and restarts the background work.
     pub fn read_through(&mut self, cache: PageCache) {
         (self.reader, self.maintenance) = (Reader::new(cache, self.reader.row_bits()), None);
     }
@@ -140,13 +141,13 @@ impl Tiering {
         chapters.shape().rows(Some(self.reader.row_bits()))
     }
 
-    /// Returns the order of the chapter files.
+    /// Returns the mapping between file numbers and chapters with rows.
     pub fn chapter_order(&self, chapters: &dyn Attached) -> ChapterOrder {
         ChapterOrder::new(*chapters.shape(), Arc::clone(&self.losses))
     }
 
-    /// Continues the upkeep, as `OldHistory::advance` demands, and returns whether there is any.
-    /// `chapters` is `None` while they must not be used.
+    /// Continues the background work for `OldHistory::advance`, and returns whether any is running. `chapters`
+    /// is `None` while the owner's chapters must not be used, as during a restore.
     pub fn advance(
         &mut self,
         chapters: Option<&dyn Attached>,
@@ -180,7 +181,7 @@ impl Tiering {
         }
     }
 
-    /// Returns whether this cluster is not recorded as the origin.
+    /// Returns whether the history's [`Origin`] is missing or names another cluster.
     pub fn lacks_origin_in(&self, cluster: u64) -> bool {
         self.origin.is_none_or(|origin| origin.cluster != cluster)
     }
@@ -217,8 +218,8 @@ impl Tiering {
         Some((MOVE_HORIZON, horizon.as_bytes().to_vec()))
     }
 
-    /// Returns the horizon in the payload of such an entry, if it lies between the present horizon and
-    /// the last of the group's `rows`.
+    /// Returns the horizon in the payload of a [`MOVE_HORIZON`] entry, if it lies between the present horizon
+    /// and the last of the group's `rows`.
     pub fn next_horizon(&self, payload: &[u8], rows: usize) -> Option<Horizon> {
         let horizon = Horizon::read_from_bytes(payload).ok()?;
         let end = horizon.rows.get() as usize;
@@ -247,8 +248,8 @@ impl Tiering {
         kept.min(self.reader.trusted_rows()).max(unindexed) / size * size
     }
 
-    /// Returns a report that lacks only the numbers of all rows, of those in memory and of the mapped
-    /// chapters. `first_chapter` is the first one that a snapshot needs.
+    /// Returns the report on old history. The caller must fill in the numbers of all rows, of the rows in
+    /// memory and of the mapped chapters. `first_chapter` is the first one that a snapshot needs.
     pub fn report(&self, first_chapter: u64) -> Report {
         let mut report = Report::default();
         report.horizon = self.horizon.rows.get();
@@ -285,7 +286,7 @@ impl Tiering {
     /// changes nothing.
     ///
     /// # Errors
-    /// Fails unless this replica has searched all peers and the store for the rows in vain.
+    /// Fails unless this replica has searched all peers and the object store without finding the rows.
     pub fn admit_loss(&self, records: &[LostRows]) -> Result<(), Refusal> {
         let (report, found) = self.search_for_losses();
         let has_looked = report.absent_peers == 0 && report.lacks_store == 0;

@@ -1,4 +1,4 @@
-//! The index in memory of a block of 4,096 positions, whose rows are in no chapter yet.
+//! The in-memory index over a block of 4,096 rows that have not been written to a chapter file yet.
 //!
 //! The first 10 bits of a key divide the entries into 1,024 groups, each of which is in the order of
 //! the positions. An entry has 32 bits: the key's other 20 bits and the 12-bit position.
@@ -8,7 +8,7 @@ use rows::prefetch::prefetch;
 use crate::chapter::hash_index::{HASH_BITS, joined};
 use crate::chapter::key::Key;
 
-/// The number of positions in a block.
+/// The number of rows that one block covers.
 pub const BLOCK: usize = 1 << POSITION_BITS;
 
 /// The number of bits in an entry that hold the row's position in the block. The other bits come
@@ -24,13 +24,13 @@ const REST_BITS: u32 = HASH_BITS - GROUP_BITS;
 
 const _: () = assert!(REST_BITS + POSITION_BITS == u32::BITS);
 
-/// Returns a key's group in a block.
+/// Returns the hash bucket (group) of a key.
 #[inline]
 const fn group_of(key: Key) -> usize {
     (key.0 >> REST_BITS) as usize % GROUPS
 }
 
-/// Divides what [`joined`] has combined into the key and the position.
+/// Splits a number that [`joined`] has made into its key and its row position.
 #[inline]
 const fn parts(joined: u64) -> (Key, u32) {
     (Key((joined >> u32::BITS) as u32), joined as u32)
@@ -100,7 +100,7 @@ impl Block {
     }
 }
 
-/// Returns the positions that are joined with this key's hash.
+/// Returns the row positions of those entries that have this key's hash.
 #[inline]
 pub fn positions(
     keys: impl DoubleEndedIterator<Item = u64>,

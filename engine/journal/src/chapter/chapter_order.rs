@@ -30,7 +30,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The counts of a group without chapters that never writes an index as a chapter.
+    /// The initial counts of a group that writes only chapters with rows, and no index chapters.
     pub(crate) const WITHOUT_INDEXES: Self = Self {
         indexed: 0,
         ..Self::empty(None)

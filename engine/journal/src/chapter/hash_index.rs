@@ -136,7 +136,7 @@ pub fn write_directory(starts: &[u64], out: &mut Vec<u8>) {
 /// A hash index that is read in place.
 #[derive(Clone, Copy)]
 pub struct HashIndex<'a> {
-    /// The layout.
+    /// The numbers of hash groups and slices, which follow from the number of rows.
     pub shape: Shape,
     /// The bytes of the index: its slices, followed by the directory.
     pub bytes: &'a [u8],

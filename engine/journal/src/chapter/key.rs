@@ -27,7 +27,7 @@ impl Key {
         Self((hash >> (u64::BITS - HASH_BITS)) as u32)
     }
 
-    /// Returns the 30 bits.
+    /// Returns the key's hash, which has 30 bits.
     #[inline]
     pub const fn hash(self) -> u32 {
         self.0

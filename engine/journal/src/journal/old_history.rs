@@ -1,4 +1,5 @@
-//! Connects a journal to the upkeep of its old history, and applies the entries that this upkeep needs.
+//! Connects a journal to the background work that indexes and evicts its old records, and applies the log entries
+//! that this work proposes.
 
 use core::any::Any;
 
@@ -20,8 +21,8 @@ impl Journal {
     /// [`GET_LOST_ROWS`] and [`ACCEPT_LOSS`], which only operators should be allowed to send.
     ///
     /// # Errors
-    /// Refuses every other operation, and a loss unless this replica has searched all peers and the store for
-    /// its records in vain.
+    /// Refuses every other operation, and refuses to accept a loss unless this replica has searched all peers and
+    /// the object store without finding the records.
     pub fn admit_own(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match operation {
             GET_LOST_ROWS => Ok(Admission::Read),
@@ -66,7 +67,7 @@ impl Journal {
         true
     }
 
-    /// Returns the order of the chapter files.
+    /// Returns the mapping between file numbers and chapters with rows.
     #[must_use]
     pub fn chapter_order(&self) -> ChapterOrder {
         self.tiering.chapter_order(&self.mapped)
@@ -96,7 +97,7 @@ impl LostRows {
 }
 
 impl ChapterOrder {
-    /// Returns the order of the chapter files, if the old history is that of a [`Journal`].
+    /// Returns the mapping between file numbers and chapters with rows, if `old` belongs to a [`Journal`].
     #[must_use]
     pub fn of(old: &dyn OldHistory) -> Option<Self> {
         let old: &dyn Any = old;

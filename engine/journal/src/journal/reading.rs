@@ -59,7 +59,7 @@ pub enum ReadError {
     TooMuch,
 }
 
-/// A query that waits for pages.
+/// The state of a query that waits for pages of old records to be loaded.
 pub(super) struct Paused {
     pub(super) missed: Missed,
     loaded: Loaded,
@@ -84,7 +84,7 @@ impl Journal {
         // A query may read other records in each attempt, because the state changes in between.
         let paused = paused.filter(|paused| paused.loaded.bytes() <= 4 * READ_BYTES_MAX);
         let loaded = paused.map(|paused| paused.loaded).unwrap_or_default();
-        // An earlier query that has panicked may have left its misses.
+        // An earlier query that has panicked may have left its cache misses behind.
         reader.take_missed();
         let reading = Reading {
             journal: self,
@@ -104,7 +104,7 @@ impl Journal {
     }
 }
 
-/// The access of one attempt at a query to a journal.
+/// The handle through which a query reads a journal. Each attempt at the query gets a new one.
 pub struct Reading<'a> {
     journal: &'a Journal,
     loaded: &'a Loaded,
@@ -113,7 +113,7 @@ pub struct Reading<'a> {
     error: Cell<Option<ReadError>>,
 }
 
-/// One read, while its records are collected.
+/// The state of one read while its records are collected.
 struct Search<'a, 'k> {
     key: Option<&'k [u8]>,
     reversed: bool,
@@ -189,7 +189,7 @@ impl<'a> Reading<'a> {
         self.search(Some(key), self.existing(&positions), order, limit)
     }
 
-    /// Makes the query fail with [`ReadError::Damaged`], because a record is not what was appended.
+    /// Makes the query fail with [`ReadError::Damaged`]. Call it if a record cannot be decoded.
     pub fn damaged(&self) -> Unavailable {
         self.fail(ReadError::Damaged);
         Unavailable
@@ -271,8 +271,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Runs a read, and reports damage if it finds nothing although it has missed no page. Returns what it
-    /// has found only if it has missed no page.
+    /// Runs a read, and returns its result only if all its pages were cached. If they were and it still found
+    /// nothing, the journal is reported as damaged.
     fn needing<T>(&self, read: impl FnOnce() -> Option<T>) -> Option<T> {
         let misses = self.reader().misses();
         let found = read();
@@ -361,7 +361,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Returns the rows of these positions, which are not mapped.
+    /// Returns the row numbers of the records at these positions, which lie in old history.
     fn rows_of(&self, positions: &Range<u64>) -> Option<Range<usize>> {
         let (reader, mapped) = (self.reader(), &self.journal.mapped);
         let border = reader.first_row_of(mapped.first());
@@ -381,7 +381,8 @@ impl<'a> Reading<'a> {
         Some(start?..end?)
     }
 
-    /// Returns the next candidates among these rows, or `None` if a miss leaves no way to go on.
+    /// Returns the next rows in this range that may have a wanted record, or `None` if the search needs a page
+    /// that is not cached.
     fn step(&self, key: Option<&[u8]>, rows: &Range<usize>, reversed: bool) -> Option<Step> {
         let from = if reversed { rows.end } else { rows.start };
         let (cursor, misses) = (
@@ -409,7 +410,7 @@ impl<'a> Reading<'a> {
         Some(step)
     }
 
-    /// Returns the next rows that have records, and the part of `rows` in which there are no others.
+    /// Returns the next rows that have records, and the part of `rows` that was searched for them.
     fn next_rows(&self, rows: &Range<usize>, reversed: bool) -> Option<(Vec<usize>, Range<usize>)> {
         let next = if reversed { rows.end - 1 } else { rows.start };
         let chapter = self.needing(|| self.reader().chapter_of_row(next))?;
@@ -428,7 +429,7 @@ impl<'a> Reading<'a> {
         Some((Vec::from_iter(used), searched))
     }
 
-    /// Returns the next rows that may have a key, and the part of `rows` in which there are no others.
+    /// Returns the next rows that may have a key, and the part of `rows` that was searched for them.
     fn next_with_key(
         &self,
         key: &[u8],

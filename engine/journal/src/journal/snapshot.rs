@@ -43,7 +43,7 @@ struct Head {
     records: [U64; 2],
     digests: [U128; 2],
     horizon: Horizon,
-    /// The origin, or zeros.
+    /// The cluster and the time at which this history began, or zeros if they are not recorded.
     origin: Origin,
 }
 
@@ -52,7 +52,7 @@ pub struct JournalSnapshot {
     /// The bytes before the entries, until they are written.
     head: Vec<u8>,
     drafts: VecDeque<Arc<Draft>>,
-    /// The next slot of the first draft.
+    /// The index of the next record to write, within the first remaining draft.
     slot: usize,
     bytes: u64,
 }
@@ -84,11 +84,11 @@ impl JournalSnapshot {
     }
 }
 
-/// The state of a restore.
+/// The progress of restoring a journal from the pieces of a snapshot.
 #[derive(Default)]
 pub(super) struct Restore {
     head: Option<Box<Head>>,
-    /// The start of a part whose end has not arrived, and its offset in the snapshot.
+    /// The bytes of a head or a record that has not arrived completely, and their offset in the snapshot.
     unread: Vec<u8>,
     offset: u64,
     pub(super) chapters: BTreeMap<u64, ChapterFile>,

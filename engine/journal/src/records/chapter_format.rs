@@ -16,10 +16,11 @@ pub(crate) const ENTRIES: usize = 0;
 pub(crate) const STARTS: usize = 2;
 pub(crate) const KEYS: usize = 4;
 
-/// The size of the table with which the repetitions of a key are left out of a volume's input.
+/// The size of the table of recently seen keys, which keeps repeated keys out of an index volume's
+/// input.
 const RECENT_KEYS_MAX: usize = 1 << 15;
 
-/// The entries of consecutive records.
+/// The encoded records of one chapter, with their offsets.
 #[derive(Clone, Copy)]
 pub(crate) struct Entries<'a> {
     /// The position of the first record.
@@ -84,7 +85,8 @@ impl RowFormat for RecordFormat {
             Entries::of(chapter),
             chapter.rows().len().min(RECENT_KEYS_MAX),
         );
-        // Each place begins with a value that belongs to another place, and so equals no hash.
+        // Each slot of the table starts with a value that hashes to another slot, so no key is
+        // mistaken for a repetition.
         let mut recent = vec![0_u64; size];
         recent[0] = 1;
         for record in (0..entries.starts.len()).filter_map(|slot| entries.record(slot)) {

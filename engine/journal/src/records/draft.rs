@@ -21,7 +21,7 @@ pub(crate) struct Draft {
     pub(crate) first: u64,
     /// The journal's digest before the first record.
     pub(crate) digest_before: u128,
-    /// The entries, and the offset of each.
+    /// The encoded records, one after the other. The next field has the offset of each.
     pub(crate) bytes: Vec<u8>,
     pub(crate) starts: Vec<U32>,
     /// The hash of each key, [`joined`] with the slot of its record.
@@ -87,8 +87,8 @@ impl Draft {
         self.blocks = Mutex::default();
     }
 
-    /// Calls `visit` for each of these slots whose record may have the key, forwards or backwards, until
-    /// `visit` breaks. The same slot may be visited twice in succession.
+    /// Calls `visit` for each of these slots (indexes of records in this draft) whose record may have the
+    /// key, forwards or backwards, until `visit` breaks. The same slot may be visited twice in succession.
     pub(crate) fn visit(
         &self,
         key: Key,

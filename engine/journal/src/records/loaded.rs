@@ -12,15 +12,15 @@ pub(crate) const OVERHEAD_BYTES: usize = 64;
 /// A record's position and its entry.
 type Entry = (u64, Vec<u8>);
 
-/// Where a search stands: the key that it wants, if any, its next row, and whether it goes backwards.
+/// The state of a search: the key that it wants, if any, its next row, and whether it goes backwards.
 pub(crate) type Cursor = (Option<Vec<u8>>, usize, bool);
 
-/// One step of a search.
+/// The result of one step of a search.
 #[derive(Clone)]
 pub(crate) struct Step {
     /// The rows that may have a wanted record, in ascending order.
     pub(crate) rows: Vec<usize>,
-    /// The row at which the part that the step has searched begins or ends.
+    /// The row from which the search continues after this step.
     pub(crate) next: usize,
 }
 
@@ -45,7 +45,7 @@ impl Loaded {
         self.segments[segment].get()?[offset].get()
     }
 
-    /// Keeps the entry of a row that has none yet.
+    /// Stores the encoded record of a row, which must not be stored yet.
     pub(crate) fn keep_entry(&self, row: usize, entry: Entry) -> &Entry {
         let mut places = self.places.borrow_mut();
         let number = places.len() + 1;

@@ -1,4 +1,5 @@
-//! The chapters that a journal has attached, of which the newest are mapped.
+//! The chapter files that a journal reads its records from. Only the newest of them are kept in
+//! memory (mapped).
 
 use std::collections::VecDeque;
 

@@ -14,7 +14,7 @@ use crate::volumes::table::{self, Run};
 /// which is not stored.
 const BIN_BITS: u32 = u8::BITS;
 
-/// The most entries with equal leading bits that are left to an insertion sort.
+/// The maximum number of entries with equal leading bits that are sorted by insertion.
 const INSERTED_MAX: u32 = 64;
 
 /// The entries of one piece, divided into bins. A key's leading bits select the piece, and the next
@@ -101,8 +101,8 @@ fn sort(entries: &[u64], shared_bits: u32, starts: &mut Vec<u32>, sorted: &mut [
     }
 }
 
-/// Replaces `joined` by the sorted entries, with one entry for each key. Both have the same length at
-/// first, which is not 0.
+/// Copies the sorted entries to `joined`, and merges those with equal keys. Both must have the same
+/// length at first, which must not be 0.
 fn join(sorted: &[u64], joined: &mut Vec<u64>) {
     let (mut last, mut position) = (sorted[0], 0);
     for entry in sorted {

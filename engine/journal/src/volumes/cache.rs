@@ -76,14 +76,15 @@ pub(super) struct Cache {
     /// The files in the order in which the clock visits them. It may name files that are gone.
     clock: VecDeque<FileKey>,
     pub(super) bytes: usize,
-    /// The bytes of the groups' filters of ids, which leave less room for pages.
+    /// The bytes that the groups' Bloom filters take, which count against the cache's limit.
     pub(super) filter_bytes: usize,
     pub(super) bytes_max: usize,
     owners: u64,
 }
 
 impl Cache {
-    /// Returns a number under which a new owner keeps its files apart from all others.
+    /// Returns a new number with which a group distinguishes its files from those of other groups
+    /// in this cache.
     pub(super) const fn new_owner(&mut self) -> u64 {
         self.owners += 1;
         self.owners

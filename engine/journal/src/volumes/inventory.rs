@@ -17,7 +17,7 @@ use crate::volumes::pages::{Check, PAGE_BYTES};
 /// The number of chapters in a volume of height 1, and of children in a higher one.
 pub const VOLUME_CHILDREN: u64 = CHILDREN as u64;
 
-/// The bytes at the end of a chapter from which [`Link::at_end_of`] reads.
+/// The number of bytes at the end of a chapter that [`Link::at_end_of`] needs.
 pub const LINK_BYTES: usize = FOOTER_BYTES;
 
 /// The most top-tier indexes that a group is assumed to have written before format level 2.
@@ -61,7 +61,8 @@ impl Link {
     }
 }
 
-/// The order of a group's chapters, which says which of them its old history needs.
+/// The mapping between a group's file numbers and its chapters with rows. Old formats have index
+/// chapters in between, which old history does not need.
 #[derive(Clone, Debug)]
 pub struct ChapterOrder {
     shape: Shape,
@@ -162,7 +163,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Creates the position from its fields.
+    /// Creates the position of the volume with this height and ordinal.
     #[must_use]
     pub const fn new(height: usize, ordinal: u64) -> Self {
         Self { height, ordinal }

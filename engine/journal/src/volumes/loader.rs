@@ -27,8 +27,8 @@ const DISK_READS_MAX: usize = 2;
 /// The nanoseconds after which a reader that has got none of its pages is refused.
 const LOAD_TIMEOUT_NS: u64 = 5_000_000_000;
 
-/// The nanoseconds after which a wait for the disk is reported as a wait for the object store, from
-/// which the needed index volumes may have to come. It is shorter than a client's retry interval.
+/// The nanoseconds after which a slow disk read is reported as a wait for the object store, because the
+/// index volumes may first have to be fetched from there. It is shorter than a client's retry interval.
 const DISK_TIMEOUT_NS: u64 = 1_000_000_000;
 
 /// The nanoseconds for which a page that no source has is not requested again.

@@ -84,7 +84,7 @@ fn covers(list: &[LostRows], chapters: &Range<u64>) -> bool {
 }
 
 impl Losses {
-    /// Returns the records.
+    /// Returns the records of all lost volumes and chapters.
     pub fn all(&self) -> impl Iterator<Item = &LostRows> {
         self.gaps.iter().chain(&self.singles)
     }
@@ -110,7 +110,7 @@ impl Losses {
         self.all().map(|one| one.end.get() - one.first.get()).sum()
     }
 
-    /// Returns whether adding this record would tell nothing new.
+    /// Returns whether the set already covers all chapters of this record.
     pub(crate) fn includes(&self, record: &LostRows) -> bool {
         let chapters = record.chapters();
         covers(&self.gaps, &chapters) || !record.is_gap() && covers(&self.singles, &chapters)

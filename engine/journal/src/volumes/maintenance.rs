@@ -50,7 +50,7 @@ const RETRY_NS: u64 = 1_000_000_000;
 /// A count of index volumes of height 1, and the checksum that the last chapter in them must have.
 pub(crate) type Seal = (u64, u128);
 
-/// The facts about its owner that volume maintenance needs.
+/// What the maintenance tasks know about the state machine whose history they index.
 #[derive(Default)]
 struct View {
     shape: Option<Shape>,
@@ -87,7 +87,8 @@ struct State {
     /// The number of volumes of height 1 whose chapters were checked for in the object store since
     /// this replica started.
     confirmed: u64,
-    /// The ordinal after the last volume whose table of fields was fetched while a snapshot held it.
+    /// The ordinal after the last volume that was fetched early: its table of fields was fetched while a snapshot
+    /// still listed its chapters.
     held_fetched: u64,
     census: Census,
     filter: Option<Shared<IdFilter>>,
@@ -96,12 +97,12 @@ struct State {
     /// The number of times that the disk turned out to have volumes of a different fork of the
     /// history.
     resets: u64,
-    /// The number under which the cache knows this group's files.
+    /// The number that identifies this group's files in the shared page cache.
     owner: u64,
     suspect: Option<Volume>,
     lost_file: Option<u64>,
     files_repaired: u64,
-    /// Changes whenever a task does something that another may be waiting for.
+    /// A counter that rises whenever a task changes something that another task may be waiting for.
     version: u64,
 }
 
@@ -170,10 +171,10 @@ impl State {
 
 /// The reason why all tasks must begin again.
 enum Restart {
-    /// The replica has taken over volumes that another one has made, or a loss was accepted.
+    /// The replica has adopted volumes that another replica has built, or an operator has accepted a loss.
     NewRoots,
-    /// A volume belongs to a different fork of the history, or the progress file lists a volume that can be
-    /// fetched from nowhere. Both can be left by an interrupted restore that went further than the present state.
+    /// A volume belongs to a different fork of the history, or the progress file lists a volume that no source
+    /// has. Both can be left by an interrupted restore that went further than the present state.
     Foreign,
 }
 

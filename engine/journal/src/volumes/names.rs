@@ -85,7 +85,7 @@ impl Volume {
     }
 }
 
-/// For each height, a number n that denotes the first n volumes of that height.
+/// A number of volumes for each height. The number n stands for the first n volumes of that height.
 pub(crate) type Counts = [u64; HEIGHTS + 2];
 
 /// Returns the volumes among these that have no parent, in the order of their rows.

@@ -45,7 +45,7 @@ pub struct LastBlock {
     pub nth: usize,
     /// How often the reader has moved on to another row of the block.
     pub moves: usize,
-    /// A copy of the block, or nothing.
+    /// A copy of the block's bytes, which is empty if none is kept.
     pub bytes: Vec<u8>,
 }
 
@@ -76,7 +76,8 @@ impl<'a> OldChapter<'a> {
         self.reader
     }
 
-    /// Returns the footer, which needs no page.
+    /// Returns the chapter's footer. It comes from the volume's head file, so it causes no cache
+    /// miss.
     #[inline]
     pub fn footer(&self) -> &Footer {
         &self.head.chapters[self.child].footer
@@ -166,7 +167,8 @@ impl<'a> OldChapter<'a> {
         Some(())
     }
 
-    /// Returns the range between two neighbours in a table of offsets. The last one ends at `end`.
+    /// Reads two adjacent values from a table of offsets, and returns the range between them. The
+    /// range of the table's last value ends at `end`.
     #[inline]
     pub fn between(
         &self,

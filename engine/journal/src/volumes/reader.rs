@@ -33,10 +33,10 @@ const MISSES_MAX: usize = 256;
 /// ranges could evict the earlier ones in every attempt.
 const CACHE_BYTES_PER_MISS: usize = 1 << 20;
 
-/// A group's access to its volumes.
+/// A group's reader of old history, which searches its index volumes through the page cache.
 pub struct Reader {
     pub(super) cache: PageCache,
-    /// The number under which the cache knows this group's files.
+    /// The number that identifies this group's files in the shared page cache.
     pub(super) owner: u64,
     pub(super) row_bits: u32,
     pub(super) roots: Vec<Arc<Head>>,
@@ -136,7 +136,8 @@ impl Reader {
         found
     }
 
-    /// Counts a miss for a search that ends early, because the attempt is saturated.
+    /// Counts a cache miss for a search that ends early, because this attempt has already requested
+    /// as many pages as it may.
     pub(crate) fn give_up(&self) {
         self.misses.update(|misses| misses + 1);
     }
@@ -169,8 +170,9 @@ impl Reader {
         self.misses_enough.set(ranges.clamp(1, self.misses_max));
     }
 
-    /// Begins an attempt that [`Self::afresh`] may repeat. It drops the copy of a block, whose pages may
-    /// have left the cache, so that the repetition finds every row that the attempt has found.
+    /// Begins an attempt to read that [`Self::afresh`] may repeat. It drops the kept copy of a
+    /// block, whose pages may have left the cache. The repetition then finds every row that the
+    /// attempt has found.
     pub fn begin_repeatable(&self) {
         self.block.borrow_mut().bytes.clear();
     }

@@ -1,4 +1,5 @@
-//! The little that index volumes need to know about the rows of their chapters.
+//! The interface through which index volumes read the ids and keys of rows, whose format they do
+//! not know.
 
 use crate::chapter::ChapterFile;
 use crate::volumes::bins::Bins;
@@ -27,7 +28,7 @@ pub trait RowFormat: Sync {
 /// Collects the keys of one chapter for its volume's table of fields.
 pub struct VolumeKeys<'a> {
     pub(super) entries: &'a mut Bins,
-    /// The chapter's bit in an entry.
+    /// The bit that stands for this chapter in a table entry's bitmap of children.
     pub(super) child: u8,
     pub(super) seed: u64,
 }

@@ -158,7 +158,7 @@ pub(super) fn read_keys(pages: &[u8], keys: (u64, u64), mut take: impl FnMut(u64
 
 /// Sorted entries with different keys that have the same leading byte.
 pub(super) struct Run {
-    /// The leading byte of the keys, in its place.
+    /// The keys' common leading byte, shifted to its position in a key.
     pub(super) leading: u64,
     /// The entries, as [`shortened`] returns them.
     pub(super) entries: Vec<u64>,
@@ -179,7 +179,8 @@ impl Run {
     }
 }
 
-/// Produces the pages of one piece from its sorted and joined entries.
+/// Produces the pages of one file (piece) of a table from its sorted entries, whose keys are
+/// distinct.
 pub(super) struct PieceWriter {
     /// The runs of entries that are not written completely, last first.
     runs: Vec<Run>,

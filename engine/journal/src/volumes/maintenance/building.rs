@@ -257,7 +257,8 @@ impl Tasks {
         seal: Option<u128>,
         chapters: Vec<ChapterFile>,
     ) -> Result<Option<Arc<Head>>, Lack> {
-        // The index of another timeline's chapters would make this timeline's ids look unused.
+        // The chapters belong to another fork of the history. An index over them would make this history's ids
+        // look unused.
         if (seal.zip(chapters.last())).is_some_and(|(seal, last)| last.footer().checksum != seal) {
             return Ok(None);
         }

@@ -62,8 +62,8 @@ impl State {
         (!waits).then_some(volume)
     }
 
-    /// Returns the next volume that a snapshot holds and whose table of fields may be missing from the
-    /// disk. A disk with a limit leaves the tables that the object store has to that store.
+    /// Returns the next volume whose chapters a snapshot still lists, and whose table of fields may be
+    /// missing from the disk. If the disk has a limit, tables that the object store has are not fetched.
     pub(super) fn unfetched_held(&self) -> Option<Volume> {
         let progress = self.progress?;
         let mut first = self.held_fetched.max(progress.kept(Part::Rows, 1).end);
@@ -102,7 +102,7 @@ impl State {
 }
 
 impl Tasks {
-    /// Has the evicted files fetched again if the disk has no limit.
+    /// Makes the replica fetch its evicted files again, if the disk has no limit.
     pub(super) async fn refill_unless_bounded(&self) {
         let stays_away =
             self.look(|state| state.is_bounded()) || is_planted(Mutant::EvictedStayAway);
@@ -296,9 +296,9 @@ impl Tasks {
             .map(drop)
     }
 
-    /// Fetches the tables of fields of the adopted volumes that a snapshot holds. A snapshot brings only
-    /// the chapters, and [`Self::fill`] waits until it is replaced, which never happens if writes wait
-    /// for such a table.
+    /// Fetches the tables of fields of volumes that another replica has built, while a snapshot still lists
+    /// their chapters. A peer's snapshot brings only the chapters. [`Self::fill`] waits for the next
+    /// snapshot, which never comes if writes wait for such a table.
     pub(super) async fn fetch_held_fields(&self) -> Result<Infallible, Restart> {
         self.change(|state| state.held_fetched = 0);
         loop {

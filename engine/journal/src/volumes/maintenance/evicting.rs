@@ -27,7 +27,8 @@ fn trusts_store() -> bool {
 }
 
 impl State {
-    /// Returns for how many index volumes of this height this part of their files may be evicted.
+    /// Returns the number of index volumes of this height from which this part of their files may
+    /// be evicted.
     pub(super) fn removable(&self, height: usize, part: Part) -> u64 {
         let stored = match is_planted(Mutant::EvictsUnstored) {
             true => self.progress.unwrap_or_default().built,

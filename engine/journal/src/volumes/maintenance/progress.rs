@@ -31,8 +31,8 @@ pub(super) enum Part {
 impl Part {
     pub(super) const ALL: [Self; 2] = [Self::Rows, Self::Ids];
 
-    /// Returns the number of volumes of this height that may have this part evicted, given that the
-    /// volumes in `others` exist.
+    /// Returns the number of volumes of this height from which this part may be evicted, given that
+    /// the volumes in `others` exist.
     pub(super) const fn superseded(self, others: &Counts, height: usize) -> u64 {
         match self {
             Self::Rows => others[height],
@@ -61,10 +61,10 @@ pub(super) struct Progress {
     pub(super) scrub: [u64; 2],
     /// The ordinal of the volume of height 1 that the store's scrub reads next.
     pub(super) store_scrub: u64,
-    /// The number of chapters whose loss had been accepted.
+    /// The number of chapters whose loss an operator had accepted when this record was saved.
     pub(super) lost_chapters: u64,
-    /// The ordinal after the last volume of height 1 whose eviction was discovered at a start, because
-    /// it had not been saved, or 0.
+    /// The ordinal after the last volume of height 1 that a start found evicted although the record
+    /// did not say so, or 0.
     pub(super) found_missing: u64,
 }
 
@@ -172,7 +172,7 @@ impl Tasks {
         end
     }
 
-    /// Returns whether the progress is on the disk now.
+    /// Saves the progress record, and returns whether that has succeeded.
     pub(super) async fn write_progress(&self, progress: Progress) -> bool {
         let write = FileOrder::Write(making::copy(vec![progress.encode()]));
         self.request(PROGRESS_FILE, write).await.is_ok()

@@ -36,7 +36,8 @@ const FLAWS_MAX: usize = 1_024;
 /// The longest time in nanoseconds between two examinations of a suspect file.
 const PAUSE_NS_MAX: u64 = 30_000_000_000;
 
-/// The nanoseconds for which losses are reported to an operator without another examination.
+/// The nanoseconds for which the result of an examination is recent enough to be reported to an
+/// operator.
 const FRESH_NS: u64 = 2_000_000_000;
 
 /// The result of the last examination of a file.
@@ -161,7 +162,8 @@ impl Flaws {
                     Finding::Lost(_, record) => record,
                     _ => None,
                 }));
-            // A larger loss replaces those within it.
+            // Sort the largest ranges of lost rows first, so that they replace the smaller ranges
+            // within them.
             records.sort_by_key(|record| core::cmp::Reverse(record.end.get() - record.first.get()));
             self.losses = Losses::default();
             records
@@ -271,7 +273,7 @@ impl Tasks {
         parent.ok_or(Finding::Unreachable)
     }
 
-    /// Returns the finding that a whole volume is lost for lack of `file`.
+    /// Returns the finding that a whole volume is lost, because no source has `file`.
     async fn gap(&self, volume: Volume, summary: &Summary, file: u64) -> Finding {
         let Ok(before) = self.summary_before(volume).await else {
             return Finding::Unreachable;

@@ -37,7 +37,7 @@ pub(super) enum Census {
     Done,
 }
 
-/// The chapters that the store has, among those before the file `end`.
+/// The result of listing the object store: the chapters that it has below the file number `end`.
 #[derive(Default)]
 struct Listing {
     end: u64,
