@@ -3,6 +3,8 @@
 import re
 import subprocess
 import time
+from datetime import date, timedelta
+from pathlib import Path
 from typing import Any
 
 from cluster import QUORATE, Cluster, quorate
@@ -60,11 +62,16 @@ def open_accounts(cluster: Cluster) -> None:
         6: {"flags": ["debits_must_not_exceed_credits"]},
     }
     cluster.create(
-        "/v1/accounts", [{"id": id, "ledger": 1, "code": 1} | own.get(id, {}) for id in range(1, 8)]
+        "/v1/accounts", [{"id": id, "ledger": 1, "code": 1} | own.get(id, {}) for id in range(1, 10)]
     )
     cluster.http.put(
         "/v1/ledgers/1", json={"name": "Euros", "currency": "EUR", "scale": 2}
     ).raise_for_status()
+
+
+def import_of_a_year(count: int) -> list[dict[str, Any]]:
+    days = (date(2025, 1, 1) + timedelta(days=nth * 365 // count) for nth in range(count))
+    return [payment(10**8 + nth, 8, credit_account_id=9, value_date=str(day)) for nth, day in enumerate(days)]
 
 
 def fill(cluster: Cluster, accounts: int, transfers: int) -> str:
@@ -91,9 +98,12 @@ def fill(cluster: Cluster, accounts: int, transfers: int) -> str:
     described = [payment(1001 + id, 2, description=f"Invoice {id} of this month") for id in range(1000)]
     for first in range(0, len(holds), BATCH):
         cluster.create("/v1/transfers", holds[first : first + BATCH])
+    backdated = import_of_a_year(max(2_000, transfers // 100))
+    for first in range(0, len(backdated), BATCH // 4):
+        cluster.create("/v1/transfers", backdated[first : first + BATCH // 4])
     cluster.create("/v1/transfers", described)
     places = settled(cluster)
-    return f"{accounts:,} accounts and {cluster.transfers(1):,} transfers ({places})"
+    return f"{accounts:,} accounts and {cluster.transfers(1):,} transfers (rows: {places})"
 
 
 def settled(cluster: Cluster) -> str:
@@ -104,7 +114,7 @@ def settled(cluster: Cluster) -> str:
         status = subprocess.run(
             [QUORATE, "status", *cluster.contact], stdout=subprocess.PIPE, text=True, check=False
         )
-        seen.append("".join(re.findall(r"rows: .*", status.stdout)))
+        seen.append("".join(re.findall(r"rows: (.* only elsewhere)", status.stdout)))
         time.sleep(1)
     return seen[-1]
 
@@ -126,3 +136,13 @@ def write_files(cluster: Cluster) -> None:
     }
     for name, lines in files.items():
         (cluster.folder / name).write_text("\n".join(lines) + "\n")
+
+
+def write_long_file(cluster: Cluster, rows: int) -> Path:
+    """Writes transfers among the accounts of `Cluster.open_accounts`, with long numbers and a column to be ignored."""
+    path = cluster.folder / "long.csv"
+    with path.open("w") as file:
+        file.write("id,debit_account_id,credit_account_id,amount,ledger,code,user_data_128,note\n")
+        for nth in range(rows):
+            file.write(f"1{nth:029},{1 + nth % 500},{501 + nth % 499},5,1,1,2{nth:037},{'x' * 175}\n")
+    return path
