@@ -3,7 +3,7 @@
 use quorate_app::{App, Context, Host, Layout, Map, Order, Stored, Unavailable, View};
 use rkyv::{Archive, Archived, Deserialize, Serialize};
 
-/// A journal entry, each of whose legs adds an amount to an account.
+/// Each leg adds an amount to an account.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq)]
 pub(crate) struct Entry {
     pub(crate) legs: Vec<(String, i64)>,
