@@ -15,12 +15,13 @@ use net::founding::ExpectedFounding;
 pub struct FoundingRecord {
     /// The cluster's founding id, or 0 while the node knows none.
     pub id: u64,
-    /// The format level at which the cluster got its id.
+    /// The cluster's format level at the time when its nodes agreed on the founding id.
     pub level: u8,
-    /// True if the id was drawn for this very folder, which may thus begin with an empty log.
+    /// True if this data folder took part in founding the cluster. Its log may then be empty
+    /// without having lost anything.
     pub is_founder: bool,
-    /// If the cluster runs on copied folders, the numbers of the object stores of its original and of
-    /// that one's originals, the latest first. Unused places are 0.
+    /// If the cluster runs on copied folders, these are the ids of the object stores that belong to
+    /// the clusters from which it was copied, the latest first. Unused places are 0.
     pub original_stores: [u64; 4],
 }
 
@@ -30,12 +31,12 @@ pub type SaveFounding = Box<dyn FnMut(FoundingRecord) -> Result<(), String> + Se
 /// Says whether the node's object store has a history of a cluster with this node's cluster number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredHistory {
-    /// The store has none, or the node has no store.
+    /// The store has no backup of such a cluster, or the node has no store.
     #[default]
     Absent,
     /// The store has not answered yet.
     Unknown,
-    /// The store has one, so the cluster was founded before.
+    /// The store has a backup of such a cluster, so the cluster was founded before.
     Present,
 }
 
@@ -49,13 +50,15 @@ struct State {
     /// The reason why the last attempt to save the record has failed.
     unsaved: Option<String>,
     stored_history: StoredHistory,
-    /// The same for the store of `--cold-previous`.
+    /// Says whether the store of `--cold-previous` has a backup of a cluster with this number.
     previous_history: StoredHistory,
     /// The number of the object store that the folder had used before this start, or 0.
     known_store: u64,
-    /// True if the operator has said that this node's cluster is the real one.
+    /// True if the operator has said that this node's cluster is the real one, although its folders
+    /// are copies (`--take-over`).
     is_real: bool,
-    /// The number of cores that have found a copied log, and do not know yet whose it is.
+    /// The number of cores that have found their log to be a copy, and do not know yet whether the
+    /// whole cluster was copied.
     doubts: u32,
 }
 
@@ -115,7 +118,8 @@ impl NodeFounding {
         self.state().record
     }
 
-    /// Returns what the clients within this node demand of the nodes that they reach.
+    /// Returns the founding that this node's internal clients expect of every node to which they
+    /// connect.
     #[must_use]
     pub fn expected(&self) -> ExpectedFounding {
         ExpectedFounding::of_node(Arc::clone(&self.id))
@@ -129,8 +133,8 @@ impl NodeFounding {
         state.is_real = true;
     }
 
-    /// Returns whether the store with this number may belong to an original of which this cluster is a
-    /// copy.
+    /// Returns whether the object store with this id may belong to a cluster from which this one was
+    /// copied.
     #[must_use]
     pub fn may_be_of_original(&self, store: u64) -> bool {
         let state = self.state();
@@ -155,7 +159,7 @@ impl NodeFounding {
         self.state().stored_history = stored_history;
     }
 
-    /// Takes a founding id, unless the node has one.
+    /// Adopts a founding id, unless the node already has one.
     pub(crate) fn found(&self, id: u64, level: u8, is_founder: bool) {
         self.change(|record| {
             if record.id == 0 {
@@ -164,7 +168,8 @@ impl NodeFounding {
         });
     }
 
-    /// Counts a core that begins or ends to doubt whether the cluster is a copy.
+    /// Records that a core has begun, or has finished, finding out whether the cluster runs on
+    /// copied folders.
     pub(crate) fn doubt(&self, is_doubting: bool) {
         let doubts = &mut self.state().doubts;
         *doubts = doubts.saturating_add_signed(if is_doubting { 1 } else { -1 });
@@ -187,8 +192,9 @@ impl NodeFounding {
         }
     }
 
-    /// Records that the folder has entries which were written after its record. If that record is missing,
-    /// it may have said that the cluster is a copy.
+    /// Notes that the log has entries which were written after the founding record, so that record must
+    /// exist. If it is missing, the cluster is treated as a possible copy, because the record may have
+    /// said so.
     pub(crate) fn expect_record(&self) {
         let was_missing = self.state().was_missing;
         if was_missing {

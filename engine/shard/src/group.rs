@@ -63,7 +63,7 @@ impl std::ops::IndexMut<u32> for Groups {
     }
 }
 
-/// Returns a state machine without a state, for tests.
+/// Returns a state machine that stores nothing, for tests.
 #[cfg(test)]
 pub(crate) fn idle() -> Box<dyn machine::state_machine::StateMachine> {
     use machine::state_machine::{Admission, Command, Refusal, StateMachine};

@@ -22,6 +22,6 @@ pub(crate) struct LogSpace {
     pub(crate) repairs: Repairs,
     /// The replicas that are fetching the entries that they lost.
     pub(crate) gap_repairs: GapRepairs,
-    /// The schedule by which discarded secrets leave the disk.
+    /// The schedule of the purges that remove erased encryption keys from the log.
     pub(crate) purges: Purges,
 }

@@ -48,7 +48,7 @@ pub type RevocationPages = Box<dyn Fn(u32) -> Vec<u8> + Send>;
 /// The argument of a status request that selects page 0 of the `RevocationPages`. The other pages follow it.
 pub const REVOCATIONS: u64 = 1 << 62;
 
-/// The size in bytes from which a reply takes no further histogram.
+/// The size in bytes from which no further histogram is added to a reply.
 const PAGE_BYTES: usize = 256 << 10;
 
 /// The measurements and reported problems of one shard.
@@ -111,13 +111,14 @@ impl Metrics {
         self.status_annex = Some(annex);
     }
 
-    /// Sets what the answers to requests for the layout say about the application.
+    /// Sets the description of the application that clients receive together with the cluster's
+    /// layout.
     pub fn set_application(&mut self, names: serde_json::Value) {
         self.application = Some(names);
     }
 
-    /// Sets the callback that answers the requests for the status with an argument from
-    /// [`REVOCATIONS`] on.
+    /// Sets the callback that supplies pages of revoked certificates. Peers fetch them with status
+    /// requests whose argument is at least [`REVOCATIONS`].
     pub fn set_revocation_pages(&mut self, pages: RevocationPages) {
         self.revocation_pages = Some(pages);
     }

@@ -63,9 +63,11 @@ pub enum Mutant {
     OwnClockBelieved,
     /// A leader stamps entries without waiting for the others' clocks, and compares them only at heartbeats.
     ClockUncheckedAtStart,
-    /// Nodes of different foundings accept each other.
+    /// Nodes accept each other although their founding ids show that they belong to different
+    /// clusters.
     FoundingUnchecked,
-    /// An election quorum of blank nodes founds a cluster without the other founders.
+    /// An election quorum of newly formatted nodes begins a cluster without waiting for the other
+    /// initial nodes.
     QuorumFounds,
     /// A read of the archived log returns some entries with a changed byte.
     HistoryToldOtherwise,

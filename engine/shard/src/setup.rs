@@ -120,7 +120,7 @@ pub struct Accepting {
     pub setup: Setup,
     /// The groups whose losses are accepted.
     pub accepted: Accepted,
-    /// The callback for the end of that acceptance.
+    /// The callback to call when no group needs the operator's acceptance of a loss any more.
     pub acceptance_end: Option<AcceptanceEnd>,
     /// What the node knows of its cluster's founding. All cores of a node get clones of one value.
     pub node_founding: NodeFounding,
@@ -133,7 +133,8 @@ impl From<Setup> for Accepting {
 }
 
 impl Setup {
-    /// Combines the setup with the losses that an operator accepts, and with the node's founding.
+    /// Combines the setup with the losses that an operator accepts, and with what the node knows of
+    /// its cluster's founding.
     #[must_use]
     pub const fn accepting(self, accepted: Accepted, node_founding: NodeFounding) -> Accepting {
         Accepting {

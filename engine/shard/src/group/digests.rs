@@ -1,8 +1,9 @@
-//! A replica's recent digests, and what the other replicas had at the same entries.
+//! A replica's recent digests (hashes of its state), and those of the other replicas at the same
+//! log indexes.
 //!
-//! Replicas can compare their states only at equal indexes, and no log entry names those. So a
-//! replica takes a *sample* after each entry whose time begins a new period, and once more when its
-//! group has become idle. All replicas thus take the same samples.
+//! Replicas can compare their states only at equal indexes, and no log entry says at which indexes
+//! to do so. So a replica takes a *sample* after each entry whose time begins a new period, and
+//! once more when its group has become idle. All replicas thus take the same samples.
 
 use std::collections::VecDeque;
 
@@ -31,13 +32,14 @@ impl Sample {
     }
 }
 
-/// The result of the latest comparison that has shown anything.
+/// The result of the latest comparison of digests that was conclusive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// No difference is known, or a majority of the voters has this replica's digest.
     #[default]
     Agreed,
-    /// Since this time the node's digest differs, and neither is known to be that of a majority.
+    /// The named node's digest has differed from this replica's since this time, and neither digest
+    /// is known to be that of a majority.
     Disputed(NodeId, Time),
     /// Since this time a majority of the voters is known to have another digest.
     Outvoted(Time),
@@ -47,9 +49,10 @@ pub(crate) enum Verdict {
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
     samples: VecDeque<Sample>,
-    /// The time of the last applied entry that had one.
+    /// The timestamp of the last applied entry that had a timestamp.
     entry_time: u64,
-    /// The least nanoseconds between two samples, which keeps a slow digest from slowing its core.
+    /// The minimum time between two samples in nanoseconds. It keeps an expensive digest from
+    /// slowing its core.
     pause_ns: u64,
     sampled_at: Time,
     /// The applied index at the last round of comparisons.
@@ -61,7 +64,7 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// Returns what remains when the replica gives up its state.
+    /// Returns the value to keep when the replica discards its state, which has no samples.
     pub(crate) fn emptied(&self) -> Self {
         let verdict = match self.verdict {
             Verdict::Outvoted(_) => self.verdict,
@@ -76,7 +79,8 @@ impl Digests {
     /// Records the time of an applied entry, and returns whether a sample is due after it.
     #[inline]
     pub(crate) fn applies(&mut self, time: u64) -> bool {
-        // A longer period begins only where the shorter ones do, so slow and fast replicas still meet.
+        // Periods are powers of two, so replicas with different periods still take some samples at the
+        // same entries.
         let bits = PERIOD_BITS.max(self.pause_ns.max(1).ilog2());
         time != 0 && (std::mem::replace(&mut self.entry_time, time) ^ time) >> bits != 0
     }
@@ -127,8 +131,8 @@ impl Digests {
             .is_majority(|node| is_exempt(node) || self.samples.iter().any(|it| agrees(node, it)))
     }
 
-    /// Records the digest that the node `from` had after an entry, and judges this replica's. Returns
-    /// the latter, if there is a sample.
+    /// Records the digest that the node `from` had after an entry, and updates the verdict on this
+    /// replica's state. Returns this replica's digest at that entry, if it has a sample there.
     pub(crate) fn compare(
         &mut self,
         from: NodeId,

@@ -18,7 +18,8 @@ const SECRET_LIFETIME_NS: u64 = 30 * 60 * 1_000_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct SecretUse {
     since: Option<Time>,
-    /// The replica's term and the end of its log when the secret before was given up.
+    /// The replica's term and the end of its log at the time when the previous secret was
+    /// discarded.
     follows: Option<(Term, Index)>,
 }
 
@@ -26,7 +27,8 @@ impl Replica {
     /// Renews the secret if that is due. It is called at every heartbeat while the state machine has secrets.
     pub(crate) fn tend_secret(&mut self, now: Time) {
         let age = now.since(*self.secret_use.since.get_or_insert(now));
-        // A waiting request is encrypted already, and has no index yet.
+        // Do not renew the secret while a request waits, because that request is already encrypted
+        // but has no log index yet.
         if age >= SECRET_LIFETIME_NS && self.waiting.is_empty() {
             self.machine.hooks_mut().renew_secret();
             self.secret_use = SecretUse {

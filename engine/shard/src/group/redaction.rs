@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::group::entry::{EntryHead, EntryHeadError, EntryKind};
 use crate::group::packing::repack;
 
-/// A *stamp* for each hash of an owner with erased keys in a group's log. It changes with every erasure of that owner.
+/// The erasures in a group's log. It maps the hash of each key owner (such as an account) that has erased keys to a
+/// *stamp*, a number that changes with every further erasure for that owner.
 #[derive(Clone, Debug)]
 pub struct Erased(BTreeMap<u32, u32>);
 
@@ -44,14 +45,15 @@ fn hash_of(value: u128) -> u32 {
     xxh3_64(&value.to_le_bytes()) as u32
 }
 
-/// The hashes of the owners whose keys a segment has, each with its stamp when the segment was read. It saves reading
-/// the segment again until one of them has a further erasure.
+/// The hashes of the owners (such as accounts) whose keys are in a segment, each with its stamp in [`Erased`] at the
+/// time of the scan. The segment need not be scanned again until one of these stamps changes.
 #[derive(Clone, Debug, Default)]
 pub struct Owners {
     stamps: Vec<(u32, u32)>,
     /// The index of the last entry that has erased data in clear, or 0.
     pub last_in_clear: u64,
-    /// True if an entry has such data, or has had them before it was blanked.
+    /// True if an entry has erased data in clear, or had such data before they were overwritten
+    /// with zeros.
     pub(crate) needs_blanks: bool,
 }
 
@@ -91,7 +93,8 @@ impl Owners {
         Ok(has_erased_keys)
     }
 
-    /// Returns false if a segment that had no erased key when it was read surely has none now.
+    /// Returns whether the segment may contain a key that has been erased since the segment was
+    /// scanned.
     #[must_use]
     pub fn may_have(&self, erased: &Erased) -> bool {
         (self.stamps.iter()).any(|(hash, stamp)| erased.stamp(*hash) != *stamp)
@@ -123,7 +126,8 @@ pub(crate) fn blank(
     })
 }
 
-/// Gives an entry the unpacked payload that `change` returns for its format level and its command.
+/// Replaces an entry's payload by the result of `change`, which gets the entry's format level and
+/// its unpacked command.
 fn rewrite(
     entry: &mut OwnedEntry,
     change: impl FnOnce(u8, Command<'_>) -> Option<Vec<u8>>,
@@ -147,7 +151,7 @@ fn rewrite(
     Ok(())
 }
 
-/// Returns whether two entries are copies of one, from which redactions may have removed different keys.
+/// Returns whether two entries are equal, apart from erased keys that were zeroed in only one of them.
 pub(crate) fn are_copies(redactor: Option<&dyn Redactor>, entries: [&OwnedEntry; 2]) -> bool {
     let without_keys = |entry: &OwnedEntry| {
         let mut room = Vec::new();

@@ -8,28 +8,34 @@
 //! - A snapshot must save many times what it costs. A group with a very large state therefore
 //!   replays for longer, and its load is not slowed.
 
-/// The replay of all groups of a core from which they take snapshots, in nanoseconds.
+/// The estimated replay time of all groups of a core, in nanoseconds, above which the groups take
+/// snapshots.
 pub(crate) const REPLAY_NS_MAX: u64 = 2_500_000_000;
-/// A snapshot must save a replay that is this many times as long as the core works on the snapshot.
+/// A snapshot is taken only if the replay that it saves would take this many times as long as
+/// writing it.
 const SAVING_FACTOR: u64 = 16;
 /// The cost of a snapshot beside its content, which is mostly that of creating its files, in nanoseconds.
 const FILES_NS: u64 = 1_000_000;
-/// The time that counts for each byte which the last start has replayed, because a start has no clock.
+/// The assumed replay time for each byte that was replayed at startup, in nanoseconds. Recovery has no
+/// clock with which to measure it.
 const REPLAYED_BYTE_NS: u64 = 8;
 
-/// The times from which one replica's replay is estimated, in nanoseconds.
+/// The measurements from which one replica's replay time after a restart is estimated, in
+/// nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayTime {
     /// The time for the entries that the last start has replayed, until a snapshot covers them.
     replayed_ns: u64,
-    /// The replica's total time of applying when its latest snapshot was begun.
+    /// The total time that the replica had spent on applying entries when its latest snapshot was
+    /// begun.
     apply_ns_at_snapshot: u64,
     /// The time for which the core has worked on the latest snapshot.
     pub(crate) snapshot_ns: u64,
 }
 
 impl ReplayTime {
-    /// Returns the times of a replica whose start has replayed this many bytes of entries.
+    /// Returns the initial estimate for a replica whose startup has replayed this many bytes of
+    /// entries.
     pub(crate) fn after_replay(bytes: u64) -> Self {
         Self {
             replayed_ns: bytes * REPLAYED_BYTE_NS,
@@ -37,8 +43,8 @@ impl ReplayTime {
         }
     }
 
-    /// Returns the times after a snapshot was begun or installed. `apply_ns` is the replica's total
-    /// time of applying, here and below.
+    /// Returns the times after a snapshot was begun or installed. In all these methods, `apply_ns`
+    /// is the total time that the replica has spent on applying entries.
     pub(crate) fn after_snapshot(apply_ns: u64) -> Self {
         Self {
             apply_ns_at_snapshot: apply_ns,

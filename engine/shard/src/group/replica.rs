@@ -107,8 +107,8 @@ pub struct Replica {
     pub(crate) secret_use: SecretUse,
     pub(crate) stall: Stall,
     pub(crate) digests: Digests,
-    /// True from the time at which the replica is outvoted until its files are deleted. It ignores its
-    /// group meanwhile.
+    /// True from the time at which a majority is found to have another digest than this replica, until
+    /// its files are deleted. It ignores its group meanwhile.
     pub(crate) is_rebuilding: bool,
     /// After an operator accepts a loss of data, a replica must compare its log with a new leader's
     /// before following it. This is the term of the leader for which that comparison is done or
@@ -136,7 +136,7 @@ pub struct Replica {
     pub(crate) splits_before: Option<usize>,
     /// The newest group that was split off this one, and is known to have had a leader.
     pub(crate) newest_child: Option<u64>,
-    /// The newest group that was split off this one, and whose state some node is known to have.
+    /// The newest group that was split off this one and whose state is known to exist on some node.
     pub(crate) held_child: Option<Child>,
     /// The version of the ledger-to-group directory when its splits were last reported to the object
     /// store client.
@@ -229,7 +229,8 @@ impl Replica {
         self.replay.estimate_ns(self.apply_ns)
     }
 
-    /// Starts to count the log and its replay anew, because a snapshot covers all applied entries.
+    /// Resets the log size and the replay time since the last snapshot, because a snapshot covers
+    /// all applied entries.
     pub(crate) fn count_from_snapshot(&mut self) {
         self.files.log_bytes = 0;
         self.replay = ReplayTime::after_snapshot(self.apply_ns);

@@ -64,7 +64,8 @@ pub struct SealedSegment {
     pub newest: u64,
     /// The contents of the file, which are read in place.
     pub contents: Contents,
-    /// The owners of the segment's keys, once a redaction has scanned it.
+    /// The owners (such as accounts) of the encryption keys in the segment, once it has been
+    /// scanned for erased keys.
     pub(crate) owners: Option<Arc<Owners>>,
 }
 
@@ -130,7 +131,8 @@ pub struct SealedSegments {
     /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
     /// from peers.
     lost: IndexRanges,
-    /// True once the log's first entry is given up, so that nobody replays the blanked entries after it.
+    /// True once the log's first entry has been deleted on purpose. That keeps anybody from replaying
+    /// the log, whose later entries have had erased data zeroed.
     lacks_first_entry: bool,
     /// The index of the snapshot that the replica has last loaded. The replica may have missed upload
     /// receipts in the entries up to that index.
@@ -209,7 +211,8 @@ impl SealedSegments {
         self.lost.remove(first, last);
     }
 
-    /// Gives up the log's first entry. The first call returns the file that has it, which must be rebuilt without it.
+    /// Drops the log's first entry, so that the log cannot be replayed from its start. The first call returns the
+    /// file that has that entry, and the caller must rebuild the file without it.
     pub(crate) fn give_up_first_entry(&mut self) -> Option<SealedSegment> {
         let is_new = !std::mem::replace(&mut self.lacks_first_entry, true);
         self.pass(1, 1);
@@ -236,7 +239,8 @@ impl SealedSegments {
         self.files.splice(nth..nth + same, [file]);
     }
 
-    /// Returns the list's record of this very file, unless it was replaced or deleted.
+    /// Returns the list's element for this file, or `None` if the file has since been replaced or
+    /// deleted.
     pub(crate) fn same_file(&mut self, file: &SealedSegment) -> Option<&mut SealedSegment> {
         let mut files = self.files.iter_mut();
         files.find(|other| Arc::ptr_eq(&other.contents, &file.contents))

@@ -57,7 +57,8 @@ impl Replica {
         child_at(&self.machine, self.applied).filter(|_| self.handed_down_at != self.applied)
     }
 
-    /// Returns the group from which this one was split off and that split, if the replica's state has them.
+    /// Returns this group's parent and the split that created this group, if the replica's state records
+    /// one.
     pub(crate) fn origin(&self) -> Option<(u64, Child)> {
         let splits = self
             .machine
@@ -78,8 +79,9 @@ impl Replica {
         self.newest_child.is_some_and(|child| self.lacks(child))
     }
 
-    /// Returns a group without a leader whose split this replica's state lacks. The replica must then
-    /// propose nothing at all, so that its time stays before that of the split.
+    /// Returns a child group that has no leader, and whose split is missing from this replica's state
+    /// after an accepted loss. The replica must then propose nothing at all, so that its time stays
+    /// before that of the split.
     ///
     /// A later time shows that this group has gone on while no node knew of the child. The child is then
     /// left over from a discarded timeline, and must not stop payments.

@@ -43,7 +43,8 @@ impl PendingEntry {
     }
 }
 
-/// The entries that wait for a segment's writer, and the bytes that it has made of earlier ones.
+/// The entries that wait to be compressed into a sealed segment, and the output for the earlier
+/// entries.
 pub(super) struct Compression {
     pub(super) writer: SegmentWriter,
     pub(super) entries: VecDeque<PendingEntry>,
@@ -54,7 +55,7 @@ pub(super) struct Compression {
     pub(super) has_ended: bool,
     /// The time until which the core leaves `entries` to the background thread.
     pub(super) offered_until: Option<Time>,
-    /// The size at which the file ends.
+    /// The size in bytes from which the file takes no further entries.
     file_bytes: u64,
     /// The latest timestamp so far, which is also given to entries that have none.
     time: u64,
@@ -75,7 +76,8 @@ impl Compression {
     }
 
     /// Compresses a slice of the first entry, if there is one, and returns about how many bytes that
-    /// was. The file ends with the entry `last`. An entry that is refused stays the first.
+    /// was. The file ends with the entry `last`. If the writer refuses the entry, it stays at the
+    /// front of the queue.
     pub(super) fn append(&mut self, last: u64) -> Result<usize, SegmentError> {
         let Some(entry) = self.entries.front() else {
             return Ok(0);
@@ -92,7 +94,8 @@ impl Compression {
         Ok(bytes)
     }
 
-    /// Compresses all entries, unless the core has taken its offer back.
+    /// Compresses all queued entries on the background thread, unless the core has meanwhile
+    /// decided to do that itself.
     pub(super) fn accept_offer(&mut self, last: u64) {
         if self.offered_until.take().is_some() {
             while !self.has_ended && !self.entries.is_empty() && self.append(last).is_ok() {}

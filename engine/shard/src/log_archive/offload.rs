@@ -267,7 +267,8 @@ impl Offloading {
         }
     }
 
-    /// Tells every replica which store this node has.
+    /// Passes the id of this node's object store to every replica, so that each knows which upload
+    /// receipts count.
     fn announce_store<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
         for replica in &mut context.groups.replicas {
             if replica.files.sealed.set_store(self.standing.store) {
@@ -371,7 +372,8 @@ impl ArchivedLogs {
         let Some(options) = self.sealing.options.filter(|_| self.offloading.has_store()) else {
             return false;
         };
-        // Only a purge seals more than one file beyond the limit.
+        // The sealed segments exceed their limit by more than one file only during a purge of
+        // erased keys from the log.
         let usual_bytes = options.bytes_max.saturating_add(options.file_bytes);
         let purged_bytes = self.sealing.bytes.saturating_sub(usual_bytes);
         let is_held = self.sealing.bytes >= options.bytes_max

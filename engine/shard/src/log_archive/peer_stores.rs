@@ -19,7 +19,7 @@ use crate::log_archive::offload::Offloading;
 use crate::peers::frames;
 use crate::peers::request_kinds::STORE;
 
-/// The ids that tell a question from an answer.
+/// The request ids that distinguish a query about a peer's store from its answer.
 const QUESTION: u64 = 0;
 const ANSWER: u64 = 1;
 /// The interval between two questions to a peer, in nanoseconds. `VALID_NS` is how long an answer
@@ -27,7 +27,7 @@ const ANSWER: u64 = 1;
 const QUERY_EVERY_NS: u64 = 500_000_000;
 const VALID_NS: u64 = 3_000_000_000;
 
-/// One shard's questions about its peers' stores.
+/// The state of one shard's queries about which object stores its peers use.
 #[derive(Default)]
 pub(crate) struct PeerStores {
     query_at: Time,

@@ -27,10 +27,10 @@ use crate::group::sealed_segments::{History, SealedSegment, SealedSegments};
 use crate::log_archive::ArchivedLogs;
 use crate::log_archive::segment_builder::{SegmentBuilder, Walk};
 
-/// The redactions of one shard's sealed segments, by group.
+/// The state of zeroing erased keys in one shard's sealed segments, by group.
 #[derive(Default)]
 pub(crate) struct Redactions {
-    /// Those that wait for the end of the purge.
+    /// The redactions that start when the log has been purged of erased keys.
     waiting: BTreeMap<u64, GroupRedaction>,
     due: BTreeMap<u64, GroupRedaction>,
 }
@@ -38,12 +38,12 @@ pub(crate) struct Redactions {
 struct GroupRedaction {
     redactor: Arc<dyn Redactor>,
     erased: Erased,
-    /// The index before which all segments are done.
+    /// The log index before which all segments have been scanned and rebuilt.
     next: u64,
     scan: Option<Scan>,
 }
 
-/// The reading of one segment.
+/// A scan of one sealed segment for erased keys.
 struct Scan {
     file: SealedSegment,
     walk: Walk,
@@ -53,7 +53,7 @@ struct Scan {
 
 /// The outcome of one step of a group's redaction.
 enum Step {
-    /// It has read about this many bytes.
+    /// The step has read about this many bytes, and the scan continues.
     Continues(usize),
     /// The segment must be replaced by one with its entries from this index on, which may be none.
     Rebuild(SealedSegment, u64),
@@ -142,7 +142,8 @@ impl GroupRedaction {
 }
 
 impl ArchivedLogs {
-    /// Takes the erasures of all groups, because a purge of the log begins.
+    /// Records the present erasures of all groups. Call it when a purge of erased keys from the log
+    /// begins.
     pub(crate) fn purge_began<I: Interfaces>(&mut self, context: &Context<'_, I>) {
         if self.sealing.options.is_some() {
             let redactions = (context.groups.replicas.iter())

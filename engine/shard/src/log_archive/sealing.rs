@@ -300,7 +300,8 @@ impl ArchivedLogs {
         }
     }
 
-    /// Performs one step of a redaction. Returns false if the turn has no budget left for it.
+    /// Performs one step of zeroing erased keys in sealed segments. Returns false if the turn has
+    /// no budget left for it.
     fn redact_within<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

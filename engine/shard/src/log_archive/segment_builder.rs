@@ -70,7 +70,7 @@ pub(crate) struct SegmentBuilder {
     may_offer: bool,
     source: Source,
     redactor: Option<Arc<dyn Redactor>>,
-    /// True if the redactor also blanks the erased data in clear.
+    /// True if erased data that entries hold unencrypted are zeroed too, and not only erased keys.
     is_blanking: bool,
     /// The index of the next entry to read.
     next: u64,
@@ -132,8 +132,8 @@ impl SegmentBuilder {
         Ok(backfilled)
     }
 
-    /// Makes the builder zero the erased keys in the entries that it reads from files, and perhaps the erased
-    /// data in clear.
+    /// Makes the builder zero the erased keys in the entries that it reads from files, and optionally also
+    /// erased data that are not encrypted.
     pub(crate) fn redacting(self, redactor: Arc<dyn Redactor>, is_blanking: bool) -> Self {
         let redactor = Some(redactor);
         Self {
@@ -218,7 +218,8 @@ impl SegmentBuilder {
         self.read_on(&mut compression.entries)
     }
 
-    /// Offers the entries that were read last through `to`, at most once.
+    /// Offers the newly read entries to the background thread of the archive `to` for compression,
+    /// at most once.
     fn offer(&mut self, now: Time, to: impl FnOnce(Work) -> bool) {
         if std::mem::take(&mut self.may_offer) {
             let (shared, last) = (Arc::clone(&self.compression), self.last);

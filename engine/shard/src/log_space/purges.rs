@@ -10,10 +10,12 @@ use crate::log_archive::ArchivedLogs;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 
-/// The least time between the beginnings of two purges, each of which costs a snapshot of every changed group.
+/// The minimum time between the beginnings of two purges, each of which costs a snapshot of every changed
+/// group.
 const INTERVAL_NS: u64 = 30 * MINUTE_NS;
 
-/// The time from a start to the purge that replaces any which the last run has left undone.
+/// The delay of the first purge after a start. That purge makes up for any that the previous
+/// process did not finish.
 const AFTER_START_NS: u64 = 5 * MINUTE_NS;
 
 /// The time for which a purge waits for lagging followers, and for the leader's uploads of the log.
@@ -30,7 +32,6 @@ struct Secrets {
 /// The schedule of one shard's purges.
 #[derive(Default)]
 pub(crate) struct Purges {
-    /// The summary at the last heartbeat.
     seen: Option<Secrets>,
     due_at: Option<Time>,
     began_at: Option<Time>,
@@ -87,7 +88,8 @@ impl Purges {
 
 #[test]
 fn a_purge_follows_each_discard_and_start_but_at_most_twice_an_hour() {
-    // The node starts with a snapshot that has secrets, and its group leaves in the minute 150.
+    // The node starts with a snapshot that has secrets, and that group leaves the node after 150
+    // minutes.
     let (mut purges, discarded_at) = (Purges::default(), [0, 10, 11, 12, 100]);
     let minutes = (0..300).filter(|minute| {
         let secrets = Secrets {

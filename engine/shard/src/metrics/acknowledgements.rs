@@ -16,12 +16,13 @@ use raft::raft::Raft;
 /// The most proposals that a group remembers. The newest quarter is never thinned out.
 const PROPOSALS_MAX: usize = 128;
 
-/// A follower's acknowledgement of further entries.
+/// A message in which a follower has acknowledged entries that it had not acknowledged before.
 #[derive(Debug)]
 pub(crate) struct Acknowledgement<'a> {
     pub(crate) node: NodeId,
     pub(crate) entries: RangeInclusive<Index>,
-    /// The nanoseconds for which each of their proposals has waited, the oldest first.
+    /// For each proposal that the message acknowledges, the nanoseconds since it was made, the
+    /// oldest first.
     pub(crate) waits: &'a [u64],
 }
 
@@ -35,7 +36,7 @@ struct Proposals {
     matched: Vec<(NodeId, Index)>,
 }
 
-/// The open proposals of one core's groups, by slot.
+/// The proposals of one core's groups that are not yet acknowledged by all followers, by slot.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgements {
     groups: Vec<Proposals>,

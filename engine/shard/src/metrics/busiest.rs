@@ -24,7 +24,8 @@ use self::sketch::Sketch;
 /// The number of samples that a core aims at in each period, and the length of a period in nanoseconds.
 const SAMPLES: u64 = 64;
 const PERIOD_NS: u64 = 125_000_000;
-/// The number of samples after which a burst widens the distance before its period ends.
+/// The number of samples after which the sampling stride is increased early, so that a burst stays
+/// cheap.
 const BURST_SAMPLES: u64 = 512;
 /// The length of a window in nanoseconds.
 const WINDOW_NS: u64 = 10_000_000_000;
@@ -45,7 +46,8 @@ pub struct Events<'a> {
 }
 
 impl Events<'_> {
-    /// The one event that a request counts for if it names no account and no ledger.
+    /// The placeholder for a request that names no account and no ledger, which counts as one
+    /// event.
     const OPAQUE: Events<'static> = Events {
         bytes: &[0],
         event_bytes: 1,
@@ -74,7 +76,6 @@ pub struct BusiestReport {
     pub operations: Vec<(u8, [u64; 2])>,
 }
 
-/// The counts of one window.
 #[derive(Debug, Default)]
 struct Window {
     /// The start of the window divided by its length.
@@ -93,7 +94,8 @@ struct Sampler {
     /// The mean distance between two samples, and the events that pass before the next one.
     stride: u64,
     skip: u64,
-    /// The start of the period, its events, and its samples at the present stride.
+    /// The start of the sampling period, followed by its number of events and its number of samples
+    /// at the present stride.
     began: Time,
     events: u64,
     samples: u64,
@@ -158,7 +160,8 @@ impl Default for Busiest {
 }
 
 impl Busiest {
-    /// Counts a request that joins this many calls. `caller` is called only if the request is sampled.
+    /// Counts a request into which a client has batched this many calls. `caller` is called only if
+    /// the request is sampled.
     #[inline(never)]
     pub(crate) fn count(
         &mut self,

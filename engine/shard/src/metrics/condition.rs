@@ -41,8 +41,8 @@ pub(crate) struct Condition {
     pub(crate) store: StoreHealth,
     /// The slot of the next replica that is checked for a stall.
     pub(crate) stall_cursor: usize,
-    /// True if a replica could take no write in the last round of checks for stalls, although the log
-    /// has room. `finds_blocked` is the same for the present round.
+    /// True if the last round of stall checks found a replica that could not accept writes although
+    /// the log has room. `finds_blocked` is the same for the present round.
     pub(crate) is_blocked: bool,
     pub(crate) finds_blocked: bool,
     /// The first `DAMAGE_TOLD_MAX` findings of damage in the log.

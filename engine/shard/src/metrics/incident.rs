@@ -44,13 +44,14 @@ pub enum Incident {
         /// The peer with the other keys.
         peer: NodeId,
     },
-    /// The node has founded a cluster alone, and a node of another founding takes it for a member.
+    /// This node was formatted again and began a new cluster alone, but a node of the earlier
+    /// cluster still treats it as a member.
     Refounded,
     /// A majority of the group's voters had another digest than this replica.
     Outvoted {
         /// The group.
         group: GroupId,
-        /// The entry after which the digests differed.
+        /// The index of the entry after which the digests differed.
         index: Index,
     },
 }

@@ -27,7 +27,8 @@ const SAMPLES_MIN: usize = 4;
 /// transfer's details.
 const LINK_ROWS_MAX: usize = 64;
 
-/// The invalid ledger that stands, in [`CoreLoad::chains`], for all ledgers with which a ledger has no pair of its own.
+/// The placeholder in [`CoreLoad::chains`] for all ledgers that are not listed individually. No real ledger has this
+/// number.
 pub const OTHER_LEDGERS: u32 = 0;
 
 /// The load of one core during its last complete interval.
@@ -222,8 +223,8 @@ fn linked_ledgers(rows: &dyn TransferRows, row: u64) -> impl Iterator<Item = u32
     before.into_iter().chain(after).map(|(_, ledger)| ledger)
 }
 
-/// Returns the `most` busiest pairs of these ledgers, and then each ledger's other links, so that none of its
-/// links is left out.
+/// Returns the `most` pairs of these ledgers that share the most chains. Each ledger's remaining chains
+/// follow as one pair with [`OTHER_LEDGERS`].
 fn listed_chains(
     links: &BTreeMap<[u32; 2], f64>,
     ledgers: &[LedgerLoad],

@@ -1,4 +1,5 @@
-//! Where the requests in progress come from, and since when they have waited.
+//! Records the caller and the true arrival time of each request in progress, for the latency
+//! measurements.
 //!
 //! - An origin is kept only if it says more than the request's head, and only until the request's reply has
 //!   left, the request is refused, or its connection closes.
@@ -11,7 +12,8 @@ use net::transport::{ConnectionId, Event, Frame, Transport};
 use net::waits::Waits;
 use rustc_hash::FxHashMap;
 
-/// Requests that were read together are dated apart only if the core has not polled for this many nanoseconds.
+/// Requests from one read of a socket get different arrival times only if the core had not polled for this
+/// many nanoseconds.
 const UNPOLLED_NS_MIN: u64 = 1_000_000;
 
 /// What the measurements need to know about a request besides its head.
@@ -25,7 +27,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Returns the origin of a request for which none was kept.
+    /// Returns the default for a request about which nothing beyond its head was recorded.
     pub(crate) fn plain(operation: u8) -> Self {
         Self {
             operation,
@@ -63,11 +65,12 @@ impl Origins {
         self.all.retain(|(of, _), _| *of != connection);
     }
 
-    /// Corrects the arrivals of the requests that a poll at the time `now` has returned. Returns the earliest
-    /// arrival of any frame since the previous poll, or `now`.
+    /// Corrects the arrival times of the requests that a poll at the time `now` has returned. Returns the
+    /// earliest arrival of any frame since the previous poll, or `now`.
     ///
-    /// The kernel dates all requests of one read by the last of them. The earlier ones are placed before that
-    /// one as their sender's timestamps say, but not before the previous poll.
+    /// The kernel gives all requests of one socket read the arrival time of the last one. The earlier ones
+    /// are moved back by the differences between their sender's timestamps, but not to before the previous
+    /// poll.
     pub(crate) fn date(&mut self, events: &mut [Event], now: Time) -> Time {
         let polled_at = std::mem::replace(&mut self.polled_at, now);
         if now.since(polled_at) < UNPOLLED_NS_MIN {

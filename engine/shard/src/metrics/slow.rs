@@ -23,7 +23,8 @@ use crate::metrics::stopwatch::{Stage, Stopwatch};
 
 /// The time for which a slow request is kept, in nanoseconds.
 pub const KEPT_NS: u64 = 600_000_000_000;
-/// The nanoseconds from which a slice of a read is remembered. A read that needs several slices fills each.
+/// The minimum duration of a time slice of a read that is recorded, in nanoseconds. A long read uses its
+/// slices in full, so it is always recorded.
 const SLICE_NS_MIN: u64 = crate::limits::READ_SLICE_NS / 2;
 
 /// A phase of one turn of the event loop.
@@ -72,7 +73,7 @@ impl Activity {
 /// A stage or an activity, with its start and end times on the core's monotonic clock.
 pub type Span<T> = (T, Time, Time);
 
-/// A time for which a read has run without interruption.
+/// A time slice in which a read has run without interruption.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slice {
     pub(crate) connection: ConnectionId,
@@ -283,7 +284,7 @@ impl SlowRequests {
         self.timeline.has_polled(began, earliest);
     }
 
-    /// Notes the end of the first activity of a turn that has work.
+    /// Records that a turn with work has finished its first activity, which is receiving.
     #[inline]
     pub(crate) fn has_received(&mut self, clock: &impl Clock) {
         self.has_done(Activity::Receive, clock);
@@ -303,7 +304,8 @@ impl SlowRequests {
         self.timeline.wake_at(due, is_writing && self.most > 0)
     }
 
-    /// Notes a slice of a read. `describe` returns the read's operation and caller.
+    /// Records a time slice in which a read has run. `describe` returns the read's operation and
+    /// caller.
     pub(crate) fn has_read(&mut self, slice: &Slice, describe: impl FnOnce() -> (u8, String)) {
         if self.most > 0 {
             self.timeline.has_read(slice, describe);

@@ -1,8 +1,8 @@
 //! The latency histograms of a core, with one histogram for each stage of a request.
 //!
-//! Each stage begins where the previous one ended. So the stages add up to the request's total time
-//! on this server, and no time between them goes unmeasured. A batch counts as one request, and so does each
-//! call that a request joins.
+//! Each stage begins where the previous one ended. So the stages add up to the request's total time on this
+//! server, and no time between them goes unmeasured. A client's batch of events counts once. If a gateway or
+//! a client library has merged several calls into one request, each call counts.
 //!
 //! Further histograms have *labels*: the operation and the group of requests, or the peer that acknowledges.
 //! They are less precise, grow with their values, and are limited in number.
@@ -141,7 +141,7 @@ pub struct Stopwatch {
 const LABELLED_MAX: usize = 2_048;
 /// The resolution of a labelled histogram in nanoseconds, for values that are too small for its two digits.
 const LABELLED_UNIT_NS: u64 = 1_024;
-/// The numbers from which on a request names no group, but the core itself or one of its tables.
+/// The lowest group number that addresses no Raft group, but the core itself or one of its tables.
 const PSEUDO_GROUPS: u64 = net::request::CORE - 255;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -166,7 +166,7 @@ impl Label {
     }
 }
 
-/// The labelled histograms of one operation in one group.
+/// A handle for the histograms of one operation in one group.
 #[derive(Clone, Copy, Debug)]
 pub struct Row(usize);
 
@@ -241,7 +241,8 @@ impl Stopwatch {
         }))
     }
 
-    /// Records a stage of this many calls, in the stage's own histogram and in that of their row.
+    /// Records a stage's duration for this many calls, in the stage's overall histogram and in the
+    /// one for their operation and group.
     pub fn record_in(&mut self, row: Row, stage: Stage, nanos: u64, calls: u64) {
         self.record_times(stage, nanos, calls);
         let offset = if stage == Stage::Read {

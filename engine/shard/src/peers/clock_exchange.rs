@@ -68,7 +68,8 @@ impl Cluster {
         notice
     }
 
-    /// Compares the clocks between two heartbeats, because writes may wait for one that has become known.
+    /// Compares the clocks between two heartbeats, because writes may be waiting for a peer's clock
+    /// reading that has just arrived.
     pub(crate) fn compare_new_clocks(&mut self, groups: &Groups, now: Time, wall: u64) {
         if !is_planted(Mutant::OwnClockBelieved) && !is_planted(Mutant::ClockUncheckedAtStart) {
             (self.time).compare(now, wall, || newest_written(&groups.replicas));

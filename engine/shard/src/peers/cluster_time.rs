@@ -267,8 +267,8 @@ impl ClusterTime {
         majority
     }
 
-    /// Acts as [`Self::compare`], once in each heartbeat. Returns true when this node's clock has
-    /// become wrong, or right again.
+    /// Calls [`Self::compare`], and must itself be called once in each heartbeat. Returns true when
+    /// this node's clock has become wrong, or right again.
     pub(crate) fn look(&mut self, now: Time, wall: u64, newest: impl FnOnce() -> u64) -> bool {
         let own = i128::from(wall) - i128::from(now.0);
         let (low, high) = self.compare(now, wall, newest).unwrap_or((own, own));

@@ -25,7 +25,7 @@ pub(crate) struct CommitUpdates {
     delayed: BTreeMap<GroupId, Message>,
     /// The time from which the updates get an envelope of their own, if there are any.
     due: Option<Time>,
-    /// The indexes for whose commit the peer's quorum reads wait.
+    /// For each group, the index whose commit a quorum read on the peer is waiting for.
     awaited: BTreeMap<GroupId, Index>,
 }
 

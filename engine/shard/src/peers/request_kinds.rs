@@ -62,7 +62,8 @@ pub(crate) const GROUPS: u8 = 38;
 /// The request kind that asks which object store the receiver has, or answers that question.
 pub(crate) const STORE: u8 = 35;
 
-/// The request kind that states what the sender knows of its cluster's founding. It gets no reply.
+/// The request kind that reports the sender's founding id, or that the sender is a new node without
+/// one. It gets no reply.
 pub(crate) const FOUNDING: u8 = 48;
 
 /// The request kind whose body has digests of the sender's replicas.

@@ -45,7 +45,7 @@ pub enum CoreChangeError {
     Unwritable(WalError),
 }
 
-/// The node whose cores change.
+/// A request to change a node's number of cores.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreChange {
     /// The node's id.
@@ -174,7 +174,7 @@ fn read<D: Device>(
     log.map_err(|error| CoreChangeError::Unreadable(core, error))
 }
 
-/// The visitor of the first pass.
+/// The visitor that reads the old logs first, to check that they can be copied.
 #[derive(Default)]
 struct Examiner {
     /// One more than the highest group number in the logs. After splits, it can exceed the cluster's

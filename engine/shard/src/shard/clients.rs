@@ -101,8 +101,8 @@ impl Clients {
         true
     }
 
-    /// Handles a request whose group field names no group of this core. Returns the slot of the
-    /// replica that has accepted it, if it must be passed on to its next stage.
+    /// Handles a request that is not addressed plainly to one of this core's groups. Returns the
+    /// slot of the replica that has accepted it, if it must be passed on to its next stage.
     fn request_without_slot(
         &mut self,
         shared: &mut SharedState,

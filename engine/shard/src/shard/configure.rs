@@ -147,7 +147,7 @@ impl<D: Device, T: Transport> Shard<D, T> {
     }
 
     /// Makes the shard write entries of an old format level, so that a test gets a log whose group
-    /// must rise at the next start. Call it before the first turn.
+    /// must raise its level at the next start. Call it before the first turn.
     #[cfg(feature = "testing")]
     pub fn imitate_level(&mut self, level: u8) {
         self.disk_loss.founders.first_level = level;

@@ -1,4 +1,5 @@
-//! Compares the digests of running replicas, and has a replica rebuilt that a majority contradicts.
+//! Compares the digests (state hashes) of running replicas. A replica whose digest differs from a
+//! majority's is *outvoted*, and is rebuilt from its peers.
 //!
 //! - A replica sends its newest sample to each member that has not answered it. A member that has a
 //!   sample of the same entry answers with it, so both learn the result. An idle group sends nothing.
@@ -24,14 +25,15 @@ use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 use crate::turn::reply::Status;
 
-/// The least nanoseconds between two rounds over a core's replicas.
+/// The minimum time in nanoseconds between two rounds over a core's replicas.
 const ROUND_NS: u64 = 1_000_000_000;
 /// The most replicas that one heartbeat visits.
 const SHARE: usize = 1024;
 /// The value in a frame's field `number` that marks it as an answer, which gets none in turn.
 const IS_ANSWER: u64 = 1;
 
-/// One sample on the wire. The index 0 says instead that the sender's replica was outvoted.
+/// A replica's digest after one entry, as it is sent to a peer. The index 0 means that the sender's
+/// replica was outvoted.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct WireSample {
@@ -52,7 +54,8 @@ impl WireSample {
     }
 }
 
-/// One shard's progress in the present round.
+/// One shard's progress in its present pass over its replicas, in which it compares their digests
+/// with the peers'.
 #[derive(Debug, Default)]
 pub(crate) struct DigestExchange {
     cursor: usize,
@@ -129,7 +132,8 @@ impl DigestExchange {
             let (after, digest) = (EntryId { term, index }, sample.digest.get());
             let (own, replica) = (shared.setup.node, &mut shared.groups[slot]);
             if index == Index(0) {
-                // An idle group would notice neither that its leader is gone, nor that a follower is empty.
+                // The peer has discarded its replica. An idle group would not notice that by itself,
+                // whether that replica was its leader or a follower.
                 replica.raft.peer_reset(from, now);
                 decide::carry(replica, slot, &mut shared.turn, now);
             } else if takes_part(replica) {
@@ -164,7 +168,7 @@ impl DigestExchange {
     }
 }
 
-/// Returns what a replica has to tell this node.
+/// Returns the digest that a replica has yet to send to the given node, if there is one.
 fn due_to(replica: &Replica, node: NodeId) -> Option<WireSample> {
     if matches!(replica.digests.verdict, Verdict::Outvoted(_)) {
         let is_unnoticed = replica.raft.leader().is_none();

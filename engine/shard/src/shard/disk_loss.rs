@@ -26,7 +26,8 @@ pub(crate) struct DiskLoss {
     pub(crate) comparisons: Comparisons,
     pub(super) admission: Admission,
     pub(super) founders: Founders,
-    /// True while this core's log is a copy, and the whole cluster may be one.
+    /// True while this core's log is known to be a copy, and it is not yet known whether the whole
+    /// cluster was copied.
     doubts_cluster: bool,
 }
 
@@ -41,8 +42,9 @@ impl DiskLoss {
         }
     }
 
-    /// Returns whether the operator has declared this node to be a survivor of a loss, and no peer takes it for a
-    /// duplicate. It must then name the members even if it may be a copy, because the new disks are formatted from it.
+    /// Returns whether the operator has accepted a loss on this node, and no peer has refused the node as a duplicate.
+    /// The node must then list the cluster's members even if its folder may be a copy, because the replacement disks
+    /// are formatted from that list.
     pub(super) fn is_of_survivor(&self, groups: &Groups) -> bool {
         let mut slots = 0..groups.replicas.len() as u32;
         self.admission.was_refused.is_none()
@@ -70,8 +72,8 @@ impl DiskLoss {
         self.positions.store_positions(&shared.setup, io.wal);
     }
 
-    /// Handles a peer's statement about its cluster's founding. A peer of another founding is dropped
-    /// before its next frame is read.
+    /// Handles a peer's report of its founding id. A peer with another id is disconnected before its
+    /// next frame is read.
     pub(crate) fn hear_founding(
         &mut self,
         shared: &mut SharedState,

@@ -164,7 +164,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
                     .receive(shared, node, connection, &head, bulk, now);
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head, now),
-            // The peer repeats its request, and must first learn of the splits that its groups may have lost.
+            // Ignore the request until the peer has been told of the splits that its groups may have lost.
+            // The peer repeats it.
             STANDINGS
                 if shared.turn.awaits_other_cores || !self.splits.has_reported_to(connection) => {}
             STANDINGS => {
@@ -289,7 +290,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
             {
                 Err(Status::Unavailable)
             }
-            // The members that a discarded timeline has chosen must not become the basis of a change.
+            // This node has diverged from its group, so its list of members must not become the basis
+            // of a change.
             (CORE, ORDER) if self.disk_loss.comparisons.is_overruled() => Err(Status::Unavailable),
             (CORE, NODES) => Ok(serde_json::to_vec(&orders::listing(&self.shared))),
             (CORE, ORDER) => {

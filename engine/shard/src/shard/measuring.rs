@@ -19,7 +19,8 @@ use crate::turn::receive;
 /// The fewest bytes that one call adds to a request, which are those of an id.
 const CALL_BYTES_MIN: usize = 16;
 
-/// Takes the waits of its calls out of a request, and counts the request among the busiest.
+/// Removes the waiting times that a gateway or client has attached to a request, and counts the
+/// request in the statistics of the busiest accounts and clients.
 #[inline(never)]
 pub(super) fn received(
     shared: &mut SharedState,
@@ -71,7 +72,7 @@ pub(super) fn received(
     }
 }
 
-/// Records the slices for which reads have just run.
+/// Records the time slices in which reads have just run.
 pub(super) fn have_read(
     shared: &mut SharedState,
     transport: &impl Transport,

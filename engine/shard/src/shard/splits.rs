@@ -76,8 +76,8 @@ struct Report {
     held: Vec<Held>,
 }
 
-/// A split-off group in a report. A node of format level 6 reads these fields as two pairs of a parent and
-/// a child, and ignores both, because their numbers do not rise.
+/// A split-off group in a report. A node of format level 6 would read these fields as two pairs of a
+/// parent and a child. It ignores both, because in neither pair is the second number above the first.
 #[derive(Clone, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Held {
@@ -171,7 +171,8 @@ impl Splits {
         }
     }
 
-    /// Handles a peer's request for the clock. The reply follows this core's complete report.
+    /// Handles a peer's request for this node's clock. The reply is held back until the peer has
+    /// been sent this core's complete report on splits.
     pub(super) fn reply_with_clock(
         &mut self,
         shared: &SharedState,
@@ -361,7 +362,8 @@ impl Splits {
         self.report = Some(report);
     }
 
-    /// Records pairs of a parent and a child that has a leader, among this many groups.
+    /// Records which split-off groups have a leader. Each pair has a parent and a child, and the
+    /// cluster has the given number of groups.
     fn note_led(&self, pairs: &[[U64; 2]], groups: u64) {
         let mut children = lock(&self.node.led);
         for [parent, child] in pairs.iter().map(|pair| pair.map(U64::get)) {

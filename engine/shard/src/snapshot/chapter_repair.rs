@@ -29,9 +29,10 @@ use crate::snapshot::old_history::OldHistories;
 pub(super) struct ChapterRepair {
     pub(super) slot: u32,
     pub(super) inward: IncomingFile,
-    /// The copy in memory, until it has failed.
+    /// The chapter's copy in memory. It becomes `None` if that copy turns out to be damaged too.
     copy: Option<Contents>,
-    /// The peer that is asked if neither the memory nor a store is.
+    /// The peer from which pieces are requested, unless they come from memory or from an object
+    /// store.
     from: NodeId,
     progress_at: Time,
     tries: u32,

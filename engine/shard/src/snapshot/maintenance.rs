@@ -97,7 +97,7 @@ pub(crate) struct Maintenance {
     recording: Vec<(u32, Manifest)>,
     /// The time before which no new file is begun, after a write has failed.
     retry_at: Time,
-    /// The time at which the replays of all groups are added up next.
+    /// The time of the next check whether a restart would have to replay too much log.
     looks_at_replay: Time,
     /// True once the core waits for its snapshots in order to stop.
     is_stopping: bool,
@@ -114,7 +114,8 @@ impl Maintenance {
         }
     }
 
-    /// Queues the groups whose replay is worth a snapshot, if together they would replay for too long.
+    /// If a restart would replay the core's log for too long, queues a snapshot for each group in
+    /// which that saves enough time.
     pub(crate) fn bound_replay(&mut self, replicas: &mut [Replica], now: Time) {
         const LOOK_NS: u64 = 500_000_000;
         if now < self.looks_at_replay {

@@ -7,12 +7,13 @@ use crate::turn::reply::Replies;
 
 /// The bytes that a core verifies at one heartbeat, which are 2,048 accounts.
 const HEARTBEAT_BYTES: usize = 256 << 10;
-/// The bytes that the visit of a replica counts for besides its state.
+/// The fixed cost that is charged for each replica, in bytes, in addition to the state that is
+/// verified.
 const VISIT_BYTES: usize = 256;
-/// The least nanoseconds between the beginnings of two passes over a core's replicas.
+/// The minimum time in nanoseconds between the beginnings of two passes over a core's replicas.
 const PASS_NS: u64 = 1_000_000_000;
 
-/// One shard's progress in the present pass.
+/// One shard's progress in its present pass of verifying the states in memory.
 #[derive(Debug, Default)]
 pub(crate) struct StateScrub {
     slot: usize,
@@ -20,7 +21,8 @@ pub(crate) struct StateScrub {
 }
 
 impl StateScrub {
-    /// Has the next state machines verify a part of their states. Call it with every heartbeat.
+    /// Lets the next state machines verify a part of their states against their checksums. Call it
+    /// with every heartbeat.
     pub(crate) fn advance(&mut self, replicas: &mut [Replica], replies: &mut Replies, now: Time) {
         if self.slot >= replicas.len() && now >= self.next_pass {
             (self.slot, self.next_pass) = (0, now.plus(PASS_NS));

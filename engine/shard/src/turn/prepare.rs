@@ -29,11 +29,10 @@ const LISTED_NS: u64 = 1_000_000_000;
 /// The payloads that one core has prepared for entries which it has yet to apply.
 #[derive(Default)]
 pub(crate) struct Preparation {
-    /// The entries, oldest first.
     listed: VecDeque<Listed>,
-    /// All jobs. One that nothing else refers to is free.
+    /// All jobs for the worker. A job is free if nothing else holds a reference to it.
     jobs: Vec<Arc<Mutex<Job>>>,
-    /// The jobs that the worker has not been told of.
+    /// The jobs that have not been passed to the worker yet.
     unoffered: Vec<Arc<Mutex<Job>>>,
     /// The buffer from which the core reads an unpacked payload.
     room: Vec<u8>,
@@ -66,7 +65,8 @@ impl Preparation {
         }
     }
 
-    /// Makes a job for the worker of an entry that was just appended to the log, if that is worthwhile.
+    /// Creates a job that unpacks a newly appended entry on the worker thread, if the entry is large
+    /// enough.
     #[inline]
     pub(crate) fn appended(&mut self, entry: &Entry, now: Time) {
         let is_large = entry.head.is_packed() && entry.plain_bytes() >= OFFERED_BYTES_MIN;

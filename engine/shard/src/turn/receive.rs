@@ -160,8 +160,8 @@ pub(crate) fn redirect(
     replies.refuse(connection, head, status, replica.known_leader());
 }
 
-/// Refuses a write whose client asks for a [session](machine::sessions), and offers it one. Returns false if the
-/// state machine needs no such sessions.
+/// Refuses a write whose client has no [session](machine::sessions) yet, and offers that client a session in the
+/// refusal. Returns false if the state machine needs no such sessions.
 fn offer_session(
     replica: &Replica,
     replies: &mut Replies,

@@ -206,7 +206,8 @@ impl Replies {
         self.queue_refusal(connection, reply, Status::Busy);
     }
 
-    /// Refuses a write whose session the group has forgotten, so that it may or may not have executed it before.
+    /// Refuses a write whose session the group has forgotten. The group cannot tell whether it has executed that
+    /// write before.
     pub(crate) fn refuse_as_forgotten(&mut self, connection: ConnectionId, head: &RequestHead) {
         let mut reply = self.head(head, Status::Unavailable);
         reply.index = machine::sessions::FORGOTTEN;

@@ -54,7 +54,7 @@ fn an_outvoted_replica_stops_is_set_aside_and_is_rebuilt() {
         let copies = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&copies);
         world.shard_mut(odd).set_aside_with(Box::new(move || {
-            // The first attempt fails, as on a full disk.
+            // The first attempt to set the files aside fails, as on a full disk.
             match counted.fetch_add(1, Ordering::Relaxed) {
                 0 => Err("the disk is full".to_owned()),
                 _ => Ok(()),
@@ -88,7 +88,7 @@ fn an_outvoted_replica_stops_is_set_aside_and_is_rebuilt() {
         assert_eq!(troubles(&world, odd), [""; 0]);
         assert_eq!(copies.load(Ordering::Relaxed), 2);
         assert_eq!(world.settle(0), before);
-        // The rebuilt replica counts again.
+        // The rebuilt replica counts towards the quorum again.
         world.kill(other, Crash::Everything);
         world.add(0, b"after");
     }
@@ -133,7 +133,8 @@ fn no_reply_and_no_snapshot_comes_from_a_damaged_state() {
         world.elect();
         world.add(0, b"before");
         machine(&world, 1).damage_at.set(Some(usize::MAX));
-        // The barriers are so large that a snapshot begins, and the log so slow that it ends first.
+        // The barrier entries are large enough to trigger a snapshot, and the log is so slow that
+        // the snapshot finishes before they are durable.
         world.disks[0].set_latency_ns(SECOND / 50, SECOND / 40);
         let payload = crate::snapshots::noise(1, if operation == BARRIER { 40_000 } else { 8 });
         let id = world.request(1, 0, operation, &payload, false);

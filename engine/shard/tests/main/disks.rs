@@ -30,8 +30,8 @@ enum Fate {
     LogPutBack,
     /// All segments are deleted. The node starts, and loses power before it has written a record.
     Deleted,
-    /// The same happens after an earlier power failure, and the watermarks of the short start reach
-    /// the disk.
+    /// As `Deleted`, but after an earlier power failure. The watermarks that the node writes during
+    /// its short run reach the disk.
     DeletedWithoutPower,
     New,
 }

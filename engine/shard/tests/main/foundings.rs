@@ -1,4 +1,5 @@
-//! Tests that a cluster is founded only by all its founders, and that two foundings never mix.
+//! Tests that a cluster is founded only by all its founders, and that nodes with different founding
+//! ids never mix.
 
 use machine::ids::GroupId;
 use machine::levels::{LEVEL_MAX, LEVEL_MIN};

@@ -49,11 +49,13 @@ thread_local! {
     pub(crate) static OVERTAKING: Cell<u64> = const { Cell::new(0) };
     /// The virtual nanoseconds that this thread's state machines take to apply a payload.
     pub(crate) static APPLY_NS: Cell<u64> = const { Cell::new(0) };
-    /// The virtual nanoseconds that they take to produce a piece of a snapshot.
+    /// The virtual nanoseconds that this thread's state machines take to produce a piece of a
+    /// snapshot.
     pub(crate) static PIECE_NS: Cell<u64> = const { Cell::new(0) };
-    /// The virtual nanoseconds that they take for a slice of a scan that does not end.
+    /// The virtual nanoseconds that this thread's state machines take for a slice of a scan that
+    /// does not end.
     pub(crate) static SLICE_NS: Cell<u64> = const { Cell::new(0) };
-    /// The virtual nanoseconds that they have taken in the current turn.
+    /// The virtual nanoseconds that this thread's state machines have taken in the current turn.
     pub(crate) static SPENT_NS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -197,7 +199,7 @@ impl Residency for Tally {
 }
 
 impl Tally {
-    /// Makes a tally for a shard.
+    /// Creates this state machine in the boxed form that a shard takes.
     pub(crate) fn boxed(chapter: usize) -> Box<dyn StateMachine> {
         Box::new(Self::with_chapters_of(chapter))
     }

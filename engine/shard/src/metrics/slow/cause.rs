@@ -1,7 +1,7 @@
 //! Names the cause of a slow request.
 //!
-//! The longest stage says where a request waited, but not why, because a core that is absent or busy notices
-//! the disk and its followers late. So the core's own time within that stage is examined first.
+//! The longest stage says where a request waited, but not why, because a core that is descheduled or busy
+//! notices the disk and its followers late. So the core's own time within that stage is examined first.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub enum Cause {
     Waiting,
 }
 
-/// Returns the cause of a request that has all other fields.
+/// Determines why a request was slow. All fields of the request but its cause must be set.
 pub(super) fn find(
     request: &SlowRequest,
     connection: ConnectionId,
@@ -51,7 +51,8 @@ pub(super) fn find(
         return Cause::Paused;
     }
     let queries = Queries::between(timeline, from, to);
-    // Reads pause between their slices and share them, so a long one runs only for a part of its time.
+    // Reads run in time slices and compete for them, so a long read runs for only a part of its
+    // elapsed time.
     if let Some((own, own_ns)) = queries.0.get(&(connection, answered.id))
         && 4 * own_ns >= queries.longest().map_or(0, |(_, nanos)| nanos)
         && 8 * queries.total_ns() >= length
@@ -94,7 +95,8 @@ impl Cause {
     }
 }
 
-/// The reads that ran in some period, each with one of its pieces and the nanoseconds of all.
+/// The reads that ran in some period. Each has one of its recorded pieces, which describes it, and
+/// its total running time in nanoseconds.
 struct Queries<'a>(BTreeMap<(ConnectionId, u64), (&'a Piece, u64)>);
 
 impl<'a> Queries<'a> {

@@ -31,11 +31,11 @@ const ABSENCE_NS_MIN: u64 = 2_000_000;
 /// The longest sleep while the disk writes, in nanoseconds. A completed write has no timestamp, so only a missed
 /// deadline tells a paused core from a slow disk.
 const WRITING_SLEEP_NS: u64 = 10_000_000;
-/// The longest period in nanoseconds whose slices of one read are remembered as one piece, and the number of
-/// the newest pieces among which that piece is looked for.
+/// The time slices of one read within this many nanoseconds are merged into one piece. The next constant
+/// says how many of the newest pieces are searched for it.
 const PIECE_NS: u64 = 10_000_000;
 const OPEN_PIECES: usize = 32;
-/// The nanoseconds from which an acknowledgement is remembered.
+/// A follower's acknowledgement is recorded only if it took at least this many nanoseconds.
 const ACKNOWLEDGEMENT_NS_MIN: u64 = 500_000;
 
 /// The start of a turn, and the end of each of its activities.
@@ -107,7 +107,8 @@ impl Timeline {
         }
     }
 
-    /// Compares the time since an activity was due with the thread's own time since the last reading.
+    /// Detects that the thread did not run, by comparing the time since an activity was due with the
+    /// processor time that the thread has used.
     #[inline(never)]
     fn look_for_absence(&mut self, activity: Activity, now: Time, thread_ns: Option<u64>) {
         let began = self.times[activity as usize];

@@ -4,8 +4,8 @@
 //! A snapshot with a damaged chapter cannot be loaded, although the log continues from it. The
 //! group then rebuilds its state from an older snapshot, if the log reaches back that far.
 //! Otherwise the replica keeps its log and its vote, and applies nothing until the chapter has been
-//! fetched from a peer. An accepted loss changes none of this, because a starting node cannot know
-//! whether another node or a store has the chapter.
+//! fetched from a peer. The operator's flag `--accept-loss` changes none of this, because a
+//! starting node cannot know whether another node or a store has the chapter.
 
 use std::collections::BTreeMap;
 

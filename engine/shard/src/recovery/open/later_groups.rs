@@ -17,7 +17,8 @@ use crate::recovery::open::groups::restore;
 use crate::recovery::recover::Recovering;
 use crate::setup::Setup;
 
-/// Returns this core's groups up to `last`, and at least the founding ones.
+/// Returns this core's groups up to the group `last`, and at least all with which the cluster was
+/// formatted.
 pub(super) fn up_to(setup: &Setup, last: u64) -> impl Iterator<Item = GroupId> + use<> {
     let groups = last
         .saturating_add(1)

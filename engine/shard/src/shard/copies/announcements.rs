@@ -5,8 +5,8 @@
 //!   configuration has changed. A peer gets each configuration only once on a connection.
 //! - While a group has no leader, its voters announce it. Members with new disks thus learn that they
 //!   belong to it, and can take part when an operator accepts a loss of data.
-//! - After an accepted loss, the discarded timeline has no say. Its replicas announce nothing once they know that they
-//!   have diverged, and a replica of the continued group forgets what they have announced.
+//! - After an accepted loss, replicas that still have the discarded entries announce nothing once they know that they
+//!   have diverged. The replicas that have continued forget those replicas' earlier announcements.
 //! - An announcement may come from a deposed leader or an outdated voter. It therefore never causes a
 //!   deletion by itself; see [`super::vacating`].
 

@@ -1,5 +1,5 @@
-//! Deletes the data of a group that has moved to other nodes or of an outvoted replica, and lets the
-//! replica return to its group.
+//! Deletes a replica's data if its group has moved to other nodes, or if its digest differs from the
+//! majority's. It also lets such a replica return to its group.
 //!
 //! ```text
 //! every voter confirms its copy -> vacant hard state durable -> log, state and files discarded

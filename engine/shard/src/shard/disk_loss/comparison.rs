@@ -103,8 +103,8 @@ impl Comparisons {
         self.open.get(&slot)?.diverged_at
     }
 
-    /// Returns whether a replica has diverged from its group, and is connected to that group's leader. Without that
-    /// leader, the operator may be returning to the replica's timeline.
+    /// Returns whether a replica has diverged from its group, and is connected to that group's leader. If there is
+    /// no such leader, the operator may be about to continue the group from this replica's log.
     pub(crate) fn is_overruled(&self) -> bool {
         self.open.values().any(|one| {
             let has_answered = |(leader, _)| one.answers.contains_key(&leader);
@@ -132,7 +132,8 @@ impl Comparisons {
             end.0();
         }
         if self.open.is_empty() {
-            // The rebuild of an outvoted replica may still wait for a copy.
+            // Keep a recent failure, because a replica that is to be rebuilt may still wait for its
+            // files to be set aside.
             (self.failure).take_if(|(at, _)| now.since(*at) > 2 * SET_ASIDE_PAUSE_NS);
             return;
         }

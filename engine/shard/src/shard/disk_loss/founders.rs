@@ -1,4 +1,5 @@
-//! Agrees on the cluster's founding id with the other nodes, and keeps nodes of other foundings out.
+//! Agrees on the cluster's founding id with the other nodes, and refuses nodes that have another id.
+//! The *founders* are the nodes with which the cluster was formatted.
 //!
 //! A core sends a *statement* as the first frame of each connection, and again whenever it changes.
 //!
@@ -30,15 +31,17 @@ use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 
-/// What a core tells its peers about the founding of its cluster.
+/// A core's report to its peers of its founding id, and of whether it is ready to begin a new
+/// cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Statement {
     record: FoundingRecord,
     is_blank: bool,
     has_entries: bool,
-    /// True if the core is blank, and knows no sign that the cluster was founded before.
+    /// True if the core has never taken part in a cluster, and has no evidence that this cluster
+    /// already exists.
     consents: bool,
-    /// True if the core consents, and its disk does not replace a lost one.
+    /// True if `consents` is true, and the core's disk does not replace a lost one.
     may_found: bool,
 }
 
@@ -91,9 +94,9 @@ impl Statement {
         }
     }
 
-    /// Returns whether two cores are known to belong to different foundings.
+    /// Returns whether two cores are known to belong to clusters that were founded separately.
     fn is_foreign_to(&self, other: &Self) -> bool {
-        // Only a cluster from before the ids has data on nodes that know no id.
+        // A node that has data but no founding id belongs to a cluster from before format level 7.
         let is_older = |one: &Self, founded: &Self| {
             !one.is_blank && one.has_entries && founded.record.level > LEVEL_MIN
         };
@@ -112,13 +115,14 @@ impl Statement {
 pub(crate) struct Founders {
     /// The last statement on each connection to a peer.
     statements: BTreeMap<ConnectionId, (NodeId, Statement)>,
-    /// The statement that all connected peers have got.
+    /// The statement that was last sent to all connected peers.
     stated: Option<Statement>,
-    /// The id that the core's transport and replicas have got.
+    /// The founding id that was last passed to the core's transport and replicas.
     applied_id: u64,
     /// The format level at which a new cluster begins.
     pub(crate) first_level: u8,
-    /// The times of the first and the latest recent contact with a node of another founding.
+    /// The times of the first and the latest recent contact with a node that has another founding
+    /// id.
     pub(crate) strangers: Option<(Time, Time)>,
     /// The time at which this node turned out to have founded its cluster a second time.
     pub(crate) refounded_at: Option<Time>,
@@ -189,8 +193,8 @@ impl Founders {
         }
     }
 
-    /// Draws an id if that is due, acts on any change of this node's record, and drops the peers of
-    /// other foundings.
+    /// Generates the founding id if it is this node's turn, acts on any change of this node's
+    /// founding record, and disconnects peers that have another id.
     pub(super) fn advance(
         &mut self,
         shared: &mut SharedState,
@@ -225,7 +229,8 @@ impl Founders {
         }
     }
 
-    /// Passes the founding id to the transport, and raises the groups to the founding's level.
+    /// Passes the founding id to the transport, and raises the groups to the format level at which
+    /// the cluster was founded.
     pub(super) fn apply(&mut self, shared: &mut SharedState, transport: &mut dyn Transport) {
         let node_founding = &shared.cluster.node_founding;
         if self.applied_id == node_founding.id() {
@@ -239,7 +244,7 @@ impl Founders {
         (shared.groups.replicas.iter_mut()).for_each(|one| one.reach(record.level));
     }
 
-    /// Returns the nodes whose word a founding, or the first id of an older cluster, still needs.
+    /// Returns the nodes whose statements are still needed before a founding id can be generated.
     pub(crate) fn awaited(&self, nodes: &[NodeId], own: NodeId, is_new: bool) -> Vec<NodeId> {
         let has_agreed = |node: NodeId| {
             let mut statements = self.statements.values();
@@ -249,7 +254,7 @@ impl Founders {
         Vec::from_iter(nodes.filter(|node| *node != own && !has_agreed(*node)))
     }
 
-    /// Returns whether every connected peer is blank.
+    /// Returns whether no connected peer has ever taken part in a cluster.
     pub(crate) fn are_peers_blank(&self) -> bool {
         self.statements.values().all(|(_, it)| it.is_blank)
     }
@@ -270,7 +275,8 @@ impl Founders {
             true => own.may_found && self.are_peers_blank(),
             false => {
                 nodes.extend(&setup.nodes);
-                // During a change of members, two nodes could each take themselves for the lowest.
+                // Wait for stable members. During a change, two nodes could each believe that they
+                // have the lowest number.
                 first.known_leader().is_some() && !membership.is_joint()
             }
         };
@@ -302,7 +308,8 @@ impl Founders {
                 self.note_stranger(now);
                 self.withdraw_if_alone(shared, positions, now);
             }
-            // A node of the previous level knows no ids. It cannot belong to a founding of this process.
+            // The peer's version is too old to know founding ids, so it cannot belong to a cluster that
+            // this process has founded.
             (End::Refused(Refusal::UnknownVersion { min, .. }), None)
                 if min == u16::from(LEVEL_MAX) && positions.began_blank() =>
             {
@@ -316,8 +323,9 @@ impl Founders {
         self.strangers.get_or_insert((now, now)).1 = now;
     }
 
-    /// Stops the groups that this node has founded alone, because a node of another founding takes it
-    /// for a member. That happens if a cluster has grown from one node, which is then formatted again.
+    /// Stops the groups of a cluster that this node has founded alone, because a node with another
+    /// founding id treats it as a member. That happens if a cluster has grown from one node, and that
+    /// node is then formatted again.
     fn withdraw_if_alone(
         &mut self,
         shared: &mut SharedState,

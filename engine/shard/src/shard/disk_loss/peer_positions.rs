@@ -76,7 +76,7 @@ const LACKS_HISTORY: u64 = 8;
 const LEVELS: u64 = u32::from_le_bytes([0, LEVEL_MAX, LEVEL_MIN, 0]) as u64;
 /// The flag in a reply that says that the sender's disk is newer than the cluster.
 const IS_YOUNG: u64 = 2;
-/// The flag in a reply that says that the sender is blank.
+/// The flag in a reply that says that the sender has never taken part in a cluster.
 const IS_BLANK: u64 = 4;
 
 /// Returns the highest format level that the sender of a position report supports.
@@ -98,7 +98,7 @@ struct PeerPosition {
     is_original: bool,
     /// True if the peer's reply proves nothing, because the peer's disk is newer than the cluster.
     abstains: bool,
-    /// True if the peer's reply stated that it is blank.
+    /// True if the peer's reply stated that it has never taken part in a cluster.
     is_blank: bool,
     /// True if the peer's last report stated that it does not know yet whether its own log is
     /// complete.
@@ -146,13 +146,14 @@ pub(crate) struct PeerPositions {
     is_adopted: bool,
     /// Becomes true one reporting interval after `is_adopted`, when the watermarks are durable.
     is_sure: bool,
-    /// True if the core was blank at its start. `is_blank` stays true until it is sure of a log that a
-    /// leader has begun.
+    /// True if the core had never taken part in a cluster when it started. `is_blank` stays true until
+    /// the core knows that it has a complete log from a leader.
     began_blank: bool,
     is_blank: bool,
-    /// True if the cluster's founding id was drawn for this node's folder.
+    /// True if this node's data folder took part in founding the cluster.
     pub(super) is_founder: bool,
-    /// True if the replicas must never be confirmed, because they belong to a second founding.
+    /// True if the replicas must never be confirmed, because this node has begun a second cluster
+    /// by mistake.
     pub(super) is_withdrawn: bool,
     next_at: Time,
 }
@@ -216,7 +217,8 @@ impl PeerPositions {
         self.is_sure
     }
 
-    /// Finds out whether the core is blank. Call it once, before any replica is confirmed.
+    /// Finds out whether the core has never taken part in a cluster. Call it once, before any
+    /// replica is confirmed.
     pub(super) fn note_blank(&mut self, groups: &Groups) {
         // The replicas of a restored cluster have terms from the start.
         let is_blank = |one: &Replica| {
@@ -278,7 +280,8 @@ impl PeerPositions {
             let mut records = self.running(group);
             self.agrees(group, node) && records.all(|one| one.node != node || !one.is_blank)
         };
-        // A blank disk that replaces a lost one abstains, but has no ledger that a founding could hide.
+        // An empty disk that replaces a lost one cannot confirm this log. But it has no data either, so
+        // founding a new cluster loses nothing that it holds.
         let has_nothing = |node: NodeId| {
             (self.running(group)).any(|one| one.node == node && one.has_answered && one.is_blank)
         };

@@ -24,7 +24,6 @@ const _: () = assert!(CHANGE_BYTES_MAX <= net::limits::CLIENT_BULK_BYTES_MAX);
 
 pub(crate) enum ReportRequest {
     Inspection(InspectHead),
-    /// A request with its body.
     Request(RequestHead, Vec<u8>),
 }
 

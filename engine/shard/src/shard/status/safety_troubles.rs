@@ -1,5 +1,6 @@
-//! The problems (troubles) that arise when a core refuses to trust something: a founding that is not
-//! complete, a node of another founding, clocks that disagree, or a state that its peers contradict.
+//! The problems (troubles) that arise when a core refuses to trust something: a new cluster whose
+//! founders have not all agreed, a node with another founding id, clocks that disagree, or a state
+//! that its peers contradict.
 
 use machine::ids::Time;
 use raft::effects::Role;
@@ -79,13 +80,14 @@ impl ShardView<'_> {
         found.extend(differing.map(|(at, trouble)| began(at, trouble)));
     }
 
-    /// Says what a founder of a new cluster waits for.
+    /// Describes what a node waits for before it begins a new cluster, if it is waiting.
     fn unfounded(&self) -> Option<Trouble> {
         let (setup, node_founding) = (self.setup, &self.cluster.node_founding);
         let first = self.groups.replicas.first().filter(|_| setup.core == 0)?;
         let is_voter = first.raft.membership().is_voter(setup.node);
         let positions = &self.disk_loss.positions;
-        // A replaced disk waits for a founding only if no peer has a ledger to send.
+        // A node with a replaced disk waits for a new cluster to be founded only if no peer has
+        // data to send it.
         let has_no_source = node_founding.id() == 0
             && positions.is_blank()
             && first.raft.leader().is_none()

@@ -31,7 +31,8 @@ const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is m
 const CHOOSE_TIMELINE: &str = "to keep the group's timeline, stop this node, move its folder aside, and replace its disk. To keep this replica's timeline, \
     do that with the other nodes, and start this one with --accept-loss";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
-/// The time that a new leader gets to apply or repeat a split, before its lack is reported.
+/// The time that a new leader gets to apply or repeat a split, before the missing split is
+/// reported.
 const REPEAT_SPLIT_NS: u64 = 2_000_000_000;
 const REPEAT_SPLIT: &str = "the nodes repeat it when all groups have leaders and all other regions answer. \
     If that does not happen, a node's log says why the split cannot be repeated; restore the backup";

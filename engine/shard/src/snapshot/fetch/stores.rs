@@ -11,7 +11,8 @@ use crate::context::{Context, Interfaces};
 use crate::log_archive::offload::Offloading;
 use crate::snapshot::Snapshots;
 
-/// The sources that such a replica tries in turn, one after each failure. `None` is the next peer.
+/// The sources that a replica without a valid state tries in turn, one after each failure. `None`
+/// is the next peer.
 const SOURCES: [Option<Source>; 4] = [None, None, Some(Source::Store), Some(Source::PreviousStore)];
 
 /// Returns the store from which the attempt with this number reads, or `None` if it asks a peer.

@@ -15,10 +15,11 @@ use crate::limits;
 use crate::snapshot::Snapshots;
 use crate::snapshot::maintenance::handing_down;
 
-/// The number of refusals of a chapter after which the state from which it is made counts as damaged.
+/// If a state machine rejects a chapter of its own making this many times, its state counts as
+/// damaged.
 const REFUSALS_MAX: u32 = 5;
-/// The least nanoseconds that a core runs before it restarts for a refused chapter. A state machine
-/// that refuses it after a replay too must not keep the core's other groups from serving.
+/// The minimum time in nanoseconds that a core runs before it restarts because of a rejected
+/// chapter. If the restart does not help, the core's other groups can still serve in between.
 const RESTART_AFTER_NS: u64 = 600_000_000_000;
 
 impl Snapshots {
