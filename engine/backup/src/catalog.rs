@@ -52,7 +52,8 @@ pub struct Route {
     pub moment: StoredMoment,
     /// The objects of each group that existed at that time, in the order of the groups.
     pub groups: Vec<GroupRoute>,
-    /// The missing or damaged objects that a better route would have used.
+    /// The missing or damaged objects that the route avoids, for example by starting from an older
+    /// snapshot.
     pub passed_over: Vec<ObjectError>,
     /// The store's identity, unless an earlier release has founded the store or the object is lost.
     pub identity: Option<Identity>,

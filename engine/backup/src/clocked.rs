@@ -50,13 +50,15 @@ pub struct Clocked {
     /// The time of the last command, or 0 if there was none from level 7 on.
     clock: u64,
     barriers: Marks,
-    /// The clock of the snapshot that has begun, until its first piece is taken.
+    /// The time to write at the start of the snapshot in progress. It becomes `None` once the first
+    /// piece has been produced.
     unwritten_head: Option<u64>,
-    /// The first bytes of the snapshot that is being restored, while they may be a part of the head.
+    /// The first bytes of the snapshot that is being restored, for as long as they may belong to the
+    /// header that holds the clock.
     received_head: Option<Vec<u8>>,
 }
 
-/// A request of the backup.
+/// A request that the backup sends to a group, and that the wrapped state machine does not see.
 #[derive(Clone, Copy)]
 enum Request {
     CloseTime,
@@ -150,7 +152,8 @@ impl StateMachine for Clocked {
             None => {
                 self.barriers.note_change(index, time);
                 if command.operation == ACCEPT_LOSS && self.inner.old_history().is_some() {
-                    // The backup needs a snapshot that no longer asks for the lost files.
+                    // Request a new snapshot for the backup, because the earlier ones still refer
+                    // to the lost files.
                     self.barriers.snapshot_at.set(index.0);
                 }
                 (self.inner).apply_for(requester, Command { time, ..command }, reply);

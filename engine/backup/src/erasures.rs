@@ -40,7 +40,7 @@ pub struct Erasure {
     rest: [u8; 40],
 }
 
-/// The erasures that a restore must repeat.
+/// The erasures that were made after the restored time, which a restore must apply too.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Later {

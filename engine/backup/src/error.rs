@@ -27,16 +27,17 @@ pub enum ObjectError {
         /// The error of the store or of the key provider.
         source: StoreError,
     },
-    /// The start of a group's backup has an erased attachment that cannot be redacted.
+    /// The oldest part of a group's backup contains an erased attachment that cannot be removed
+    /// from it, so that part will be deleted.
     #[error(
         "the backup has an erased attachment from below level 7 in clear ({name}), and the times that need it will be given up after {days} more days, once a later snapshot is stored"
     )]
     InClear {
-        /// The name of the notice.
+        /// The name of the object that announces the deletion.
         name: String,
-        /// The days until these times are given up.
+        /// The number of days until that part of the backup is deleted.
         days: u64,
-        /// True if that is near, and the operator has not chosen a retention period.
+        /// True if the deletion is near, and the operator has not chosen a retention period.
         is_last_call: bool,
     },
 }

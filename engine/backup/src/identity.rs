@@ -42,7 +42,8 @@ const SETTLE_NS: u64 = 5 * SECOND;
 pub struct Identity {
     /// The cluster's number.
     pub cluster: u64,
-    /// The origin of the cluster's timeline.
+    /// The id of the cluster's timeline, which changes when the cluster is restored or formatted
+    /// again.
     pub origin: u64,
     /// A number that tells this store from other stores of the same timeline.
     pub store: u64,
@@ -128,7 +129,8 @@ pub struct Expectation(Arc<Mutex<Knowledge>>);
 
 impl Expectation {
     /// Creates a node's expectation. `remembered` is what the node has found at the store's address
-    /// before. A node that knows no founding id founds no cluster until the store has been checked.
+    /// before. A new node does not begin a cluster until it has checked that the store has no
+    /// backup of one with the same number.
     #[must_use]
     pub fn new(cluster: u64, remembered: Found, node_founding: NodeFounding) -> Self {
         if node_founding.id() == 0 {
@@ -166,7 +168,8 @@ impl Expectation {
     /// that the stored log is its own. Returns true if the store must be checked again.
     pub(crate) fn set_timeline(&self, origin: Option<u64>, is_surveyed: bool, now: u64) -> bool {
         let mut known = self.known();
-        // A replica knows no origin while it installs a snapshot, so the last known origin is kept.
+        // Group 0 cannot report the id of the cluster's timeline (`origin`) while it installs a
+        // snapshot, so keep the last known id.
         let (origin, before) = (origin.or(known.origin), (known.origin, known.is_surveyed));
         if origin != known.origin {
             known.since = now;
@@ -259,7 +262,8 @@ impl Expectation {
         verdict
     }
 
-    /// Tells a node that may be about to found its cluster whether the store has a history of it.
+    /// Checks whether the store has a backup of a cluster with this number, and passes the result
+    /// to a new node that waits to begin the cluster.
     async fn look_for_history(&self, store: &Store) -> Result<(), ObjectError> {
         let node_founding = self.node_founding();
         if node_founding.id() == 0 && node_founding.stored_history() == StoredHistory::Unknown {
@@ -290,7 +294,7 @@ impl Expectation {
         self.known().node_founding.clone()
     }
 
-    /// Finds out whether a store has a history of a cluster with this node's cluster number.
+    /// Finds out whether a store has a backup of a cluster with this node's cluster number.
     pub(crate) async fn history_in(&self, store: &Store) -> Result<StoredHistory, ObjectError> {
         let owner = match read(store).await? {
             Some(identity) => Some(identity.cluster.into()),

@@ -13,7 +13,7 @@
 //! - Another node can request an immediate restore point by writing a barrier to group 0.
 //! - The maker removes no old objects from the store until it has stored a restore point of its own.
 //! - It scrubs the backup, and publishes no restore point that it knows to depend on a lost object.
-//! - It has the keys of erased attachments removed from the backup.
+//! - It removes the keys of erased attachments from the backup.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each restore point is correct by itself.
 

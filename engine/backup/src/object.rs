@@ -60,12 +60,14 @@ impl Store {
 
     /// Returns the start of an object, which [`Self::replace`] takes, and its verified content.
     pub(crate) async fn get_with_start(&self, name: &str) -> Result<(Bytes, Vec<u8>), ObjectError> {
-        // In this order, a change between the reads makes the replacement fail.
+        // Read the first bytes before the content. If the object changes between the two reads, its
+        // replacement then fails.
         let start = self.read_range(name, 0..HEAD_BYTES_MAX as u64).await?;
         Ok((start, self.get(name).await?))
     }
 
-    /// Overwrites an object, unless it is gone or has another start by now.
+    /// Overwrites an object, unless it is gone or its first bytes have changed since they were
+    /// read.
     pub(crate) async fn replace(
         &self,
         name: &str,
@@ -80,13 +82,14 @@ impl Store {
         (self.port.replace(&stored, start, pieces).await).map_err(|error| failure(name, error))
     }
 
-    /// Returns whether the store has locked an object or a remnant.
+    /// Returns whether the store has locked an object, or an old version of one.
     pub(crate) async fn is_locked(&self, name: &str) -> Result<bool, ObjectError> {
         let until = self.port.locked_until(name).await;
         Ok(until.map_err(|error| failure(name, error))? > self.second())
     }
 
-    /// Returns the store's first remnants whose names sort after `after`, and whether more follow.
+    /// Returns a page of the store's remnants (old versions and leftover temporary files) whose
+    /// names sort after `after`, and whether more follow.
     pub(crate) async fn list_remnants(
         &self,
         after: &str,

@@ -59,7 +59,8 @@ pub struct GroupRedaction {
 }
 
 impl GroupRedaction {
-    /// Prepares for a redactor with further erasures.
+    /// Forgets which snapshots were found clean, because further attachments have been erased
+    /// since.
     pub fn restart(&mut self) {
         self.clean.clear();
     }
@@ -94,14 +95,14 @@ impl GroupRedaction {
             }
         }
         if last_in_clear > 0 {
-            // A removal that has failed is reported first.
+            // If the removal has failed, keep its error in preference to this one.
             (pass.obstacle).get_or_insert(notices.give(last_in_clear).await?);
         }
         Ok(pass)
     }
 }
 
-/// Creates an object whose name is all that it says, unless it exists.
+/// Creates an empty object, unless it exists. Its name carries all the information.
 pub(crate) async fn create_empty(store: &Store, name: &str) -> Result<(), ObjectError> {
     let create = Task::Create {
         name: name.to_owned(),

@@ -106,7 +106,7 @@ pub enum ReplayError {
     Halted {
         /// The group whose replay has ended.
         group: u64,
-        /// The state machine's own words.
+        /// The reason that the state machine has given.
         cause: String,
     },
     /// The replay did not arrive at the state that the cluster had.

@@ -45,7 +45,7 @@ impl fmt::Display for Label {
 pub struct Splits {
     /// The splits that are complete, in their order.
     pub published: Vec<Split>,
-    /// Those splits, and then the ones that may be under way.
+    /// The complete splits, followed by those that may be under way.
     pub proposed: Vec<Split>,
 }
 
@@ -60,13 +60,14 @@ pub struct SplitsRead {
 
 /// The erased keys that one redaction removes from a backup.
 pub struct Redaction {
-    /// Finds those keys in entries and snapshots.
+    /// The component that finds the erased keys in entries and snapshots.
     pub redactor: Box<dyn Redactor>,
-    /// The groups that may have them, each with a hash of the erasures that concern it.
+    /// The groups whose backups may contain erased keys, each with a hash of the erasures that
+    /// concern it.
     pub groups: Vec<(u64, u128)>,
 }
 
-/// The answer to a question that takes requests to the groups.
+/// A procedure that sends requests to the groups and returns a result.
 pub type Inquiry<'a, T> = Procedure<'a, Result<T, Obstacle>>;
 
 /// A kind of state machine whose groups can be backed up and restored. A parameter `state` is always one that

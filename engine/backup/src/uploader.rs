@@ -125,7 +125,7 @@ struct Group {
 
 /// One node's work with its object store. It never blocks, and reads no clock.
 pub struct Uploader<S> {
-    /// It is in a cell only because [`Self::objects`] returns a `RefMut`.
+    /// The scheduler is in a `RefCell` only because [`Self::objects`] returns a `RefMut`.
     scheduler: RefCell<Scheduler<Enforced<Guard<S>>>>,
     /// The procedures' handle of the scheduler's store.
     store: Store,

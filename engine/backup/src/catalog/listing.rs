@@ -27,7 +27,7 @@ pub(super) struct Named {
 pub(super) struct Listing {
     /// The objects that may be sound, in the order of their first indexes.
     pub(super) named: Vec<Named>,
-    /// The other objects, each with its defect.
+    /// The objects that are known to be missing or damaged, each with its defect.
     lost: Vec<(Named, ObjectError)>,
     /// The segments whose headers were read, by name.
     segments: BTreeMap<String, Segment>,

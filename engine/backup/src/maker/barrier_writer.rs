@@ -230,7 +230,8 @@ impl<'a> BarrierWriter<'a> {
         (splits.proposed.get(known)).map_or(Ok(()), |split| Err(Obstacle::Silent(split.child)))
     }
 
-    /// Passes the new erasures of the groups that have new barriers to the publisher and the redactor.
+    /// Reads the new erasures of attachments from each group that has a new barrier. The publisher
+    /// stores them, and the redactor removes their keys from the backup.
     async fn read_erasures(&mut self) -> Result<(), Obstacle> {
         let is_due = |group: &usize| {
             let known = &self.groups[*group];

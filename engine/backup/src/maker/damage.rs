@@ -77,7 +77,8 @@ impl Damage {
         names.collect()
     }
 
-    /// Has a group store a snapshot after this index, unless it is being repaired already.
+    /// Requests a new stored snapshot of a group after this index, unless one has been requested
+    /// already.
     pub(super) fn request_snapshot(&self, group: usize, after: u64) {
         let (base_min, is_broken) = (after + 1, false);
         let repair = Repair {
@@ -93,7 +94,8 @@ impl Damage {
         (repairs.get(&group)).is_some_and(|repair| base < repair.base_min)
     }
 
-    /// Returns whether a group must go on uploading although it is idle.
+    /// Returns whether an idle group must keep uploading, so that new edits of its manifest make up
+    /// for a lost one.
     pub(super) fn wants_edits(&self, group: usize) -> bool {
         self.manifests.borrow().contains(&group)
     }
@@ -121,7 +123,7 @@ pub(super) async fn run(shared: &MakerState<'_>) -> Infallible {
     let (store, is_due) = (&shared.store, &shared.damage.is_check_due);
     loop {
         is_due.set(false);
-        // The publisher reports a store that fails.
+        // An error of the store needs no report here, because the publisher reports it.
         let period = match check(shared).await {
             Err(error) if !error.is_permanent() => shared.settings.thin_every.min(RETRY_NS),
             _ => shared.settings.thin_every,

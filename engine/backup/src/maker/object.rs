@@ -70,8 +70,9 @@ impl Object {
     }
 
     /// Like [`Self::defect`], but an object is also lost if its key is lost, or if the store refuses it again and
-    /// again while it serves the restore point of the time `witness`. This is not asked of older objects, whose
-    /// keys may have been destroyed on purpose, or which a bucket's rules may have moved to an archive.
+    /// again while it serves the restore point of the time `witness`. Older objects are not checked this
+    /// strictly, because their keys may have been destroyed on purpose, or a bucket's rules may have moved them
+    /// to an archive.
     pub(super) async fn strict_defect(
         self,
         store: &Store,
@@ -122,7 +123,8 @@ impl Object {
     /// Returns false if retention, a merge, a redaction or a repair has done away with the object.
     async fn is_needed(self, store: &Store, defect: &ObjectError) -> Result<bool, ObjectError> {
         match self {
-            // Only a listing names these, so a missing one cannot be told from one that was removed.
+            // No other object refers to these kinds, so a lost one cannot be distinguished from one
+            // that retention has removed.
             Self::RestorePoint(_) | Self::State(_) => {
                 Ok(!matches!(defect, ObjectError::Missing(_)))
             }

@@ -158,7 +158,7 @@ async fn put_erasures(shared: &MakerState<'_>) -> Result<(), ObjectError> {
     for list in all.chunks(erasures::ERASURES_MAX) {
         let name = erasures::put(store, shared.settings.source.cluster, list).await?;
         if let Policy::Lock(seconds) = shared.settings.policy {
-            // This is as long as the lock that retention gives the older lists.
+            // Lock the new list of erasures for as long as retention locks the older ones.
             store.lock_for(&name, seconds.saturating_mul(5) / 2).await?;
         }
         shared.erasures.borrow_mut().drain(..list.len());

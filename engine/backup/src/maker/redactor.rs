@@ -60,7 +60,8 @@ async fn keep_deleting_versions(shared: &MakerState<'_>) -> Infallible {
         let error = delete_old_versions(&shared.store).await.err();
         let every = shared.settings.thin_every;
         let pause = match &error {
-            // A refusal makes the cluster unhealthy, so a right that was granted must be noticed soon.
+            // Retry soon if the store denies access. That makes the cluster unhealthy until the
+            // permission is granted and this code notices it.
             Some(error) if is_passing(error) || is_refusal(error) => every.min(RETRY_NS),
             _ => every.saturating_mul(PERIODS_BETWEEN),
         };
@@ -99,7 +100,8 @@ async fn keep_redacting(shared: &MakerState<'_>) -> Infallible {
     }
 }
 
-/// Redacts the groups for which the store lacks the record. Returns false if there is none.
+/// Removes erased keys from the backup of each group for which the store has no record that this
+/// was done. Returns false if there is no such group.
 async fn redact(
     shared: &MakerState<'_>,
     batch: Redaction,
@@ -119,7 +121,8 @@ async fn redact(
     let (had_work, mut obstacle) = (!due.is_empty(), None);
     for nth in 0..PASSES_MAX {
         if nth > 0 && !due.is_empty() {
-            // Merges and uploads that have begun before the last pass end in this time.
+            // Wait for the merges and uploads that began before the last pass, because they may
+            // store an erased key again.
             store.pause(shared.settings.thin_every).await;
         }
         for (group, name) in std::mem::take(&mut due) {

@@ -41,7 +41,8 @@ pub struct Report {
     pub thinning_error: Option<ObjectError>,
     /// The reason why the last redaction may have left the key of an erased attachment in the store.
     pub redaction_error: Option<ObjectError>,
-    /// The reason why a bucket may have kept such a key in an old version.
+    /// The reason why a versioned bucket may have kept the key of an erased attachment in an old
+    /// version.
     pub versions_error: Option<ObjectError>,
     /// The missing and damaged objects that are known, as far as something still refers to them.
     pub defects: Vec<ObjectError>,

@@ -14,7 +14,7 @@ const REQUEST_TIMEOUT_NS: u64 = 10 * SECOND;
 /// The maker's access to the groups' leaders.
 pub struct Requests {
     pub(super) groups: Groups,
-    /// It serves only as the clock.
+    /// The handle of the object store, which is used here only for its clock and its timers.
     pub(super) store: Store,
 }
 

@@ -3,7 +3,7 @@
 //! - One reader covers the objects that the newest restore point needs, and another all older ones. Each
 //!   goes from the newest object to the oldest, at a bounded rate, and at most once in a period.
 //! - The chapters and volumes of the old history are left out, because every replica scrubs those.
-//! - It only finds losses. [`super::damage`] reports them, and has the backup made whole again.
+//! - The scrub only finds losses. [`super::damage`] reports and repairs them.
 
 use std::convert::Infallible;
 
@@ -37,8 +37,8 @@ const OLDER: Rate = Rate {
 
 /// The shortest pause between two objects, however short the period is.
 const PAUSE_NS_MIN: u64 = SECOND / 50;
-/// The older segments of one group, or the older restore points, that are read before it is the turn of
-/// the next group.
+/// The number of one group's older segments, or of older restore points, that are read before the next
+/// group gets its turn.
 const BATCH: usize = 64;
 
 pub(super) async fn run(shared: &MakerState<'_>) -> Infallible {

@@ -1,5 +1,6 @@
-//! Gives up the start of a group's backup if it has an erased attachment from below format level 7. The replay of such
-//! an entry or snapshot needs the text or its key, so neither can be redacted.
+//! Deletes the oldest part of a group's backup, after a period of notice, if that part has an erased attachment from
+//! below format level 7. The replay of such an entry or snapshot needs the text or its key, so neither can be
+//! redacted.
 //!
 //! ```text
 //! copy found -> notice stored -> 30 days pass -> restore points, then snapshots, then the log up to a later snapshot are removed
@@ -27,13 +28,14 @@ const NOTICE_SECONDS: u64 = 30 * DAY_SECONDS;
 /// The last part of that time, in which the cluster is not healthy, so that no operator misses the notice.
 const LAST_CALL_SECONDS: u64 = 7 * DAY_SECONDS;
 
-/// The notices of one group.
+/// The objects that announce the deletion of the oldest part of one group's backup.
 pub(super) struct Notices<'a> {
     store: &'a Store,
     group: u64,
     /// The retention period of the backup in seconds, if it has one.
     period: Option<u64>,
-    /// For each notice, the highest index of an entry or a snapshot with a copy, and the Unix time of their removal.
+    /// For each notice, the highest index of an entry or a snapshot that contains an erased attachment, and the Unix
+    /// time at which the backup up to there is deleted.
     all: Vec<(u64, u64)>,
 }
 
@@ -61,7 +63,7 @@ impl<'a> Notices<'a> {
         })
     }
 
-    /// Removes what the notices that are due cover.
+    /// Deletes the parts of the backup whose period of notice has ended.
     pub(super) async fn carry_out(&self) -> Result<(), ObjectError> {
         let (store, group) = (self.store, self.group);
         let due = self.all.iter().filter(|(_, at)| *at <= store.second());
@@ -88,7 +90,8 @@ impl<'a> Notices<'a> {
         truncated.map_err(|error| ObjectError::of_job(&segments_of(group), error))
     }
 
-    /// Gives notice of the copies up to this index, unless that was done, and returns the report about them.
+    /// Announces that the backup up to this index will be deleted, unless that was announced before. Returns
+    /// the warning for the operator.
     pub(super) async fn give(&self, index: u64) -> Result<ObjectError, ObjectError> {
         let (store, now) = (self.store, self.store.second());
         let wait = self.period.unwrap_or(NOTICE_SECONDS);

@@ -16,7 +16,8 @@ use crate::runner::Store;
 /// The bytes of entries after which the other procedures of the thread get a turn.
 const TURN_BYTES: usize = 4 << 20;
 
-/// Redacts the segments that may have erased keys. `known` has the owners of the segments that were read before.
+/// Redacts the segments that may have erased keys. For each segment that was read before, `known` says whose
+/// keys it contains.
 pub(super) async fn redact_all(
     store: &Store,
     group: u64,
@@ -179,7 +180,8 @@ impl Log<'_> {
     }
 
     async fn spend(&self, spent: &mut usize, payload: &[u8]) {
-        // A packed payload takes several times its bytes of work, and an empty one some.
+        // Charge a multiple of the payload's size, because it has to be unpacked, and a fixed cost
+        // for each entry.
         *spent += 4 * payload.len() + 128;
         if *spent >= TURN_BYTES {
             *spent = 0;

@@ -14,7 +14,8 @@ use crate::name::{Owner, StateName};
 use crate::runner::Store;
 use crate::state::{Block, File, State};
 
-/// The longest time from the first new block to the new table. Retention spares new blocks for twice as long.
+/// The longest time between storing the first redacted block and storing the snapshot's new table of blocks.
+/// Retention keeps unreferenced new blocks for twice as long.
 const DURATION_NS_MAX: u64 = GRACE / 2 * 1_000_000_000;
 
 /// Replaces a stored snapshot if it has erased keys. Returns true if the store may have another in its place, and sets

@@ -279,8 +279,8 @@ impl Files<'_> {
     ) -> Result<Vec<u8>, ReplayError> {
         let (mut progress, mut reply) = (None, Vec::new());
         if let Some(old) = machine.old_history_mut() {
-            // This tells the reader the present time. It dates its loads by that, and would take them for
-            // timed out after a pause between two reads.
+            // Pass the present time to the state machine first. After a long pause between two reads, it
+            // would otherwise consider its new page loads timed out.
             let mut requests = FileRequests::new(group, None, Trust::Nothing);
             requests.run(self, old, |_| true).await?;
         }

@@ -64,7 +64,8 @@ impl LeapWatch {
     }
 }
 
-/// The present, and the leaps before it. All times are in nanoseconds since the Unix epoch.
+/// The current time, and the leaps (forward jumps of the group's time) before it. All times are in
+/// nanoseconds since the Unix epoch.
 pub(super) struct Ages {
     pub(super) newest_restore_point: Option<u64>,
     /// The current time, by the slowest of the available clocks.
@@ -97,7 +98,8 @@ impl Ages {
         })
     }
 
-    /// Returns the spans up to the present that are no leaps, oldest first.
+    /// Returns the periods up to the present in which time has passed normally, without a leap,
+    /// oldest first.
     fn witnessed(&self) -> Vec<Range<u64>> {
         let (mut spans, mut from) = (Vec::new(), 0);
         for leap in &self.leaps {
@@ -109,7 +111,7 @@ impl Ages {
         spans
     }
 
-    /// Returns the function from a time to its age.
+    /// Returns a function that computes the age of a time, without counting leaps.
     pub(super) fn of_times(&self) -> impl Fn(u64) -> u64 + use<> {
         let spans = self.witnessed();
         move |time| {

@@ -27,7 +27,8 @@ pub(super) struct PreviousStore<S> {
     runner: Runner<S>,
     reader: PartReader,
     reads: Queue,
-    /// The search for a history of this cluster, which a founding waits for.
+    /// The running check whether this store has a backup of the cluster. A new cluster does not
+    /// begin before it has ended.
     search: Option<Procedure<'static, Result<StoredHistory, ObjectError>>>,
     /// The monotonic time at which the next search begins, while one is needed.
     search_at: Option<u64>,
@@ -43,7 +44,8 @@ impl<S> PreviousStore<S> {
 }
 
 impl<S: ObjectStore> PreviousStore<S> {
-    /// Tells a node that may be about to found its cluster whether this store has a history of it.
+    /// Checks whether this store has a backup of a cluster with this number, and passes the result
+    /// to a new node that waits to begin the cluster.
     fn look_for_history(&mut self, expectation: &Expectation, now: u64, wall: u64) {
         if self.search_at.take_if(|at| *at <= now).is_some()
             && expectation.node_founding().id() == 0
