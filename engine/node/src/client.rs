@@ -106,11 +106,13 @@ pub struct Client {
     overdue_at: Time,
     sessions: BTreeMap<GroupId, Session>,
     caller: Option<Caller>,
-    /// The directory of the groups, if the state machine has one and the client follows it.
+    /// The directory that says which group keeps which data, if the state machine has one and the
+    /// client uses it.
     directory: Option<Box<dyn GroupDirectory>>,
     /// True if a group has refused a request because it has a newer directory.
     is_outdated: bool,
-    /// The number of groups in the last directory, which the client keeps when it forgets that directory.
+    /// The number of groups when the client last had a directory. It stays valid after
+    /// `forget_directory`.
     known_groups: u64,
 }
 
@@ -313,7 +315,8 @@ impl Client {
         Ok(result)
     }
 
-    /// Shows a reply to the session. Returns true if the request goes to the same node again, under another number.
+    /// Passes a reply to the client's session. Returns true if the request must be sent to the same node again,
+    /// under another request number.
     fn is_sent_anew(
         &mut self,
         node: NodeId,
@@ -392,7 +395,7 @@ impl Client {
         connection.set_timeout(left(deadline)?);
         let session = self.session(&head);
         let head = &session.label(head);
-        // Only a node that supports level 7 tells its founding.
+        // A node that reports a founding id supports format level 7, and therefore offers sessions.
         session.sending(connection.welcome().founding.is_some());
         connection.queue_for(
             self.caller_name(),

@@ -68,7 +68,8 @@ pub struct Node {
     writer: NoticeWriter,
     /// The node's knowledge of its object store, if it has one.
     expected_store: Option<backup::identity::Expectation>,
-    /// What the clients within this node demand of the nodes that they reach.
+    /// The founding id that this node's internal clients expect of every node to which they
+    /// connect.
     expected_founding: ExpectedFounding,
     tls: Option<Tls>,
 }
@@ -119,7 +120,8 @@ impl Node {
         self.folder.node()
     }
 
-    /// Returns what the clients within this node demand of the nodes that they reach.
+    /// Returns the founding id that this node's internal clients expect of every node to which they
+    /// connect.
     #[must_use]
     pub fn expected_founding(&self) -> ExpectedFounding {
         self.expected_founding.clone()
@@ -190,7 +192,7 @@ impl Node {
             Ok(()) => notices.say(Severity::Info, "end", 0, "has stopped".to_owned()),
             Err(error) => notices.say(Severity::Error, "end", 0, format!("failed: {error}")),
         }
-        // The writer's lines go first, as they have happened first.
+        // Flush the queued log lines now, because they precede anything that is logged afterwards.
         drop((notices, writer));
         result.and(backup.end())
     }

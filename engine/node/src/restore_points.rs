@@ -97,7 +97,8 @@ type Answers = Vec<(u64, Option<Bytes>)>;
 pub(crate) struct BackupThreads {
     threads: Vec<ServiceThread>,
     last: Option<FinalRestorePoint>,
-    /// True if the lack of the final restore point is an error.
+    /// True if a stop fails, and does not merely warn, when the backup lacks the node's last
+    /// changes.
     pub(crate) demands_last: bool,
 }
 

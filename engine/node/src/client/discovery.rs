@@ -30,7 +30,7 @@ const GRACE_PERIOD: Duration = Duration::from_millis(500);
 pub struct Discovery {
     /// The cluster's nodes, as far as their addresses are known.
     pub layout: Layout,
-    /// The founding of which the clients accept nodes.
+    /// The founding id that a node must have for the clients to accept it.
     pub founding: ExpectedFounding,
     /// The certificates with which the clients connect.
     pub tls: Option<Tls>,
@@ -180,7 +180,7 @@ impl Discovery {
         }
     }
 
-    /// Makes the clients accept only nodes of this founding.
+    /// Makes the clients accept only nodes with this founding id.
     pub fn expecting(self, founding: ExpectedFounding) -> Self {
         Self { founding, ..self }
     }

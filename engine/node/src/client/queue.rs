@@ -18,7 +18,7 @@ pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The calls that the worker has not taken yet.
 #[derive(Debug, Default)]
 pub struct Waiting<C> {
-    /// The calls.
+    /// The queued calls, in a container that the kind of client chooses.
     pub calls: C,
     /// True while the worker sleeps and could send a call at once.
     pub awaits_call: bool,

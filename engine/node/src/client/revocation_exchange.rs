@@ -24,7 +24,7 @@ const CATCH_UP_NS: u64 = 2_000_000_000;
 /// The limit on the pages of one document, which has room for several of the longest lists.
 const PAGES_MAX: u64 = 512;
 
-/// One node's side of the exchange.
+/// The state with which one node fetches its peers' lists of revoked certificates and tokens.
 pub(crate) struct RevocationExchange {
     revocations: Revocations,
     client: Client,

@@ -24,7 +24,7 @@ pub(super) struct Session {
 /// What a reply means for a request, beyond its status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Heard {
-    /// The status applies.
+    /// The reply's status is the outcome of the request.
     Status,
     /// The request was not executed, and is sent again at once under another number.
     Again,
@@ -65,7 +65,8 @@ impl Session {
         self.is_out || self.is_in_doubt
     }
 
-    /// Returns the head with the session's number, or with the wish for a session.
+    /// Returns the head with the next request number of the session, or marked as a request for a
+    /// session if there is none yet.
     pub(super) const fn label(&self, mut head: RequestHead) -> RequestHead {
         match self.number {
             Some(number) => head.number = number,
@@ -74,7 +75,8 @@ impl Session {
         head
     }
 
-    /// Records an attempt. A node that offers sessions executes no write that asks for one.
+    /// Records that an attempt is being sent. An attempt that asks for a session cannot be
+    /// executed, provided that the node offers sessions.
     pub(super) const fn sending(&mut self, offers_sessions: bool) {
         self.is_in_doubt |= self.is_out;
         self.is_out = self.is_open() || !offers_sessions;

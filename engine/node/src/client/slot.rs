@@ -48,7 +48,8 @@ pub struct Filled<T>(Arc<Slot<T>>, Wakers);
 
 impl<T> Drop for Filled<T> {
     fn drop(&mut self) {
-        // A thread creates the signal before it looks for the result, so without one nobody blocks.
+        // A waiting thread creates the signal before it checks for the result. If there is no
+        // signal, no thread is blocked.
         if let Some(signal) = self.0.signal.get()
             && std::mem::take(&mut *signal.has_sleepers())
         {

@@ -84,7 +84,8 @@ pub struct Question {
     pub body: Bytes,
     /// The body's CRC-32.
     pub crc: u32,
-    /// The waits of its calls until the time `head.sent_at`.
+    /// The times for which the calls in this request had already waited at `head.sent_at`, for the
+    /// latency measurements.
     pub waits: Waits,
 }
 
@@ -126,7 +127,6 @@ struct Connection {
 struct Upstream {
     /// The node's index in the layout.
     place: usize,
-    /// The core's number.
     core: u16,
     node: NodeId,
     address: SocketAddr,
@@ -453,7 +453,7 @@ impl Upstreams {
                 };
                 (upstream.address, codec) = (address, Codec::Lz4);
             }
-            // Certificates tell the regions apart.
+            // A remote region is identified by its certificate, so its founding id is not checked.
             let (cluster, founding, reception) = match upstream.region {
                 Some((cluster, _)) => (cluster, Default::default(), self.peering_tls.as_ref()),
                 None => (self.cluster, self.founding.clone(), self.reception.as_ref()),
@@ -490,7 +490,8 @@ impl Upstreams {
     pub fn open_channels(&mut self, local: &NodeChannels, now: Time) -> Vec<(usize, u16)> {
         let is_local = |upstream: &Upstream| upstream.node == local.node;
         if let Some(at) = self.upstreams.iter().position(is_local) {
-            // A channel has no handshake that would end a doubt about the number of cores.
+            // Take the number of cores from the channels, because they have no handshake that would
+            // report it.
             self.note_cores(at, |known| known.confirm(local.channels.len() as u16, now));
         }
         let mut dropped = Vec::new();

@@ -52,7 +52,7 @@ impl shard::clock::Clock for SystemClock {
 /// has advanced the wall clock.
 #[derive(Clone, Debug, Default)]
 pub struct NodeClock {
-    /// The clock of a test, if the node runs in one.
+    /// The adjustable clock of a test ledger, if the node belongs to one.
     pub of_test: Option<Arc<TestClock>>,
 }
 

@@ -1,6 +1,7 @@
 //! Rewrites messages for a program that embeds a node, and so has a builder in place of the flags of `quorate start`.
 
-/// Each flag that a message may name, and what takes its place in a program.
+/// Each flag that an error message may name, and the builder's method that an embedding program
+/// uses instead.
 const METHODS: [(&str, &str); 18] = [
     ("--accept-loss", "Losses::accepting"),
     ("--cold", "cold"),

@@ -72,7 +72,7 @@ pub enum Stranger {
     Unreadable(ErrorKind),
 }
 
-/// A connection whose owner is wanted, and the receiver of the answer.
+/// A request to look up the user at the other end of a connection, with the receiver of the answer.
 type Question = (Option<Ends>, Box<dyn FnOnce(Owner) + Send>);
 
 /// The handle to a thread that checks accepted connections. The thread ends with the last clone.
@@ -230,7 +230,8 @@ impl Admission for UserCheck<IpAddr> {
             let (stream, from, owner) = Self::take(self)?;
             let refusal = match owner {
                 Ok(_) => None,
-                // Nobody is left to be told, and a health check closes its connection at once.
+                // Drop a closed connection silently. No client is left to get a refusal, and health
+                // checks close theirs at once.
                 Err(Stranger::Closed) => continue,
                 Err(Stranger::OtherUser(user)) => Some(Refusal::OtherUser(user)),
                 Err(_) => Some(Refusal::OtherUser(Refusal::UNKNOWN_USER)),

@@ -14,7 +14,8 @@ pub use crate::network::revocations::exchange::{Refusals, Revocations, RevokedTo
 /// The size limit of a file, which has room for several of the longest lists.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// One such file in a data folder. Revocations only ever grow, so their number tells whether it is current.
+/// A file of revoked certificates or tokens in a data folder. Revocations are never removed, so their
+/// number tells whether the file is current.
 #[derive(Debug)]
 pub struct RevocationFile {
     dir: PathBuf,

@@ -14,8 +14,8 @@ use crate::restore_points::{BackupThreads, RestorePoints, rebuilding};
 use crate::telemetry::backup::BackupAge;
 
 impl NodeBuilder {
-    /// Describes a state machine that has barriers of its own, as the built-in ledger does. The backup of any other
-    /// needs no description.
+    /// Tells the backup how to handle a state machine that implements backup barriers itself, as the built-in
+    /// ledger does. Other state machines do not need this call.
     pub fn restorable(mut self, machines: Arc<dyn Restorable>) -> Self {
         self.restorable = Some(machines);
         self

@@ -57,7 +57,8 @@ pub struct NodeBuilder {
     pub clear_accounts: Option<PathBuf>,
     /// The age of the backup, which the node's status shows.
     pub(super) backup: Option<BackupAge>,
-    /// The description of a state machine that has barriers of its own.
+    /// What the backup must know about the state machine, if that implements backup barriers
+    /// itself.
     pub(super) restorable: Option<Arc<dyn Restorable>>,
     pub(crate) cold_every: Periods,
     /// The options for old history.
@@ -68,7 +69,8 @@ pub struct NodeBuilder {
     /// The request latencies at the gateway and the HTTP API. Like the HTTP API itself, they outlast a
     /// restart of the node.
     pub(crate) front_ends: FrontEnds,
-    /// The place at which a server's node offers channels to its cores.
+    /// The registry from which the clients in the same process take in-memory channels to the
+    /// cores.
     pub local_cores: Option<LocalCores>,
     /// The clocks from which the groups take their time.
     pub clock: NodeClock,

@@ -19,7 +19,7 @@ pub const START: &str = "start the node of";
 pub const MAP_FILE: &str = "map-used";
 const COLD_MARKER: &str = "cold-used";
 
-/// A protective setting, and the part that it has in one start.
+/// A security setting that a node remembers, and whether the present start has it and needs it.
 #[derive(Clone, Copy, Debug)]
 pub struct Protection {
     /// The setting's flag in `quorate start`.

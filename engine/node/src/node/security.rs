@@ -53,7 +53,8 @@ pub struct Security {
     keys: Option<FolderKeys>,
     pub(super) stores_clear: bool,
     pub(super) gateway_users: Option<LocalUsers>,
-    /// True if the gateway exists only for this process, so that its users are no choice of the operator.
+    /// True if the gateway exists only for this process, so that its list of users is not a setting of
+    /// the operator, and is not remembered.
     pub(super) is_gateway_private: bool,
     revocations: Revocations,
 }
@@ -94,7 +95,8 @@ impl Security {
         self
     }
 
-    /// The gateway serves only this process's own user and root, as a means of the HTTP API.
+    /// Marks the gateway as one that only the node's HTTP API uses. It then serves only root and
+    /// this process's own user.
     #[must_use]
     pub fn with_private_gateway(mut self) -> Self {
         self.is_gateway_private = true;
@@ -318,8 +320,8 @@ impl SecurityReport {
         }
     }
 
-    /// Returns whether this report has any content. A ledger's has none without a gateway, a backup, an origin or
-    /// security settings.
+    /// Returns whether this report has any content. It is empty for a built-in ledger without a gateway, a
+    /// backup, an origin or security settings.
     pub(crate) fn has_news(&self) -> bool {
         let has_security = self.security.tls.is_some() || self.security.region.is_some();
         self.application.ledger.is_none()

@@ -13,7 +13,7 @@ type Job = Box<dyn FnOnce(&mut Core) + Send>;
 
 /// A message from a core that is at work.
 enum News<T> {
-    /// It has handled this many further bytes.
+    /// The core has processed this many further bytes.
     Progress(u64),
     /// The core with this number has a result.
     Done(usize, T),

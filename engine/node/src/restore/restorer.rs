@@ -46,8 +46,8 @@ impl Restorer {
         })
     }
 
-    /// Returns the restorer for state machines that have barriers of their own. `machines` gets the limits of
-    /// the cluster that has made the backup.
+    /// Returns the restorer for state machines that implement backup barriers themselves. `machines` gets the
+    /// limits of the cluster that has made the backup.
     #[must_use]
     pub fn with(machines: impl Fn(Limits) -> Arc<dyn Restorable> + Send + Sync + 'static) -> Self {
         Self(Arc::new(machines))

@@ -25,11 +25,12 @@ pub struct Standby {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StandbyStatus {
-    /// The time up to which it has applied everything, in nanoseconds since the Unix epoch.
+    /// The time up to which the standby has applied the backup, in nanoseconds since the Unix
+    /// epoch.
     pub time: Option<u64>,
-    /// The reason why it does not follow at present.
+    /// The reason why the standby cannot follow the backup at present.
     pub trouble: Option<String>,
-    /// True if it has ended, and will not try again.
+    /// True if the standby has ended, and will not try again.
     pub has_ended: bool,
 }
 
@@ -132,7 +133,7 @@ impl Standby {
     /// Returns the errors of that restore. If the store is gone, the error names the time that can be restored
     /// without it.
     pub fn promote(mut self, at: Option<u64>) -> Result<Origin, RestoreFailure> {
-        // The restore meets the standby's error again, if that still matters.
+        // Ignore the standby's error. If its cause persists, the restore fails with it too.
         let _ = self.end();
         (self.restorer).restore(&self.options, at, &|progress| progress.log())
     }

@@ -1,4 +1,4 @@
-//! Proves a backup, by reading all its objects and replaying its newest restore point.
+//! Verifies a backup by reading all its objects and replaying its newest restore point.
 
 use std::collections::BTreeSet;
 use std::fs;

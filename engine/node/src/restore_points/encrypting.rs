@@ -130,7 +130,8 @@ impl Encrypter<'_> {
                     // Unless the store has refused something, the next attempt confirms the result.
                     trouble => (trouble.or(self.record.trouble()), backoff),
                 },
-                // Nothing suggests objects in clear, so repeating a refused check is not worth its cost.
+                // The store has denied the check, and nothing suggests that it has unencrypted objects,
+                // so do not keep retrying.
                 Err(JobError::Store(StoreError::Denied(_))) if self.progress.is_none() => return,
                 Err(error) => {
                     let text =
@@ -172,7 +173,8 @@ impl Encrypter<'_> {
             return Ok(Attempt::Foreign(name));
         }
         log::info!(target: TARGET, "encrypts the objects that were stored in clear, from {name} on");
-        // No retention counts on the locks in the previous store, so they need no more time than they have.
+        // The backup's retention does not rely on the previous store, so the locks there need not be
+        // extended.
         let own = self.node.cold.stay.policy();
         let policy = self.previous.as_ref().map_or(own, |_| Policy::Keep);
         let encrypt = async |store: &Store| {

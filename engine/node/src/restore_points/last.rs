@@ -99,7 +99,8 @@ impl Need {
     fn of(barriers: Marks, closed: Option<u64>) -> Option<Self> {
         let (changed_at, marked_at) = (barriers.changed_at.get(), barriers.marked_at.get());
         let time = match closed {
-            // A replica that has not applied the rise of its level yet has nothing to back up.
+            // A replica that is still below the format level that backups need has nothing to back
+            // up.
             _ if u64::from(barriers.level) < BACKUP_LEVEL.into() => 0,
             _ if changed_at < marked_at => barriers.marked_time.get(),
             closed => closed?,

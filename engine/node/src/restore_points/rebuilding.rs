@@ -110,8 +110,9 @@ struct Tried {
 }
 
 impl Tried {
-    /// An attempt may have come before the upload of the entry that it lacks, as to a new store. So it is soon
-    /// repeated, and reported only when the stored log has stopped growing.
+    /// Schedules the next attempt after a failure. The entry that the attempt lacked may still be on its way
+    /// to the store, for example to a new one. The attempt is then repeated soon, and its failure is reported
+    /// only when the stored log has stopped growing.
     fn after(last: Option<&Self>, chapter: u64, awaited: Option<u64>, now: u64) -> Self {
         let earlier = last.and_then(|last| last.awaited);
         let awaited =

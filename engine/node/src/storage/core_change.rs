@@ -37,7 +37,8 @@ pub const CHANGE_CORES: &str = "change the cores of";
 /// unused files that are kept for the operator.
 const OLD: &str = "old";
 pub(super) const SET_ASIDE: &str = "set-aside";
-/// The empty file with which renaming is tried.
+/// The name of an empty file that is renamed as a test, to check that two folders are on one file
+/// system.
 const TRIAL: &str = "trial.partial";
 
 fn new_folder(dir: &Path, cores: u16) -> PathBuf {

@@ -67,7 +67,8 @@ pub const ARCHIVE: &str = "archive";
 pub const LOCK: &str = "LOCK";
 const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
-/// Only 0.1.3 reads this line, in a folder that returns to it before the cluster's level has risen.
+/// Only version 0.1.3 reads this line. It needs the line if a node returns to that version before
+/// the cluster's level is raised.
 const LEVEL_LINE: &str = "# level ";
 const FOUNDERS_LINE: &str = "# founders ";
 /// The empty file that marks a folder as formatted for a cluster that keeps each group on only some of

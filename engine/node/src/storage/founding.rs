@@ -16,7 +16,8 @@ pub(crate) const NAME: &str = "founding";
 /// The file that names the state machine of a restored folder, which has no record before its first start.
 const RESERVATION: &str = "machine";
 
-/// Keeps other state machines out of a folder that has no record yet.
+/// Records the state machine's name in a restored folder, so that no other state machine can start
+/// there before the file `founding` exists.
 pub(crate) fn reserve(dir: &Path, machine: &str) -> Result<(), EngineError> {
     replace_file(dir, RESERVATION, machine)
 }
@@ -79,8 +80,8 @@ pub(crate) fn read(dir: &Path, machine: &str) -> Result<Option<FoundingRecord>, 
     }
 }
 
-/// Returns what the node of a folder knows of its founding. The folder must be locked before any of
-/// that changes.
+/// Loads a node's founding id and related facts from its folder. The caller must lock the folder
+/// before it changes any of them.
 ///
 /// # Errors
 /// Returns the errors of [`read`].

@@ -16,7 +16,7 @@ pub(crate) const NAME: &str = "cold-store";
 const BYTES_MAX: u64 = 1_024;
 const OWNED: &str = "no identity\n";
 
-/// The record of one address.
+/// The data folder's record of which store the node has found at one address.
 pub(crate) struct KnownStore {
     path: PathBuf,
     /// The first line, which has a hash of the address.

@@ -48,7 +48,7 @@ pub(crate) fn was_copied_in_use(dir: &Path) -> bool {
 #[derive(Debug)]
 pub(crate) struct LastStart {
     dir: PathBuf,
-    /// The time of the first start in this very folder.
+    /// The time of the first start since the folder was formatted or copied.
     since_ns: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Finds and deletes the files with keys of attachments that a repair has set aside a week ago or earlier.
+//! Finds and deletes files that a repair has set aside at least a week ago, because they may hold the keys
+//! of erased attachments.
 //!
 //! Those are the copies of cores' folders, and the snapshots that were moved out of a core's archive. Chapters and
 //! manifests have no keys.
@@ -24,7 +25,7 @@ pub fn expired(data_dir: &Path, cores: u16, now: u64) -> io::Result<Vec<PathBuf>
     for core in 0..cores {
         for file in entries(&core_dir(data_dir, core).join(ARCHIVE).join(SET_ASIDE))? {
             let name = name_before(&file, '.').and_then(Name::parse);
-            // The move has set the file's status change time.
+            // The file's ctime says when it was set aside, because moving a file updates it.
             if name.is_some_and(|name| name.kind == FileKind::Snapshot)
                 && u64::try_from(fs::metadata(&file)?.ctime()).is_ok_and(is_old)
             {

@@ -4,7 +4,8 @@
 //!
 //! - An accepted loss is recorded once its groups work, so a node that restarts earlier carries on with it.
 //! - A take-over is recorded with the identity of the record's own file, which a copy of the folder does not have.
-//! - A new folder cannot know what the flags have done on the disk before it, so it counts both as used.
+//! - A newly formatted folder cannot know whether the flags were used on the disk that it replaces, so
+//!   it counts both as used.
 //!
 //! A flag that is used up is ignored and not refused, because a supervisor must be able to restart the node.
 
@@ -122,7 +123,7 @@ pub(super) fn identity(file: &File) -> io::Result<String> {
 }
 
 fn read(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, EngineError> {
-    // The limit has room for the numbers of all groups.
+    // The size limit is large enough for a record that lists all groups.
     let path = dir.join(name);
     match wal::whole_file::read(&path, 16 << 20) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -1,5 +1,5 @@
-//! What a node tells monitors and tools about an application that they do not know. The built-in ledger tells
-//! nothing, because they know it.
+//! The names and counters with which a node describes an embedded application to monitors and tools. A node
+//! of the built-in ledger sends none, because the tools know that ledger.
 
 use std::collections::BTreeMap;
 

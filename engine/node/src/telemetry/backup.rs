@@ -38,7 +38,8 @@ const FREE_OBJECT: &str = "check that object, the keys and the node's rights in 
 /// The remedy for old versions that the store refuses to list or to delete.
 const GRANT_RIGHT: &str = "grant the nodes that right; they try again every minute";
 
-/// The choice that an operator has about the times whose replay needs an erased text.
+/// The advice for a backup whose oldest part will be deleted because it contains an erased
+/// attachment.
 const KEEP_TIMES: &str = "every transfer stays; to keep those times and the text, give all nodes a long --cold-retention expire:TIME, or choose a short one to end the wait sooner";
 
 /// A handle to a node's knowledge of the backup. Clones share it.
@@ -70,7 +71,8 @@ struct Known {
     unrebuilt: BTreeMap<u64, Value>,
     /// The trouble to report while the store has objects from before the encryption.
     clear_objects: Option<Trouble>,
-    /// The same for the store in `--cold-previous`.
+    /// The trouble to report while the store in `--cold-previous` has objects from before the
+    /// encryption.
     clear_previous: Option<Trouble>,
     /// The trouble to report while the bucket lacks the object lock that the retention needs.
     missing_locks: Option<Trouble>,
@@ -355,7 +357,7 @@ impl Known {
 }
 
 /// Returns the trouble about erased keys in the store. A refusal to delete old versions is a failure, because it
-/// concerns every erasure and a right ends it.
+/// affects every erasure, and the operator can end it by granting a permission.
 fn unredacted_of(report: &Report) -> Option<Trouble> {
     let versions = report.versions_error.as_ref();
     if let Some(error) = versions.filter(|error| is_refusal(error)) {

@@ -105,9 +105,9 @@ pub struct RegionView {
     pub cluster: u64,
     /// True for a decision cluster.
     pub decides: bool,
-    /// Its state.
+    /// The region's health.
     pub health: Health,
-    /// The reason why it is silent.
+    /// The reason why the region does not answer, if it is silent.
     pub cause: Option<String>,
     /// Its latitude and longitude, from its nodes or from its first site in the map.
     pub coordinates: Option<(f64, f64)>,

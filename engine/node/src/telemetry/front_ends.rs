@@ -74,7 +74,8 @@ impl Stages {
         }
     }
 
-    /// Puts the wait in the socket before the first stage of a new request, which joins this many calls.
+    /// Adds the time that a new request has waited in its socket as its first stage, and records how
+    /// many calls the request combines.
     #[must_use]
     pub fn after_arrival(self, arrived: Time, calls: u16) -> Self {
         let (mut stages, (first, now)) = (Self::new("arrive", arrived), self.starts[0]);
@@ -87,7 +88,7 @@ impl Stages {
         self.starts[0].1
     }
 
-    /// Returns the number of calls that the request joins.
+    /// Returns the number of client calls that the request combines.
     pub const fn calls(&self) -> u16 {
         self.calls
     }
@@ -173,7 +174,7 @@ pub struct FrontEnds {
     busy: Arc<AtomicU64>,
 }
 
-/// The nodes of the cluster.
+/// The cluster's members, against which a front end checks a write's demand for copies.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Members {
     /// The ids of the nodes that this node knows, or none before the first report.
@@ -188,7 +189,8 @@ struct Recorded {
     durations: Durations,
     /// The slowest recent requests, slowest first.
     slowest: Vec<TimedRequest>,
-    /// The number of those that are listed.
+    /// The number of the slowest requests that are shown. The others are kept only for lookups by
+    /// trace id.
     listed: usize,
     purged_at: Time,
 }
@@ -224,7 +226,7 @@ impl FrontEnds {
         self.busy.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of those requests.
+    /// Returns the number of requests that the front ends have refused as busy.
     #[must_use]
     pub fn busy(&self) -> u64 {
         self.busy.load(Ordering::Relaxed)

@@ -134,7 +134,8 @@ counters! {
     ignored,
     /// The number of registrations dropped by the rate limit of their client identity.
     flooded,
-    /// Requests left to the leader's gateway.
+    /// The number of requests that this gateway did not execute, because the gateway on the
+    /// leader's node receives them too.
     left_to_leader,
     /// The number of sessions evicted.
     evictions,

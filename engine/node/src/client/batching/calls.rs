@@ -21,13 +21,13 @@ const RUN_COMMANDS_MAX: usize = 8_192;
 const COMMAND_BYTES: usize = 16;
 const RUN_BYTES: usize = 512;
 
-/// The place of a run's replies.
+/// The shared slot in which the worker leaves the replies to a run of commands.
 pub(super) type RunSlot = Arc<Slot<Option<Replies>>>;
 
-/// The place that is filled when the queue may have room.
+/// The shared slot that the worker fills to signal that the queue may have room again.
 pub(super) type RoomSlot = Arc<Slot<bool>>;
 
-/// What a caller asks for.
+/// The commands or the read that a caller submits.
 #[derive(Debug)]
 pub(super) enum Call<'a> {
     Write(u8, Cow<'a, [u8]>),
@@ -155,7 +155,7 @@ impl Drop for Room {
     }
 }
 
-/// The group of a run, and whether the run is a read.
+/// The key of one queue of runs, which consists of their group and whether they are reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lane {
     pub(super) group: GroupId,
@@ -233,7 +233,8 @@ pub(super) fn enqueue<'a>(
     if !waiting.is_closed && run.left() > 0 {
         let runs = waiting.calls.lanes.entry(lane).or_default();
         runs.push_back(run);
-        // Behind another run, this one waits for a reply, which wakes the worker anyway.
+        // Wake the worker only for the first run in its queue. A later one has to wait for a reply,
+        // which wakes the worker anyway.
         if runs.len() == 1 {
             handle.notify(waiting);
         }

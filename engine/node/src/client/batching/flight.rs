@@ -1,4 +1,5 @@
-//! A run on its way through its group, one request at a time. It does no I/O.
+//! Splits a *run*, a list of commands to be executed in order, into requests to its group, and
+//! interprets their replies. It does no I/O.
 //!
 //! - A refused batch is halved until the refused command is alone. The batches then grow again.
 //! - If a batch is refused while an earlier attempt may still be executed, an empty batch is sent under the same
@@ -32,14 +33,15 @@ pub(super) struct Sender {
 pub(super) struct Flight {
     pub(super) lane: Lane,
     pub(super) run: Run,
-    /// A read uses only the identity.
+    /// The client identity and the session with which the run is sent. A read needs no session.
     pub(super) sender: Sender,
     body: Bytes,
     crc: u32,
     /// The number of commands that wait for the request in flight, and the most that the next may have.
     count: usize,
     count_max: usize,
-    /// True if the request's commands were replaced by none.
+    /// True if the request is being repeated as an empty batch, to settle whether its earlier
+    /// attempt was executed.
     is_emptied: bool,
     busy: u32,
 }
@@ -47,7 +49,7 @@ pub(super) struct Flight {
 /// The next step after a reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// The same request is repeated, when and where the search for the leader says.
+    /// The same request is sent again. The search for the leader decides when, and to which node.
     Repeat,
     /// The run goes on at once, unless it has no commands left.
     GoOn,
@@ -105,7 +107,8 @@ impl Flight {
             ..RequestHead::default()
         };
         if self.lane.is_read {
-            // A write that asks for a session is not executed, so one cannot be repeated by mistake.
+            // If the operation is really a write, the group refuses it for lack of a session, so
+            // repeating this query cannot execute anything twice.
             head.operation = self.run.commands.get(0).0;
             head = Session::default().label(head);
         } else {
@@ -172,10 +175,12 @@ impl Flight {
         let counts = usize::from(!self.is_emptied)..=self.count;
         let ranges = batch::replies(&body).filter(|ranges| counts.contains(&ranges.len()));
         let Some(ranges) = ranges.filter(|_| self.sender.session.is_open()) else {
-            // The state machine has taken the batch for a command of its own.
+            // The reply is not that of a batch, so the state machine has treated the batch as one
+            // of its own commands.
             return (self.run.replies).fail(self.count, CallError::OutcomeUnknown);
         };
-        // A larger batch with such replies would be cut short, and the log would have its rest twice.
+        // Limit the next batch by the size of these replies. If its replies did not fit, the
+        // remaining commands would have to be sent and logged a second time.
         self.count_max = match body.len() > KEPT_BYTES_MAX / 3 {
             true => ranges.len(),
             false => self.count_max.saturating_mul(2),

@@ -15,7 +15,8 @@ use crate::client::queue::Handle;
 use crate::client::slot::{Slot, Turn};
 use crate::config::clock::SystemClock;
 
-/// A call on its way, and its task's place among those that wait with it.
+/// The state of a submitted call, and the position of its task among the tasks that wait for the
+/// same result.
 #[derive(Debug)]
 pub(super) struct Ticket(Stage, Turn);
 

@@ -35,7 +35,7 @@ const PATIENCE_NS_MAX: u64 = 32_000_000_000;
 /// How often the worker looks for overdue requests and dead connections.
 const LOOK_NS: u64 = 50_000_000;
 
-/// A flight, with its search for the leader.
+/// A run of commands in flight, together with the state of its search for the group's leader.
 struct Trip {
     flight: Flight,
     attempts: Attempts,
@@ -44,7 +44,7 @@ struct Trip {
     patience_ns: u64,
 }
 
-/// A trip whose attempt waits for a reply.
+/// A run of commands whose latest request was sent and waits for its reply.
 struct Sent {
     trip: Trip,
     node: NodeId,
@@ -52,7 +52,8 @@ struct Sent {
     at: Time,
 }
 
-/// The number of a lane's runs in flight, and the senders of its earlier ones.
+/// For the reads or the writes of one group, the number of runs in flight, and the idle sessions
+/// that can be reused.
 #[derive(Default)]
 struct Usage {
     flights: usize,

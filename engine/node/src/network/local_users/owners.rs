@@ -38,7 +38,7 @@ pub(super) struct Ends {
 
 pub(super) type Owner = Result<u32, Stranger>;
 
-/// The open means of asking the kernel.
+/// The open netlink socket and `/proc` files through which the owners of sockets are looked up.
 pub(super) struct Owners {
     diagnosis: Option<Socket>,
     tables: Vec<File>,

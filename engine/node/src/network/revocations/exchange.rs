@@ -1,8 +1,9 @@
 //! The revocations that a node offers to its peers and takes from them: certificates of the cluster and of regions,
 //! and tokens.
 //!
-//! Revocations only ever grow, so nodes agree by taking the union of their lists, and need no consensus. A refusal of a
-//! holder can be taken back, so each node offers only its own, and remembers those of each peer apart.
+//! Revocations only ever grow, so nodes agree by taking the union of their lists, and need no consensus. A token file
+//! may also *refuse* all tokens of a holder, and that can be undone. So each node offers only its own refusals, and
+//! stores each peer's separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -109,7 +110,7 @@ impl Revocations {
         self.certificates.iter().any(Option::is_some) || self.state().tokens.is_some()
     }
 
-    /// Brings the document that the peers get up to date.
+    /// Rebuilds the encoded list of revocations that peers fetch, if it has changed.
     pub(crate) fn publish(&self) {
         let certificates = self.certificates.iter().flatten();
         let count: usize = certificates.map(|tls| tls.credentials().revoked()).sum();

@@ -27,8 +27,8 @@ const OTHERS: u32 = 0o037;
 const REVOKED: &str = "revoked.txt";
 /// The names of the certificate, the key, the nodes' authorities and the clients' authorities.
 const USUAL: [&str; 4] = ["cert.pem", "key.pem", "nodes.pem", "clients.pem"];
-/// The names of the first three in a secret. If `ca.crt` stood for both authorities, whoever may request a client's
-/// certificate could request a node's.
+/// The names that the first three files have in a Kubernetes TLS secret. If `ca.crt` stood for both authorities,
+/// whoever may request a client's certificate could request a node's.
 const OF_SECRET: [&str; 3] = ["tls.crt", "tls.key", "ca.crt"];
 
 /// A folder of certificates, and the names that its files have.

@@ -10,7 +10,8 @@ use crate::config::gateway::GatewayOptions;
 use crate::network::local_users::{LocalUsers, UserChecker};
 use crate::network::tls::Tls;
 
-/// The folders, relative to a holder's, in which its authority may have been copied with it.
+/// The paths, relative to a node's folder of certificates, at which the authority's private keys
+/// may have been copied by mistake.
 const AUTHORITY_FOLDERS: [&str; 3] = ["", "authority", "../authority"];
 const AUTHORITY_KEYS: [&str; 2] = ["nodes.key", "clients.key"];
 
@@ -41,7 +42,8 @@ impl Security {
         match () {
             () if self.is_gateway_private => Some(usual),
             () if options.anywhere => listed,
-            // Such a gateway may listen beyond the loopback, and only this check keeps it closed there.
+            // With TLS the gateway may listen beyond the loopback, and only the check of local users
+            // keeps out connections without a certificate.
             () if self.tls.is_some() => listed.or(Some(usual)),
             () => self.local_users(),
         }

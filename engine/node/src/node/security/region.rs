@@ -1,4 +1,5 @@
-//! What a node asks of the region to which it belongs. Only the built-in ledger has regions.
+//! The interface through which a node uses the region to which it belongs. Only the built-in ledger
+//! has regions.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -20,7 +21,8 @@ pub trait NodeRegion: Any + Debug + Send + Sync {
     /// Returns the certificates that the region shows to other regions.
     fn certificates(&self) -> &Tls;
 
-    /// Takes up what the data folder `dir` remembers of the region. Every start calls this first.
+    /// Loads what the data folder `dir` has recorded about the region, such as the last accepted
+    /// map. Every start calls this first.
     fn resume_in(&self, dir: &Path, cluster: u64);
 
     /// Checks that a cluster with this layout is the region.

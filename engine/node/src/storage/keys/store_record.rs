@@ -15,7 +15,7 @@ use crate::telemetry::notices::TARGET;
 const BYTES_MAX: u64 = 64;
 const CLEAR: &str = "clear\n";
 
-/// The record about one store.
+/// The data folder's record of whether one object store has unencrypted objects.
 #[derive(Clone, Debug)]
 pub struct StoreRecord {
     dir: PathBuf,

@@ -15,7 +15,6 @@ pub(super) type Answered = (u64, Arc<str>);
 #[derive(Debug, Default)]
 pub(super) struct Statistics {
     counts: [AtomicU64; COUNTS],
-    /// The last error.
     pub(super) trouble: Mutex<Option<Answered>>,
     /// The time since which the store has refused uploads, and its last answer.
     pub(super) refusal: Mutex<Option<Answered>>,
