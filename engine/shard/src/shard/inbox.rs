@@ -164,8 +164,7 @@ impl<D: Device, T: Transport> Shard<D, T> {
                     .receive(shared, node, connection, &head, bulk, now);
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head, now),
-            // Ignore the request until the peer has been told of the splits that its groups may have lost.
-            // The peer repeats it.
+            // Ignore the request, which the peer repeats, until that peer has been told of all splits.
             STANDINGS
                 if shared.turn.awaits_other_cores || !self.splits.has_reported_to(connection) => {}
             STANDINGS => {
