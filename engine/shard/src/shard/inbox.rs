@@ -67,6 +67,11 @@ impl<D: Device, T: Transport> Shard<D, T> {
                 self.peer_opened(connection, NodeId(node), incarnation, now);
             }
             Event::Opened(_, Remote::Client) => {}
+            // Only peers can send these kinds, so this core has closed the connection since the frame
+            // arrived. The frame is not malformed, but its sender may no longer be trusted.
+            Event::Received(connection, frame)
+                if matches!(frame.kind, Kind::ENVELOPE | Kind::FETCH | Kind::PART)
+                    && shared.cluster.peers.by_connection(connection).is_none() => {}
             Event::Received(connection, frame) => {
                 let is_valid = match frame.kind {
                     Kind::REQUEST => {

@@ -72,6 +72,9 @@ fn a_folder_with_data_that_has_lost_its_id_takes_none_from_a_new_cluster() {
     world.start(3);
     world.run_for(2 * SECOND);
     assert!(ids(&world)[2] == 0 && has_trouble(&world, 3, "other_cluster"));
+    // The nodes disconnect each other repeatedly, with valid frames still on their way.
+    world.run_for(20 * SECOND);
+    assert!((1..=3).all(|node| world.shard(node).counts().malformed == 0));
 }
 
 /// Nodes on new disks never replace a ledger that another founding node still has.
