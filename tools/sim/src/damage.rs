@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use machine::ids::NodeId;
 use raft::config::Damage;
 use raft::membership::Membership;
+use shard::founding::FoundingRecord;
 use wal::archive::memory::MemoryStore;
 use wal::device::UNREADABLE;
 use wal::device::memory::MemoryDisk;
@@ -26,6 +27,14 @@ use crate::world::World;
 /// The contents of a disk: the log's segment files, the watermarks file that records how far the log
 /// was durable, and the archive of snapshots and other immutable files.
 pub(crate) type Disk = (BTreeMap<u32, Vec<u8>>, Vec<u8>, MemoryStore);
+
+/// An earlier copy of a node's data folder.
+pub(crate) struct FolderCopy {
+    disks: Vec<Disk>,
+    founding: FoundingRecord,
+    /// A rollback brings back the corruption in the copy, even if it was repaired meanwhile.
+    rotting: Vec<SilentCorruption>,
+}
 
 /// A bit that was flipped while the node runs.
 #[derive(Clone)]
@@ -166,23 +175,29 @@ impl World {
         let copies = disks.iter().zip(stores);
         let copies = copies.map(|(disk, store)| (disk.image(), disk.marks(), store.copy()));
         let number = self.struck;
-        // The rollback also brings back the corruption in the copy, even if it was repaired
-        // meanwhile.
         let rotting = self.rotting.iter().filter(|one| one.node == node);
-        let aside = (copies.collect(), rotting.cloned().collect());
+        let aside = FolderCopy {
+            disks: copies.collect(),
+            founding: self.nodes[node].founding.record(),
+            rotting: rotting.cloned().collect(),
+        };
         self.aside.insert(number, aside);
         self.later(lasts, Undo::Exchange(node, number));
     }
 
     /// Rolls a node's disks back to the copy with this number, if the cluster can tolerate it.
     pub(crate) fn exchange(&mut self, node: usize, number: u64) {
-        let Some((disks, rotting)) = self.aside.remove(&number) else {
+        let Some(copy) = self.aside.remove(&number) else {
             return;
         };
         if self.may_damage(node) {
             *self.faults.entry(Kind::OldImage.name()).or_default() += 1;
-            self.give(node, disks);
-            self.rotting.extend(rotting);
+            self.give(node, copy.disks);
+            self.rotting.extend(copy.rotting);
+            // A node that has lost its disks since the copy gets its founding id back with its data.
+            if self.nodes[node].founding.id() == 0 {
+                self.nodes[node].set_founding(copy.founding);
+            }
         }
     }
 

@@ -24,7 +24,7 @@ use crate::client::{Client, ClientSetup};
 use crate::clock::NodeClock;
 use crate::counted::Counted;
 use crate::coverage::{Coverage, sometimes};
-use crate::damage::{Disk, SilentCorruption};
+use crate::damage::{FolderCopy, SilentCorruption};
 use crate::faults::{Kind, Undo};
 use crate::history::History;
 use crate::horizon_judge::disk_limit;
@@ -130,7 +130,7 @@ pub struct World {
     /// The chapters in which bits were flipped.
     pub(crate) rotten_chapters: Vec<RottenChapter>,
     /// The copies of disks that wait for a rollback, by the number of the fault.
-    pub(crate) aside: BTreeMap<u64, (Vec<Disk>, Vec<SilentCorruption>)>,
+    pub(crate) aside: BTreeMap<u64, FolderCopy>,
     /// Recently requested configurations.
     pub(crate) granted: BTreeMap<Scope, VecDeque<Membership>>,
     /// The intended members of groups whose members change.

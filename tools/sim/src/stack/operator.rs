@@ -18,6 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shard::founding::FoundingRecord;
 use wal::archive::memory::MemoryStore;
 
 use crate::chance::Chance;
@@ -51,6 +52,8 @@ pub(super) enum Action {
 struct Backup {
     at: u64,
     disks: Vec<Vec<Disk>>,
+    /// Each node's record of the founding id, which is a file in its data folder.
+    foundings: Vec<FoundingRecord>,
     /// The payments that were complete at that time.
     complete: BTreeSet<usize>,
 }
@@ -257,27 +260,19 @@ impl Stack {
                 .map(|(disk, store)| (disk.image(), disk.marks(), store.copy()))
                 .collect()
         });
-        let (at, disks) = (world.now, disks.collect());
-        self.operator.backups.insert(
-            cluster,
-            Backup {
-                at,
-                disks,
-                complete,
-            },
-        );
+        let foundings = nodes
+            .iter()
+            .map(|node| world.nodes[*node].founding.record());
+        let backup = Backup {
+            at: world.now,
+            disks: disks.collect(),
+            foundings: foundings.collect(),
+            complete,
+        };
+        self.operator.backups.insert(cluster, backup);
     }
 
     fn found_again(&mut self, world: &mut World, cluster: usize) {
-        let empty = |_| (BTreeMap::new(), Vec::new(), MemoryStore::new(0));
-        let nodes = world.nodes_of(cluster).into_iter();
-        let backup = Backup {
-            at: 0,
-            disks: nodes
-                .map(|node| node.disks.iter().map(empty).collect())
-                .collect(),
-            complete: BTreeSet::new(),
-        };
         self.operator.backups.remove(&cluster);
         if !world.can_go_back(cluster) {
             return;
@@ -289,10 +284,17 @@ impl Stack {
             .map(|node| world.nodes[*node].founding.record());
         let mut record = records.max_by_key(|it| it.id).unwrap_or_default();
         record.is_founder = record.id != 0;
+        let empty = |_| (BTreeMap::new(), Vec::new(), MemoryStore::new(0));
+        let nodes = world.nodes_of(cluster).into_iter();
+        let backup = Backup {
+            at: 0,
+            disks: nodes
+                .map(|node| node.disks.iter().map(empty).collect())
+                .collect(),
+            foundings: vec![record; members.len()],
+            complete: BTreeSet::new(),
+        };
         self.put_back(world, cluster, backup, "cluster-founded-again");
-        for node in members {
-            world.nodes[node].set_founding(record);
-        }
     }
 
     fn put_back(&mut self, world: &mut World, cluster: usize, backup: Backup, name: &'static str) {
@@ -309,6 +311,11 @@ impl Stack {
                 node.disks[core].exchange_all(slots, watermarks);
                 node.stores[core].exchange(&files);
             }
+        }
+        // A cluster keeps an id that it got after the copy, so that its clients need no restart.
+        let foundings = nodes.iter().zip(backup.foundings);
+        for (node, record) in foundings.filter(|(_, record)| record.id != 0) {
+            world.nodes[*node].set_founding(record);
         }
         world.forget_since(cluster, &nodes, backup.at);
         world.scattered.insert(cluster);
