@@ -34,6 +34,20 @@ const _: () = assert!(ACCOUNT_ZONES_MAX * size_of::<Zone>() <= u16::MAX as usize
 pub(crate) struct ZoneRow {
     account: U128,
     zone: Zone,
+    /// The size of a table's row must be a power of two.
+    reserved: [u8; 32],
+}
+
+const _: () = assert!(size_of::<ZoneRow>() == 128);
+
+impl ZoneRow {
+    const fn new(account: U128, zone: Zone) -> Self {
+        Self {
+            account,
+            zone,
+            reserved: [0; 32],
+        }
+    }
 }
 
 impl Freeze for ZoneRow {}
@@ -129,7 +143,7 @@ impl DateZones {
             }
             self.closed_count += closed.len();
         }
-        self.open.put(ZoneRow { account, zone });
+        self.open.put(ZoneRow::new(account, zone));
     }
 
     /// Removes the zones of the accounts for which `keep` is false.
@@ -144,7 +158,7 @@ impl DateZones {
         let mut rows = Vec::with_capacity(self.closed_count);
         for (account, zones) in &self.closed {
             let account = U128::new(*account);
-            rows.extend(zones.iter().map(|&zone| ZoneRow { account, zone }));
+            rows.extend(zones.iter().map(|zone| ZoneRow::new(account, *zone)));
         }
         rows
     }
