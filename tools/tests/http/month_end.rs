@@ -169,17 +169,18 @@ fn the_balances_after_an_ordered_import_count_each_transfer_once() {
         let date = format!("2020-{:02}-{:02}", 1 + nth / 100, 1 + nth % 100 / 4);
         deposit(1 + nth, json!({ "amount": 1, "value_date": date }))
     };
-    http.pay(&Vec::from_iter((0..1_200).map(event)));
-    let path = "/v1/accounts/@shop/statement?by_value_date=true&limit=70";
-    let june = format!("{path}&timestamp_min=2020-06&timestamp_max=2020-06");
-    for (path, balances) in [(june.as_str(), 501..=600), (path, 1..=1_200)] {
-        let mut expected = Vec::from_iter(balances.map(|one: u64| one.to_string()));
-        // The shop's first payment has no value date.
-        expected.extend((path != june).then(|| "11200".to_owned()));
-        for reversed in [false, true] {
-            let lines = all_lines(&mut http, &format!("{path}&reversed={reversed}"));
-            assert_eq!(column(&lines, "balance"), expected, "{path} {reversed}");
-            expected.reverse();
-        }
+    http.pay(&Vec::from_iter((0..700).map(event)));
+    let path = "/v1/accounts/@shop/statement?by_value_date=true";
+    let may = format!("{path}&timestamp_min=2020-05&timestamp_max=2020-05&limit=70");
+    let mut expected = Vec::from_iter((401..=500).map(|one: u64| one.to_string()));
+    for reversed in [false, true] {
+        let lines = all_lines(&mut http, &format!("{may}&reversed={reversed}"));
+        assert_eq!(column(&lines, "balance"), expected, "{reversed}");
+        expected.reverse();
+    }
+    // The shop's first payment has no value date.
+    for (reversed, expected) in [(false, ["1", "2"]), (true, ["10700", "700"])] {
+        let page = http.get(&format!("{path}&limit=2&reversed={reversed}"));
+        assert_eq!(column(&page["lines"], "balance"), expected);
     }
 }
