@@ -157,7 +157,10 @@ impl AppMachine {
             return Ok(Outcome::Done);
         }
         // All due timers fire before the command, because it could otherwise spend something that has expired.
-        self.fire_timers(usize::MAX, reply);
+        let next_time = self.resources.timers.next_time();
+        if next_time.is_some_and(|time| time <= self.resources.now) {
+            self.fire_timers(usize::MAX, reply);
+        }
         let is_known = command.operation == UPGRADE || COMMANDS.contains(&command.operation);
         let Some((archive, tag)) = Tag::split(command.payload).filter(|_| is_known) else {
             return Ok(Outcome::Malformed);

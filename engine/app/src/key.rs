@@ -25,6 +25,7 @@ impl Key<'_> {
 }
 
 impl AsRef<[u8]> for Key<'_> {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
         match &self.0 {
             Form::Bytes(bytes) => bytes,
@@ -34,42 +35,49 @@ impl AsRef<[u8]> for Key<'_> {
 }
 
 impl<'a> From<&'a [u8]> for Key<'a> {
+    #[inline]
     fn from(bytes: &'a [u8]) -> Self {
         Self(Form::Bytes(bytes))
     }
 }
 
 impl<'a> From<&'a str> for Key<'a> {
+    #[inline]
     fn from(text: &'a str) -> Self {
         text.as_bytes().into()
     }
 }
 
 impl<'a> From<&'a String> for Key<'a> {
+    #[inline]
     fn from(text: &'a String) -> Self {
         text.as_str().into()
     }
 }
 
 impl<'a> From<&'a ArchivedString> for Key<'a> {
+    #[inline]
     fn from(text: &'a ArchivedString) -> Self {
         text.as_str().into()
     }
 }
 
 impl From<u128> for Key<'_> {
+    #[inline]
     fn from(number: u128) -> Self {
         Self(Form::Number(number.to_be_bytes()))
     }
 }
 
 impl From<u64> for Key<'_> {
+    #[inline]
     fn from(number: u64) -> Self {
         u128::from(number).into()
     }
 }
 
 impl From<u32> for Key<'_> {
+    #[inline]
     fn from(number: u32) -> Self {
         u128::from(number).into()
     }

@@ -137,6 +137,7 @@ pub(crate) struct RecordTrailer {
 }
 
 impl RecordTrailer {
+    #[inline]
     pub(crate) fn append_to(&self, record: &mut Vec<u8>) {
         record.extend_from_slice(&self.time.to_le_bytes());
         record.extend_from_slice(&self.version.to_le_bytes());
