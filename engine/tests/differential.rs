@@ -80,13 +80,16 @@ impl Pair {
             Some((first, second)) => vec![first, second],
             None => vec![all],
         };
-        let statuses =
-            |all: Vec<CreateResult>| Vec::from_iter(all.iter().map(|one| one.status.get()));
-        let one = statuses(self.one.call(operation, &batches));
-        let several = statuses(self.several.call(operation, &batches));
+        let seed = self.seed;
+        let statuses = |reply: Option<Vec<CreateResult>>| {
+            let results = reply.unwrap_or_else(|| panic!("seed {seed}: no reply to {all:?}"));
+            Vec::from_iter(results.iter().map(|one| one.status.get()))
+        };
+        let one = statuses(self.one.try_call(operation, &batches));
+        let several = statuses(self.several.try_call(operation, &batches));
         self.same_results("result", all, &one, &several);
         if self.random.below(4) == 0 {
-            let again = self.several.repeat(operation, &batches).expect("a reply");
+            let again = self.several.repeat(operation, &batches);
             self.same_results("result of a retry", all, &one, &statuses(again));
         }
         one

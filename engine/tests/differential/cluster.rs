@@ -172,8 +172,17 @@ impl Cluster {
         T: IntoBytes + Immutable,
         R: FromBytes,
     {
+        self.try_call(operation, batches).expect("a reply")
+    }
+
+    /// Acts as [`Self::call`], but returns `None` if the request gets no reply.
+    pub(super) fn try_call<T, R>(&mut self, operation: u8, batches: &[&[T]]) -> Option<Vec<R>>
+    where
+        T: IntoBytes + Immutable,
+        R: FromBytes,
+    {
         (self.number, self.parent) = (self.number + 1, self.context);
-        self.repeat(operation, batches).expect("a reply")
+        self.repeat(operation, batches)
     }
 
     /// Sends a request under the previous request's number. Returns `None` if it gets no reply.

@@ -247,3 +247,22 @@ fn an_expiry_between_two_batches_makes_no_transfer_answer_pendings_full() {
     let statuses = pay(&mut cluster, &[&[payment(4, 1)], &[debit(5, 900)]]);
     assert_eq!(statuses, [S::Created, S::ExceedsCredits]);
 }
+
+#[test]
+fn a_chain_ends_if_it_repeats_the_id_of_a_post_that_is_redirected_to_its_hold() {
+    // The first event fails without using its id, so the post is sent to the wrong group first.
+    let post = Transfer::new(2, 0, 0).posting(1).with_flags(F::LINKED);
+    let events = [
+        payment(1, 3).between(0, 0),
+        payment(1, 4).pending(0),
+        post,
+        payment(2, 4),
+    ];
+    let [one, four] =
+        [1, 4].map(|groups| pay(&mut with_accounts(Cluster::new(groups)), &[&events]));
+    assert_eq!(
+        one[2..],
+        [S::LinkedEventFailed, S::ExistsWithDifferentFlags]
+    );
+    assert_eq!(one, four);
+}

@@ -61,7 +61,7 @@ impl ChainSpan {
 
     /// Moves each local event that repeats or resolves the id of an earlier one to that event's group, which alone can
     /// compare the two.
-    fn gather_repetitions(&self, events: &[Transfer], groups: &mut [u64]) {
+    pub(crate) fn gather_repetitions(&self, events: &[Transfer], groups: &mut [u64]) {
         let (mut earlier, mut first) = (BTreeMap::new(), self.events.start);
         for at in self.events.clone().filter(|at| !is_piece(&events[*at])) {
             let run = std::mem::replace(&mut first, at + 1)..at + 1;

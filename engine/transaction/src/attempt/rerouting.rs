@@ -15,6 +15,7 @@ use ledger::transaction::MOVED;
 use crate::address;
 use crate::attempt::id_checks::redirection;
 use crate::attempt::{CommitAttempt, CommitStep, IntentState};
+use crate::request_chains::ChainSpan;
 
 impl CommitAttempt {
     pub(crate) fn has_moved(&self) -> bool {
@@ -49,6 +50,13 @@ impl CommitAttempt {
                 let first = failed - before.take_while(|event| is_piece(event)).count();
                 let cluster = address::cluster(groups[failed]);
                 groups[first..=failed].fill(address::of(cluster.into(), group));
+                // A repetition of its id must follow the event, or the chain would wait for its own intent.
+                let chain = ChainSpan {
+                    events: 0..groups.len(),
+                    across: self.across,
+                    ..ChainSpan::default()
+                };
+                chain.gather_repetitions(&self.events, &mut groups);
                 (groups, Some(routed))
             }
             _ if status == MOVED => (routed.unwrap_or(groups), None),
