@@ -13,8 +13,8 @@ use serde_json::Value;
 use crate::cluster::{Cluster, EVICTING};
 use crate::export::rows_in;
 use crate::processes::{
-    CHAPTER_ROWS, archive_files, count_found, create_accounts, create_transfers, files_below,
-    transfers, until,
+    CHAPTER_ROWS, archive_files, count_found, create_accounts, create_transfers, eventually,
+    files_below, transfers, until,
 };
 use crate::shell::trouble;
 
@@ -106,13 +106,19 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
     cluster.start(0, &format!("--cold @last --cold-previous @typo {EVICTING}"));
     await_trouble(cluster, "history_missing", "rows cannot be read");
     let accept = format!("backup accept-loss --rows {VOLUME_ROWS}");
-    let (is_done, refusal) = cluster.remote().report(&accept);
-    let is_explained = refusal.to_string().contains("typo in --cold-previous");
-    assert!(!is_done && is_explained, "{refusal}");
+    // The command also refuses while a busy leader is slow to answer, so each call is repeated.
+    cluster.remote().until(&accept, |is_done, refusal| {
+        assert!(!is_done, "{refusal}");
+        refusal.to_string().contains("typo in --cold-previous")
+    });
 
     cluster.start(0, &format!("--cold @last {EVICTING}"));
     await_trouble(cluster, "history_missing", "rows cannot be read");
-    let shown = cluster.remote().output("backup accept-loss --output json");
+    let shown = eventually(|| {
+        let shown = cluster.remote().output("backup accept-loss --output json");
+        let text = String::from_utf8_lossy(&shown.stdout).into_owned();
+        (!text.contains("E6020")).then_some(shown).ok_or(text)
+    });
     let report: Value = serde_json::from_slice(&shown.stdout).unwrap();
     let (rows, loss) = (report["rows_lost"].as_u64().unwrap(), &report["losses"][0]);
     assert_eq!((shown.status.code(), rows), (Some(3), VOLUME_ROWS));
@@ -121,7 +127,7 @@ fn after_an_accepted_loss_there_is_a_backup_again(cluster: &mut Cluster) {
         "{loss}"
     );
     cluster.remote().refused("backup accept-loss --rows 1", &[]);
-    cluster.remote().json(&accept);
+    cluster.remote().until(&accept, |is_done, _| is_done);
 
     cluster.remote().await_health();
     until("a backup", || {
