@@ -235,16 +235,13 @@ fn of_stores(answers: &[Answered]) -> Option<Finding> {
         .filter_map(|page| match &page.store {
             Some(store) => Some((
                 page.node,
-                format!(
-                    "the one described as \"{}\"",
-                    store.get("identity")?.as_str()?
-                ),
+                format!("the object store \"{}\"", store.get("identity")?.as_str()?),
             )),
-            None => Some((page.node, "none".to_owned())),
+            None => Some((page.node, "no object store".to_owned())),
         });
     let (first, usual) = stores.next()?;
     let (node, other) = stores.find(|(_, other)| *other != usual)?;
-    let text = format!("as its object store it has {other}, and node {first} has {usual}");
+    let text = format!("it has {other}, but node {first} has {usual}");
     Some(Finding::failure(
         Some(node),
         kinds::STORES_DIFFER,
