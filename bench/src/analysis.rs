@@ -8,7 +8,7 @@ mod html;
 mod merge;
 mod plot;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,9 @@ pub struct SavedReport {
     schema_version: u32,
     headline: String,
     passed: bool,
+    /// The names of the warnings. A merged report has those of all its runs.
+    #[serde(default)]
+    warnings: BTreeSet<String>,
     run: SavedRun,
     claim: SavedThroughput,
     latency: Latency,

@@ -328,6 +328,12 @@ fn merge_and_compare(folder: &Path, reports: &[Value; 2]) {
             "{path}"
         );
     }
+    let warnings = |report: &Value| report["warnings"].as_array().expect("a list").clone();
+    let mut given = reports.iter().flat_map(warnings);
+    assert!(
+        given.all(|one| warnings(&merged).contains(&one)),
+        "{merged}"
+    );
     assert!(report(folder, "compare a.json b.json")["differ"].is_null());
     assert!(refusal(folder, "merge a.json a.json").contains("count twice"));
     assert!(refusal(folder, "compare a.json missing.json").contains("missing.json"));

@@ -67,6 +67,7 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
             short(throughput.tx_per_s)
         ),
         passed,
+        warnings: all.iter().flat_map(|one| one.warnings.clone()).collect(),
         run: SavedRun {
             id: Vec::from_iter(ids).join(","),
             duration_s: seconds,
