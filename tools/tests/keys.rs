@@ -218,11 +218,14 @@ fn a_folder_and_a_store_of_the_first_encrypted_format_open() {
     bank.unpack("folder-encrypted");
     bank.run(&format!("backup verify --keys file:k {}", bank.cold()));
     let digest = String::from_utf8(bank.read("digest")).expect("text");
-    let _node = bank.start(Some("file:k"));
-    bank.client().history(GroupId(0), 1).expect("it is kept");
+    // With a store, the backup's first entries would soon change the digest.
+    let node = bank.start_with(Some("file:k"), "--log-archive-max 1GiB");
     until("it has the digest that it had", || {
         bank.status()["groups"][0]["digest"] == digest.trim()
     });
+    drop(node);
+    let _node = bank.start(Some("file:k"));
+    bank.client().history(GroupId(0), 1).expect("it is kept");
 }
 
 /// A mock key service as a shell script. It leaks its input to standard error, records the keys
