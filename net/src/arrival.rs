@@ -5,8 +5,8 @@
 //! the longest waits. The timestamp comes with the read itself, and costs no further system call.
 //!
 //! - A read that returns several segments has the timestamp of the last one.
-//! - The kernel stamps with the wall clock, so a wait that is negative or very long is taken for a step
-//!   of that clock, and counts as none.
+//! - The kernel stamps with the wall clock, which can jump. A wait that is negative or very long therefore counts as
+//!   zero.
 #![expect(unsafe_code, reason = "control messages have no safe call")]
 
 use std::io::{self, IoSlice, Read, Write};
@@ -16,11 +16,11 @@ use std::time::{Duration, SystemTime};
 
 use crate::tls::stream::Socket;
 
-/// The longest plausible wait. A longer one is taken for a step of the wall clock.
+/// The longest plausible wait. A longer wait means that the wall clock has jumped.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Makes the kernel stamp what a socket receives from now on. Accepted sockets inherit this from their
-/// listener. If the kernel refuses, all waits count as none.
+/// Makes the kernel timestamp the bytes that a socket receives from now on. Accepted sockets inherit this option from
+/// their listener. If the kernel refuses the option, all waits count as zero.
 pub fn stamp_segments(socket: impl AsFd) {
     let (descriptor, on): (_, libc::c_int) = (socket.as_fd().as_raw_fd(), 1);
     let (level, name) = (libc::SOL_SOCKET, libc::SO_TIMESTAMPNS);
@@ -29,7 +29,7 @@ pub fn stamp_segments(socket: impl AsFd) {
     let _ = unsafe { libc::setsockopt(descriptor, level, name, (&raw const on).cast(), bytes) };
 }
 
-/// The time at which the bytes that were last read from one socket had arrived.
+/// The arrival time of the bytes that were last read from one socket.
 #[derive(Debug, Default)]
 pub struct Arrival {
     is_stamped: bool,
@@ -37,8 +37,8 @@ pub struct Arrival {
 }
 
 impl Arrival {
-    /// Reads from a socket, and notes the arrival of the bytes. The returned number of bytes at the start of
-    /// `space` are then initialised.
+    /// Reads from a socket, and records when the bytes arrived. Returns the number of bytes read, which are now
+    /// initialised at the start of `space`.
     ///
     /// # Errors
     /// Fails as a read does.
@@ -54,7 +54,7 @@ impl Arrival {
             iov_base: space.as_mut_ptr().cast(),
             iov_len: space.len(),
         };
-        // Words give the buffer the alignment of a control message.
+        // An array of `u64` has the alignment that a control message needs.
         let mut control = [0_u64; 8];
         // SAFETY: the header has only numbers and pointers, for which zeros are valid.
         let mut message: libc::msghdr = unsafe { zeroed() };
@@ -99,7 +99,7 @@ pub(crate) struct Stamping<'a, S>(pub(crate) &'a mut S, pub(crate) &'a mut Arriv
 
 impl<S: AsFd> Read for Stamping<'_, S> {
     fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
-        // SAFETY: both types have one layout, and `receive` writes only initialised bytes.
+        // SAFETY: both types have the same layout, and `receive` writes only initialised bytes.
         let space = unsafe { &mut *(&raw mut *space as *mut [MaybeUninit<u8>]) };
         self.1.receive(&*self.0, space)
     }
@@ -141,7 +141,7 @@ fn bytes_that_are_read_later_keep_the_time_of_their_arrival() {
         (sender.expect("it listens"), receiver, Arrival::default())
     };
     let mut both = [connect(), connect()];
-    // The kernel begins to stamp shortly after the first socket of the machine has asked for it.
+    // Timestamps begin only shortly after the first socket on the machine has enabled them.
     let stamps = std::iter::repeat_with(|| {
         for (sender, receiver, _) in &mut both {
             sender.write_all(b"x").expect("it is open");

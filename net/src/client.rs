@@ -47,7 +47,7 @@ pub enum ClientError {
     /// The send queue is full. Receive replies before sending more.
     #[error("the send queue is full")]
     Busy,
-    /// Replies that the caller still holds occupy all receive buffers. Drop some of them.
+    /// All receive buffers are occupied by replies that the caller still holds. Drop some of those replies.
     #[error("all receive buffers are held by replies")]
     Starved,
 }
@@ -66,7 +66,7 @@ impl From<SendError> for ClientError {
 pub struct ClientOptions {
     /// The number of the cluster; nodes of other clusters refuse the connection.
     pub cluster: u64,
-    /// The cluster's founding id, which the connections of one client share.
+    /// The founding id (the cluster's random id) that the nodes must have. All connections of one client share it.
     pub founding: ExpectedFounding,
     /// The compression for payloads in both directions.
     pub codec: Codec,
@@ -161,7 +161,7 @@ impl ClientConnection {
         connection.greet_until(deadline)?;
         connection.flush_until(deadline)?;
         while connection.session.welcome().is_none() {
-            // A node that refuses sends the reason before it closes: read it first.
+            // A node that refuses a connection sends its reason before it closes, so try to read the reason first.
             if connection.session.next_frame()?.is_none() && connection.session.welcome().is_none()
             {
                 connection.read_until(deadline)?;
@@ -387,8 +387,8 @@ fn left(clock: fn() -> u64, deadline: u64) -> Result<Duration, ClientError> {
     }
 }
 
-/// Returns whether the error only means that the socket is not ready. Which of the two kinds occurs
-/// depends on the socket's mode.
+/// Returns whether the error only means that the socket is not ready. The socket's blocking mode determines which of
+/// the two error kinds occurs.
 fn is_wait(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }

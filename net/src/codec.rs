@@ -66,12 +66,12 @@ impl Packer {
 /// The smallest payload that adaptive compression tries to compress, in bytes. It is the size of
 /// one transfer.
 const THRIFTY_BYTES_MIN: usize = 128;
-/// The backoff of adaptive compression. After a payload that hardly shrank, this multiple of its
-/// size is sent uncompressed.
+/// The backoff factor of adaptive compression. If a payload of `n` bytes hardly shrank, the next `SPARED * n` bytes are
+/// sent uncompressed.
 const SPARED: usize = 32;
 
-/// Adaptive compression for long-distance links, which compresses only while that saves at least a
-/// quarter. Large batches are already packed by column and usually do not shrink that much.
+/// An adaptive compressor for long-distance links, which compresses only while that saves at least a quarter of the
+/// bytes. Large batches are already packed by column, and usually save less.
 #[derive(Debug, Default)]
 pub(crate) struct ThriftyPacker {
     packer: Option<Packer>,

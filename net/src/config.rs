@@ -26,12 +26,12 @@ pub struct TransportConfig {
     pub incarnation: u64,
     /// A digest of the cluster's members, groups and limits, on which peers must agree.
     pub layout_digest: u64,
-    /// The preferred compression between nodes. It is used if both nodes prefer the same.
+    /// The preferred compression between nodes. It is used if both nodes prefer the same codec.
     pub codec: Codec,
     /// The address on which this core listens.
     pub listen: SocketAddr,
-    /// The ids of the other nodes, each with the address of its core that has the same number as this
-    /// one. The address is given even if that node has no such core.
+    /// The other nodes' ids and addresses. Each address is that of the remote core with this core's number, even if the
+    /// node has no such core.
     pub peers: Vec<(u32, SocketAddr)>,
     /// The limits on connections, buffers and timeouts.
     pub limits: Limits,
@@ -43,7 +43,7 @@ pub enum ConfigError {
     /// A node has the id 0, which is reserved to mean "no node".
     #[error("node id 0 is reserved")]
     NodeZero,
-    /// A node is named twice, among the peers or as this node and a peer.
+    /// A node id occurs twice among the peers, or this node's own id is among them.
     #[error("node {0} is listed twice")]
     NodeTwice(u32),
     /// The core's number is not below the number of cores.

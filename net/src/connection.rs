@@ -4,7 +4,7 @@
 //!   the tightest size limits.
 //! - A peer may then send ENVELOPE, FETCH and PART frames, and a client may send REQUEST and
 //!   INSPECT frames. Any other kind of frame ends the connection.
-//! - The side that closes the connection first sends the reason, if its send queue is not full.
+//! - Before a side closes the connection, it sends the reason, if its send queue is not full.
 //! - A connection is closed if it stalls in the middle of a frame or stops draining its send queue.
 //!   An idle connection stays open.
 
@@ -40,7 +40,7 @@ pub struct EndpointContext {
 pub(crate) enum Arrival {
     /// The handshake is done.
     Opened(Remote),
-    /// A frame for the shard.
+    /// A frame for the shard, which is the code that runs this core's groups.
     Frame(Frame),
 }
 
@@ -110,8 +110,7 @@ impl Connection {
         Connection::new(context, ConnectionStage::AwaitHello, now)
     }
 
-    /// Creates an outgoing connection, with its HELLO already queued, to a node that must support at
-    /// least format level `level`.
+    /// Creates an outgoing connection and queues its HELLO. The remote node must support at least format level `level`.
     pub(crate) fn dialled(context: &EndpointContext, node: u32, level: u8, now: u64) -> Connection {
         let mut hello = Hello::from_peer(&context.identity, node);
         hello.version_min = level.into();
@@ -177,8 +176,10 @@ impl Connection {
         matches!(self.stage, ConnectionStage::Parting)
     }
 
-    /// Parses the received bytes and returns the next event, if one is complete. A peer must meet the
-    /// `demands`, and a new client is refused if `is_full` returns true. After an error, call [`Connection::part`].
+    /// Parses the received bytes and returns the next event, if one is complete.
+    ///
+    /// A peer must meet the conditions in `demands`, and a new client is refused if `is_full` returns true. After an
+    /// error, call [`Connection::part`].
     pub(crate) fn next_arrival(
         &mut self,
         context: &EndpointContext,
@@ -238,7 +239,7 @@ impl Connection {
         is_full: &dyn Fn() -> bool,
     ) -> Result<(), Refusal> {
         self.pass.map_or(Ok(()), |pass| pass.check_hello(&hello))?;
-        // A node that is unknown here may have joined the cluster while this one was away.
+        // An unknown node may have joined the cluster while the local node was offline.
         let is_member = |node| node > 0 && !demands.removed.contains(&node);
         let welcome = hello.answer_demanding(&context.identity, is_member, demands.level)?;
         self.level = welcome.version;
@@ -339,8 +340,8 @@ impl Connection {
         }
     }
 
-    /// Begins to close the connection. If this side decided that, it queues a GOODBYE with the
-    /// reason, unless the queue is full.
+    /// Begins to close the connection. If this side is the one that closes, it queues a GOODBYE with the reason, unless
+    /// the queue is full.
     pub(crate) fn part(&mut self, context: &EndpointContext, end: End, now: u64) {
         self.stage = ConnectionStage::Parting;
         self.began_at = now;

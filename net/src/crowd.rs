@@ -1,8 +1,8 @@
 //! Shares the limited client connections fairly among client identities.
 //!
-//! A client identity is the holder of a certificate, or the IP address of a connection without TLS. At
-//! the connection limit, the identity with the most connections loses one to a new client. That happens
-//! only if it has at least two more than the new client's identity, so reconnecting clients cannot keep
+//! A client identity is the holder of a certificate, or the IP address of a connection without TLS. At the connection
+//! limit, a new client evicts a connection of the identity that has the most connections. That happens only if that
+//! identity has at least two more connections than the new client's identity, so reconnecting clients cannot keep
 //! evicting each other.
 
 use std::collections::BTreeMap;

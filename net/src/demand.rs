@@ -27,8 +27,7 @@ pub enum Freshness {
     WithinMs(u32),
 }
 
-/// The nodes on which a write must be durable before it is acknowledged, in addition to a commit
-/// quorum.
+/// The extra copies that a write needs, beyond a commit quorum, before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {

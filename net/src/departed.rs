@@ -1,9 +1,9 @@
 //! Remembers the identity at the other end of each removed connection, until the connection's last
 //! frames have been handled.
 //!
-//! A connection may end before the shard sees its last requests. Those requests must still count as
-//! the certificate holder's, and not as requests of a connection without TLS, on which everything
-//! is allowed. Likewise, the last frames of a peer must count as those of the right core.
+//! A connection may end before the shard sees its last requests. Those requests must still be attributed to the holder
+//! of the certificate. Otherwise they would look like requests without TLS, which may do everything. Likewise, a peer's
+//! last frames must be attributed to the right core.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::placement::NodeCore;
 use crate::tls::name::Holder;
 use crate::transport::ConnectionId;
 
-/// The certificate holder of a connection, and the core of its peer.
+/// The other end of a connection: the holder of its certificate, and its core if it is a peer.
 type OtherEnd = (Option<Holder>, Option<NodeCore>);
 
 /// The other ends of the connections that were removed recently.

@@ -2,13 +2,11 @@
 //!
 //! - The node with the lower id dials the one with the higher id, so that a pair of cores has one
 //!   connection.
-//! - That holds for cores with the same core number. If two nodes differ in their count of cores, a
-//!   core also has *further* peers: cores of the other node with a different number. The node with
-//!   fewer cores dials these, because each of its cores learns the other node's count from its
-//!   same-numbered peer.
-//! - A peer that is added at run time may not know this node, so it is dialled regardless of the ids
-//!   and the cores. If the rules above make that peer the dialling side, it gets some time to connect
-//!   first.
+//! - That holds for cores with the same core number. If two nodes differ in their count of cores, a core also has
+//!   *further* peers: cores of the other node with a different number. The node with fewer cores dials these peers,
+//!   because each of its cores has a same-numbered peer, which reports the other node's count of cores.
+//! - A peer that is added at run time may not know this node, so it is dialled regardless of the ids and the cores. If
+//!   the rules above make that peer the dialling side, this core waits a while so that the peer can connect first.
 //! - Retries use exponential backoff with jitter, up to a limit. A successful handshake resets the
 //!   backoff.
 //! - The seed and the time are arguments, so the same calls always give the same results.
@@ -143,8 +141,7 @@ impl Dialer {
             .map_or(u64::MAX, |factor| pause_min.saturating_mul(factor));
         let pause = doubled.min(pause_max).max(1);
         target.failures = target.failures.saturating_add(1);
-        // Half of the pause is fixed and half is random, so that many nodes neither dial at once
-        // nor too often.
+        // Half of the pause is fixed and half is random, so that retries are neither too frequent nor simultaneous.
         let pause = target.courtesy + pause / 2 + chance % (pause - pause / 2);
         target.due_at = Some(now.saturating_add(pause));
     }
@@ -173,9 +170,10 @@ impl Dialer {
         });
     }
 
-    /// Sets the cores of `node` that this core dials besides the one with its own number, each with
-    /// its address. If `is_second` is true, those cores are expected to dial this one, and get time
-    /// to connect first.
+    /// Sets the further peers on `node`, which are the cores whose number differs from this core's, and their
+    /// addresses.
+    ///
+    /// If `is_second` is true, this core delays its attempts so that those peers can connect first.
     pub(crate) fn set_further(
         &mut self,
         node: u32,

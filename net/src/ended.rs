@@ -57,8 +57,8 @@ impl fmt::Display for Ended {
     }
 }
 
-/// Describes a refusal for the log of the side that refused. The `Display` text of `Refusal`
-/// addresses the side that was refused.
+/// Describes a refusal for the log of the side that refused. The `Display` text of `Refusal` does not fit there,
+/// because it is worded for the side that was refused.
 fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
     match refusal {
         Refusal::WrongCluster(ours) => {

@@ -4,11 +4,11 @@
 //! wires) only moves bytes. The transport reads into `space` and calls `filled`, writes `slices` and
 //! calls `wrote`, reports broken sockets with `lost`, and executes each socket command (`Order`).
 //!
-//! - Each peer has one open connection. A newer connection replaces an older one, whose `Closed`
-//!   event comes first. A different process with the same node id replaces it only after the older
-//!   connection has fallen silent.
-//! - At most `clients_max` clients are connected. At that limit, the identity with the most clients
-//!   loses one to a new client.
+//! - Each peer has one open connection. A newer connection replaces an older one, whose `Closed` event comes first. If
+//!   the newer connection comes from a different process with the same node id, the older connection must first have
+//!   fallen silent.
+//! - At most `clients_max` clients are connected. At that limit, a new client evicts a connection of the identity
+//!   (certificate or IP address) that has the most connections.
 //! - Incoming connections that are in their handshake or closing have a separate limit. Half of it
 //!   is reserved for the addresses of peers, so a flood of clients cannot lock a peer out. One
 //!   address may use at most three quarters of the other half.
@@ -48,7 +48,7 @@ use crate::transport::{ConnectionId, Event, Outgoing, OwnAddress, PeerChange, Re
 const TICK_NS: u64 = 250_000_000;
 /// The size of the buffer that receives and discards the bytes of closing connections.
 const DISCARD_BYTES: usize = 4 * KIB;
-/// The maximum number of ended connections that wait to be logged. Further ones are only counted.
+/// The maximum number of ended connections that wait to be logged. Beyond that, ended connections are only counted.
 const ENDED_MAX: usize = 64;
 /// The maximum number of emptied frames that are kept, so that the shard can reuse their memory.
 const SPARES_MAX: usize = 64;
@@ -119,8 +119,8 @@ struct Entry {
     is_ordered: bool,
     /// True if an `Order::Close` for this connection is queued.
     is_doomed: bool,
-    /// The number of received frames that have not yet been matched by a sent frame. For a client,
-    /// these are its unanswered requests.
+    /// The number of frames received minus the number of frames sent, but at least 0. For a client, this is the number
+    /// of its unanswered requests.
     unanswered: u32,
     incumbent: Incumbent,
 }
@@ -247,8 +247,8 @@ impl Endpoint {
         self.remove(id);
     }
 
-    /// Records the other end's verified certificate. Call it before the first decrypted byte. The
-    /// certificate of a removed node has no rights, so its connection is closed.
+    /// Records the other end's verified certificate. Call this before passing in any decrypted bytes. If the
+    /// certificate belongs to a removed node, the connection is closed.
     pub(crate) fn certified(&mut self, id: ConnectionId, pass: Pass) {
         if let Some(entry) = living(&mut self.slots, id) {
             entry.connection.set_pass(pass);
@@ -307,7 +307,7 @@ impl Endpoint {
         }
     }
 
-    /// Closes all connections with a reason; dials and accepts no more.
+    /// Closes all connections with the reason `why`, and stops dialling and accepting.
     pub(crate) fn close_all(&mut self, why: Refusal) {
         self.is_closing = true;
         let all: Vec<_> = self.slots.iter().map(|(id, _)| id).collect();
@@ -357,7 +357,8 @@ impl Endpoint {
                 if !self.demands.removed.contains(&node) {
                     self.demands.removed.push(node);
                 }
-                // Also close client connections with the node's certificate, such as its gateway's.
+                // Also close client connections that use the node's certificate, such as those of its TigerBeetle
+                // gateway.
                 let is_his = |entry: &Entry| entry.connection.holder() == Some(Holder::Node(node));
                 let his = self.slots.iter().filter(|(_, entry)| is_his(entry));
                 let his: Vec<_> = his.map(|(id, _)| id).chain(self.peers_on(node)).collect();
@@ -404,7 +405,8 @@ impl Endpoint {
         }
     }
 
-    /// Reports how long the bytes of the next call of [`Self::filled`] have waited in the socket.
+    /// Reports how long received bytes have waited in the socket. The wait applies to the next call of
+    /// [`Self::filled`].
     pub(crate) fn waited(&mut self, id: ConnectionId, nanos: u64) {
         if let Some(entry) = living(&mut self.slots, id) {
             entry.connection.inbound.waited(nanos);
@@ -503,7 +505,7 @@ impl Endpoint {
             .is_some_and(|entry| !entry.connection.outbound.is_empty())
     }
 
-    /// Returns whether the connection is that of a client to which replies remain to be written.
+    /// Returns whether this is a client's connection that still has replies to write.
     pub(crate) fn owes_replies(&self, id: ConnectionId) -> bool {
         let awaits = |entry: &Entry| {
             entry.connection.remote() == Some(Remote::Client) && entry.unanswered > 0
@@ -654,8 +656,8 @@ impl Endpoint {
         self.ended.pop_front()
     }
 
-    /// Returns the open connection to a node, if there is one. Of several, it returns the one to the
-    /// lowest core.
+    /// Returns the open connection to a node, if there is one. If there are several, returns the connection to the
+    /// lowest core number.
     pub fn peer(&self, node: u32) -> Option<ConnectionId> {
         self.peers_on(node).next()
     }
@@ -740,8 +742,7 @@ impl Endpoint {
         }
     }
 
-    /// Lists the connected peers that are still alive, whose connections another process must not
-    /// replace.
+    /// Lists the connected peers that are still alive. No other process may replace their connections.
     #[cold]
     fn list_incumbents(&mut self) {
         let incumbents = &mut self.demands.incumbents;
@@ -773,8 +774,8 @@ impl Endpoint {
                 }
                 End::Refused(Refusal::Superseded)
             }
-            // This core has not refused the connection itself, so even a `SelfConnection` refusal
-            // means that another process listens at its address.
+            // The refusal came from the other side, so even `SelfConnection` means that another process listens at this
+            // core's address.
             End::Told(refusal)
                 if self.dials_self
                     && self.dialled(id) == Some(own)

@@ -33,7 +33,7 @@ pub struct Heartbeat {
     pub sent_at: u64,
     /// The newest `sent_at` the sender has seen from its peer; 0 if none.
     pub echo: u64,
-    /// The time in nanoseconds since the sender received the heartbeat that `echo` refers to.
+    /// The nanoseconds between the arrival of the heartbeat that `echo` refers to and `sent_at`.
     pub echo_delay: u64,
     /// True if the sender's log is out of space, so that it can neither acknowledge entries nor
     /// lead.
@@ -48,8 +48,8 @@ pub struct Fitness {
     /// The delay of the core's event loop or the latency of its durable writes, whichever is
     /// longer, in milliseconds. It saturates at 255.
     pub delay_ms: u8,
-    /// The number of peers to which the core's links are too bad for a leader, or
-    /// [`Fitness::LEAVING`] if the node is about to stop.
+    /// The number of this core's links to peers that are too unreliable for it to lead a group, or [`Fitness::LEAVING`]
+    /// if the node is about to stop.
     pub unsteady_links: u8,
 }
 
@@ -61,8 +61,8 @@ impl Fitness {
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct WireStart {
-    /// The sequence number in the low 48 bits, and the `Fitness` in the high 16 bits, which earlier
-    /// versions ignore.
+    /// The sequence number in the low 48 bits, and the `Fitness` in the high 16 bits. Earlier versions ignore the high
+    /// bits.
     sequence: U64,
     sent_at: U64,
     echo: U64,
@@ -120,7 +120,7 @@ impl EnvelopeBuilder {
         self.start.is_none() && self.head.capacity() == 0
     }
 
-    /// Begins an envelope; one that was begun and not finished is dropped.
+    /// Begins an envelope, and discards any unfinished envelope.
     pub fn begin(&mut self, heartbeat: Heartbeat) {
         self.start = Some(heartbeat);
         self.head.clear();

@@ -16,10 +16,11 @@ pub(crate) const fn compare(own: u64, other: u64) -> Result<(), Refusal> {
     }
 }
 
-/// The founding id that the connections of a client demand of the nodes. Clones share it.
+/// The founding id that a client expects of the nodes. Clones share the id, so all connections of a client expect the
+/// same one.
 ///
-/// By default a client learns the id from the first node that knows a leader, and uses no node of
-/// another founding from then on. A lone node at a reused address thus cannot capture a new client.
+/// By default a client learns the id from the first node that knows a leader, and from then on refuses nodes with
+/// another id. A stray node at a reused address has no leader, so a new client does not adopt that node's id.
 #[derive(Clone, Debug, Default)]
 pub struct ExpectedFounding {
     id: Arc<AtomicU64>,
@@ -27,8 +28,8 @@ pub struct ExpectedFounding {
 }
 
 impl ExpectedFounding {
-    /// Creates the expectation for a node's own clients, which demand the id that the node stores
-    /// in `id`.
+    /// Creates the expectation for clients that run inside a node. They expect the founding id that the node stores in
+    /// `id`.
     #[must_use]
     pub const fn of_node(id: Arc<AtomicU64>) -> Self {
         let is_of_node = true;

@@ -7,8 +7,8 @@
 //! header (64) | head | zeros to 16 | bulk | zeros to 16
 //! ```
 //!
-//! - All numbers are little-endian. The layout of the header never changes, and its `version`
-//!   describes the head.
+//! - All numbers are little-endian. The layout of the header never changes, and its `version` field determines the
+//!   encoding of the head.
 //! - The header's checksum covers the lengths, so a corrupt length is detected before memory is
 //!   allocated for it.
 //! - The encoding is canonical: every accepted uncompressed frame encodes to the same bytes again.
@@ -57,7 +57,7 @@ impl Kind {
     /// The answer to a FETCH; see `fetch`.
     pub const PART: u8 = 10;
 
-    /// Returns whether `kind` is a handshake frame, which is read even if it names another cluster.
+    /// Returns whether `kind` is a handshake frame, which is parsed even if its header names another cluster.
     pub(crate) const fn is_handshake(kind: u8) -> bool {
         matches!(kind, Kind::HELLO | Kind::WELCOME | Kind::GOODBYE)
     }

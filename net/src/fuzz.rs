@@ -70,8 +70,8 @@ pub fn check_head(head: &[u8]) -> usize {
 /// a TLS connection. Returns whether they are a valid certificate.
 ///
 /// # Panics
-/// Panics if an accepted name is formatted differently, or if further bytes change the decision
-/// whether a connection uses TLS.
+/// Panics if an accepted name is formatted differently, or if appending bytes changes whether a connection is detected
+/// as TLS.
 #[must_use]
 pub fn check_certificate(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);

@@ -34,14 +34,14 @@ pub const LEVEL_MAX: u8 = 7;
 /// The first format level at which the handshake between nodes compares their founding ids.
 pub(crate) const FOUNDING_LEVEL: u16 = 7;
 
-/// The value that a client sends to ask for the node's founding id, if it knows none yet.
+/// The value that a client sends in place of a founding id if it knows none yet. It asks for the node's founding id.
 pub(crate) const ANY_FOUNDING: u64 = u64::MAX;
 
 /// The lowest format level at which a cluster runs, which every peer must therefore support.
 pub const LEVEL_MIN: u8 = 6;
 
-/// The newest version of the protocol between a client and a node. In this version a request may carry,
-/// after its head, the name of the caller on whose behalf it is sent.
+/// The newest version of the protocol between a client and a node. In this version a request may name, after its head,
+/// the caller for whom the client acts.
 pub(crate) const CLIENT_VERSION: u16 = 5;
 
 /// Returns whether two cores may be connected as peers.
@@ -49,7 +49,7 @@ fn may_be_peers(own: NodeCore, other: NodeCore) -> bool {
     own == other || own.is_peer_of(other)
 }
 
-/// The conditions for accepting a peer that change while a core runs.
+/// The conditions that a peer must meet to be accepted. They may change while the core runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Demands {
     /// The format level that every peer must support.
@@ -109,7 +109,7 @@ pub struct Identity {
     pub layout_digest: u64,
     /// The founding id of the core's cluster, or 0 while the node knows none.
     pub founding: u64,
-    /// The preferred compression between nodes. It is used if both nodes prefer the same.
+    /// The preferred compression between nodes. It is used if both nodes prefer the same codec.
     pub codec: Codec,
 }
 
@@ -136,7 +136,7 @@ pub struct Hello {
     pub cluster: u64,
     /// The incarnation of the dialer's process, or 0 for a client.
     pub incarnation: u64,
-    /// The digest of the dialer's layout. A client sends the founding id that it expects, or all ones
+    /// The digest of the dialer's layout. A client uses this field for the founding id that it expects, or `u64::MAX`
     /// if it knows none.
     pub layout_digest: u64,
 }
@@ -230,7 +230,7 @@ impl Hello {
         NodeCore { core, cores }
     }
 
-    /// Returns the dialer, as the acceptor's shard sees it.
+    /// Returns the description of the dialer that the accepting core passes to its shard.
     pub(crate) const fn remote(&self) -> Remote {
         let (node, incarnation) = (self.node, self.incarnation);
         match self.role {
@@ -386,7 +386,7 @@ impl Hello {
             founding::compare(own.founding, self.layout_digest)?;
         }
         Ok(Welcome {
-            // A client of version 0.1.3 sends 0, and refuses a longer WELCOME.
+            // A client of version 0.1.3 sends 0 in this field, and would refuse a WELCOME that has a founding id.
             founding: (self.layout_digest != 0).then_some(own.founding),
             ..own.welcome(version, self.codec)
         })

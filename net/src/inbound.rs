@@ -39,8 +39,8 @@ pub struct Inbound {
     unpacked: Option<Buffer>,
     began_at: u64,
     filled_at: u64,
-    /// The nanoseconds for which the first bytes of the present frame had waited in the socket, and those of
-    /// the latest read. Timeouts ignore them, because they are not the sender's fault.
+    /// The nanoseconds that the first bytes of the current frame waited in the socket. The next field has the wait of
+    /// the latest read. Timeouts exclude these waits, which are not the sender's fault.
     first_waited_ns: u64,
     waited_ns: u64,
     /// True if the last frame was longer than `READ_BYTES`.
@@ -91,7 +91,7 @@ impl Inbound {
         Ok(&mut self.buffer.as_mut().expect("made ready above")[space])
     }
 
-    /// Reports how long the bytes of the next call of `filled` have waited in the socket.
+    /// Reports how long received bytes have waited in the socket. The wait applies to the next call of `filled`.
     pub(crate) const fn waited(&mut self, nanos: u64) {
         self.waited_ns = nanos;
     }

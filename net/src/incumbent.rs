@@ -4,8 +4,8 @@
 //! After a restart the old connection stays silent, whereas a process that still runs keeps sending
 //! heartbeats.
 
-/// The gap in nanoseconds after which an attempt to replace a connection counts as a first attempt
-/// again. It exceeds the longest pause between two dials.
+/// An attempt to replace a connection counts as a first attempt if the previous one was this many nanoseconds ago or
+/// more. The value exceeds the longest pause between two dials.
 const CHALLENGE_GAP_NS: u64 = 5_000_000_000;
 
 /// The liveness of a peer's open connection, and the attempts of other processes to replace it.
@@ -25,8 +25,8 @@ impl Incumbent {
         self.challenged_since(now).is_some() && now.saturating_sub(self.last_frame_at) >= timeout
     }
 
-    /// Records a refused attempt to replace this connection. Returns true if both processes are
-    /// certainly alive, because the incumbent was heard a full timeout after the first attempt.
+    /// Records a refused attempt to replace this connection. Returns true if both processes are certainly alive,
+    /// because a frame arrived on this connection a full timeout after the first attempt.
     pub(crate) fn challenged(&mut self, timeout: u64, now: u64) -> bool {
         let first = self.challenged_since(now).unwrap_or(now);
         self.challenge = Some((first, now));

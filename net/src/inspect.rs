@@ -20,9 +20,10 @@ pub(crate) const REPORT_HEAD_BYTES: usize = 16;
 pub enum Topic {
     /// The node's groups, leaders, peers, limits and counters.
     Status = 0,
-    /// The latency histograms of the stages of the event loop. An argument other than 0 selects a
-    /// page of the histograms that are labelled by operation, group and peer. It is one more than
-    /// the number of histograms to skip.
+    /// The latency histograms of the stages of the event loop.
+    ///
+    /// An argument other than 0 selects a page of the histograms that are labelled by operation, group and peer. The
+    /// argument is then the number of histograms to skip, plus one.
     Histograms = 1,
     /// The cluster's members, groups and cores.
     Layout = 2,

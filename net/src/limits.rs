@@ -14,8 +14,8 @@ pub const MIB: usize = 1024 * KIB;
 
 /// The size of a frame's header in bytes.
 pub const HEADER_BYTES: usize = 64;
-/// The multiple of bytes to which head and bulk are padded with zeros, so that each is aligned in
-/// the receive buffer.
+/// The head and the bulk are padded with zeros to a multiple of this many bytes, so that each is aligned in the receive
+/// buffer.
 pub const ALIGNMENT: usize = 16;
 
 /// The maximum size in bytes of the head of a HELLO, WELCOME or GOODBYE frame. These frames have no
@@ -42,14 +42,13 @@ pub(crate) const LOOKAHEAD_BYTES: usize = 4 * KIB;
 /// The size in bytes below which a piece of bulk is copied into the send buffer. Longer pieces are
 /// sent without a copy.
 pub(crate) const COPY_BYTES_MAX: usize = 4 * KIB;
-/// The size in bytes from which combining a piece's known checksum is cheaper than hashing the
-/// piece again.
+/// The smallest piece, in bytes, for which combining a known checksum is cheaper than hashing the piece again.
 pub(crate) const COMBINE_BYTES_MIN: usize = 8 * KIB;
 /// The size in bytes below which a bulk is not worth compressing.
 pub(crate) const COMPRESS_BYTES_MIN: usize = KIB;
 
-/// The longest pause in the middle of a frame that a connection is allowed while receive buffers
-/// are scarce, in nanoseconds.
+/// The longest time in nanoseconds that a connection may pause in the middle of a frame while receive buffers are
+/// scarce.
 pub const HOARD_IDLE_NS: u64 = 1_000_000_000;
 /// The longest time that receiving one frame may take while receive buffers are scarce, in
 /// nanoseconds.

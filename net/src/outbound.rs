@@ -28,7 +28,7 @@ use crate::transport::{Outgoing, SendError};
 const GATHER_BYTES: usize = 64 * KIB;
 /// The maximum number of emptied frames that are kept for reuse.
 const SPARES_MAX: usize = 8;
-/// The largest head capacity, in bytes, with which an emptied frame is kept for reuse.
+/// An emptied frame is kept for reuse only if its head buffer has at most this capacity in bytes.
 const SPARE_HEAD_BYTES_MAX: usize = 64 * KIB;
 
 /// The sending half of a connection.
@@ -169,7 +169,7 @@ impl Outbound {
             .count()
     }
 
-    /// Returns the next piece to write, which is empty if the queue is.
+    /// Returns the next piece to write, which is empty if the queue is empty.
     pub fn next_chunk(&self) -> &[u8] {
         self.pieces
             .front()
@@ -197,7 +197,7 @@ impl Outbound {
             }
         }
         if self.is_empty() && self.gathered.capacity() < GATHER_BYTES {
-            // Start at the beginning of the buffer again, which is in the cache.
+            // Reuse the buffer from its beginning, which is still in the CPU cache.
             let _ = self.gathered.try_reclaim(GATHER_BYTES);
         }
         while let Some((_, token)) = self.ends.pop_front_if(|&mut (end, _)| end <= self.written) {

@@ -5,7 +5,7 @@
 //! - The preferred order of the nodes rotates from group to group, so that leaders are spread over
 //!   the nodes.
 
-/// One of a node's cores. Its number and the node's number of cores determine its groups.
+/// One core of a node. The core's number and the node's count of cores determine which groups the core runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeCore {
     /// The core's number.
@@ -21,9 +21,10 @@ impl NodeCore {
         core_of(group, self.cores) == self.core
     }
 
-    /// Returns whether a core of another node is a peer of this one, because some group number maps
-    /// to both. By the Chinese remainder theorem, their numbers are then congruent modulo the
-    /// greatest common divisor of the two numbers of cores.
+    /// Returns whether a core of another node is a peer of this core, which means that some group number maps to both.
+    ///
+    /// By the Chinese remainder theorem, that holds if the two core numbers are congruent modulo the greatest common
+    /// divisor of the two core counts.
     #[must_use]
     pub const fn is_peer_of(self, other: Self) -> bool {
         let (mut divisor, mut rest) = (self.cores, other.cores);
@@ -35,7 +36,7 @@ impl NodeCore {
             && self.core % divisor == other.core % divisor
     }
 
-    /// Returns this core's peers on a node with this many cores, in ascending order.
+    /// Returns this core's peers on a node that has `cores` cores, in ascending order.
     pub fn peers_among(self, cores: u16) -> impl Iterator<Item = Self> {
         let all = (0..cores).map(move |core| Self { core, cores });
         all.filter(move |other| self.is_peer_of(*other))

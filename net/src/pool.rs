@@ -1,4 +1,4 @@
-//! A bounded pool of receive buffers, which frames share without copying and which are reclaimed
+//! A bounded pool of receive buffers. Frames share the buffers without copying, and the pool reclaims them
 //! automatically.
 //!
 //! - The total size of all buffers, whether free, being filled or used by frames, never exceeds the
@@ -35,8 +35,7 @@ const SLACK_BYTES: usize = 16 * KIB;
 /// The number of size classes: seven that double from 64 KiB to 4 MiB, and one for the longest
 /// frame.
 const CLASSES: usize = 8;
-/// The minimum number of unused bytes that a partly used buffer needs to receive another connection's
-/// short frames.
+/// A partly used buffer is reused for another connection's short frames only if it has at least this many bytes left.
 const ROOM_BYTES_MIN: usize = 16 * KIB;
 /// The number of shared buffers that the pool tries to reclaim before it allocates a new one.
 const LOOKS: usize = 8;
@@ -191,8 +190,8 @@ impl FreeLists {
         may_grow && self.bytes_allocated + class_bytes(class) <= self.bytes_max
     }
 
-    /// Reclaims all buffers that no frame uses. If none of `class` is among them, frees unused
-    /// buffers of other classes until one fits.
+    /// Reclaims all buffers that no frame uses. If none of them is of `class`, frees unused buffers of other classes
+    /// until a buffer of `class` fits within the limit.
     fn make_room(&mut self, class: usize) {
         for (each, free_list) in self.free_list.iter_mut().enumerate() {
             free_list.reclaim(each, usize::MAX);

@@ -33,8 +33,8 @@ pub enum Refusal {
     /// (3) The node with this id is not a member of the cluster.
     #[error("node {0} is not a member of the cluster")]
     UnknownNode(u32),
-    /// (4) Members, groups, limits or the restored backup differ; the detail is the digest of the
-    /// refusing end.
+    /// (4) The two sides differ in their members, groups or limits, or were restored from different backups. The detail
+    /// is the refusing side's layout digest.
     #[error(
         "members, groups, limits or applications differ, or the two nodes were not restored to the same \
          time of one backup (the other end's digest is {0:#x})"
@@ -72,7 +72,7 @@ pub enum Refusal {
     /// (12) A newer connection from the same peer replaces this one.
     #[error("a newer connection replaced it")]
     Superseded,
-    /// (13) This port serves TigerBeetle's clients; Quorate's must use the port of a node.
+    /// (13) This port serves TigerBeetle's clients. A Quorate client must use the node's main port.
     #[error(
         "TigerBeetle's clients are served at this port; use the address of the node itself, which `quorate format` was given"
     )]
@@ -81,7 +81,7 @@ pub enum Refusal {
     /// else.
     #[error("the certificate shown is not that of node {0}")]
     NotThatNode(u32),
-    /// (15) The certificate does not allow the request; see `rights_of`.
+    /// (15) The certificate does not allow the request; the detail identifies the holder's role for `rights_of`.
     #[error("not allowed: {}", rights_of(*.0))]
     NotAllowed(u64),
     /// (16) The refusing side accepts only TLS connections.
@@ -92,8 +92,8 @@ pub enum Refusal {
         "the other end belongs to another cluster with the same number, which was founded separately"
     )]
     OtherFounding,
-    /// (18) The connection has no certificate, and belongs to the local user with this id, who is not
-    /// allowed. The id may be [`Refusal::UNKNOWN_USER`].
+    /// (18) The connection has no certificate, and comes from a local user who may not connect. The detail is the
+    /// user's id, or [`Refusal::UNKNOWN_USER`].
     #[error("{}", other_user(*.0))]
     OtherUser(u32),
 }
@@ -108,8 +108,8 @@ struct WireGoodbye {
 
 const _: () = assert!(size_of::<WireGoodbye>() == 16);
 
-/// The bit in the detail of [`Refusal::TooManyConnections`] which says that the other bits are a node
-/// id that two processes use.
+/// A flag in the detail of [`Refusal::TooManyConnections`]. If it is set, two processes use the same node id, and the
+/// other bits hold that id.
 const DUPLICATE: u64 = 1 << 63;
 
 fn too_many(detail: u64) -> String {
@@ -127,7 +127,7 @@ fn other_user(user: u32) -> String {
 }
 
 impl Refusal {
-    /// The id in [`Refusal::OtherUser`] for a connection whose user cannot be established. No user has it.
+    /// The id in [`Refusal::OtherUser`] for a connection whose user cannot be established. No real user has this id.
     pub const UNKNOWN_USER: u32 = u32::MAX;
 
     /// Returns the refusal for a process whose node id another live process already uses.

@@ -17,8 +17,8 @@ use crate::frame::BadHead;
 /// The size in bytes of the head of a request or a reply.
 pub const REQUEST_HEAD_BYTES: usize = 64;
 
-/// The group number that addresses the core itself. No real group has such a high number. If a request
-/// to this number has no body, it only queries the state of the cluster.
+/// The group number that addresses the core itself. No real group has such a high number. A request with this group
+/// number and no body only queries the state of the cluster.
 pub const CORE: u64 = 0xFF_FFFF;
 
 /// The consistency level of a read.
@@ -33,7 +33,7 @@ pub enum Consistency {
     Local = 1,
 }
 
-/// The result of a request, as far as the node knows; the bulk has the result of each record.
+/// The result of a request as a whole. The results of its individual records are in the reply's bulk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Status {
@@ -195,8 +195,8 @@ impl RequestHead {
         })
     }
 
-    /// Splits the head of a REQUEST frame into the part that [`Self::decode`] reads, and the name of
-    /// the caller for whom a node sends the request. The name is empty if there is none.
+    /// Splits the head of a REQUEST frame into the fixed fields, which [`Self::decode`] reads, and a caller's name. The
+    /// name is empty unless a node sends the request on a caller's behalf.
     pub fn split_name(head: &[u8]) -> (&[u8], &[u8]) {
         head.split_at(REQUEST_HEAD_BYTES.min(head.len()))
     }
@@ -242,20 +242,20 @@ impl RequestHead {
 }
 
 impl ReplyHead {
-    /// The `index` of a "busy" reply that [is deferred](Self::is_deferred).
+    /// The value of `index` that marks a "busy" reply as [deferred](Self::is_deferred).
     pub const DEFERRED: u64 = 1;
 
-    /// Returns whether a write was refused only because one of its events needs old transfers that are
-    /// not stored on the node, or copies at more sites than are alive. Other writes would be accepted.
+    /// Returns whether only this write was refused, while others would be accepted. One of its events needs old
+    /// transfers that the node does not store, or needs copies at more sites than are alive.
     pub fn is_deferred(&self) -> bool {
         (self.status, self.index) == (Status::Busy, Self::DEFERRED)
     }
 
-    /// The `index` of a "busy" reply that [is impossible](Self::is_impossible).
+    /// The value of `index` that marks a "busy" reply as [impossible](Self::is_impossible).
     pub const IMPOSSIBLE: u64 = 2;
 
-    /// Returns whether a write was refused because the group's members could not make the copies that it demands, even
-    /// if all were alive. Waiting would not help.
+    /// Returns whether a write was refused because it demands more copies than the group could make even with all
+    /// members alive. Waiting would not help.
     pub fn is_impossible(&self) -> bool {
         (self.status, self.index) == (Status::Busy, Self::IMPOSSIBLE)
     }

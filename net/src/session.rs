@@ -32,7 +32,8 @@ pub enum SessionError {
     /// The node sent bytes that are not a valid frame.
     #[error("the node sent invalid data: {0}")]
     Damaged(#[from] FrameError),
-    /// The node sent a frame of this kind that a client does not expect, or whose head is invalid.
+    /// The node sent a frame that a client does not expect, or a frame with an invalid head. The field is the frame's
+    /// kind.
     #[error("the node sent an unexpected or invalid frame of kind {0}")]
     WrongKind(u8),
 }
@@ -185,8 +186,10 @@ impl Session {
         self.request_after(caller, &Waits::default(), 0, head, bulk, bulk_crc)
     }
 
-    /// Acts as [`Self::request_for`], and also tells the node how long the request's calls have queued.
-    /// `waits` has those times up to the creation of the request, which was `queued_ns` ago.
+    /// Acts as [`Self::request_for`], and also reports how long the application calls that were batched into this
+    /// request have waited.
+    ///
+    /// `waits` covers the time until the request was created, and `queued_ns` covers the time since then.
     pub fn request_after(
         &mut self,
         caller: &str,
@@ -196,8 +199,8 @@ impl Session {
         bulk: &[Bytes],
         bulk_crc: u32,
     ) -> Result<(), SendError> {
-        // A node below level 7 would mistake the waiting times for a part of the caller's name. Such a node is
-        // recognized by sending no founding id.
+        // A node below level 7 would mistake the waiting times for a part of the caller's name. Such a node has sent no
+        // founding id in its WELCOME.
         let takes_waits = self.welcome.is_some_and(|it| it.founding.is_some());
         self.send(Kind::REQUEST, bulk, bulk_crc, |out| {
             out.extend_from_slice(&head.encode());

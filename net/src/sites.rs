@@ -1,9 +1,9 @@
 //! The names and coordinates of data centres, and a model of the round-trip times between them.
 //!
 //! - Latitude and longitude are in degrees with two decimals, which is accurate to about a kilometre.
-//! - The model gives 1 ms plus 0.0206 ms for each kilometre of great-circle distance. That is the
-//!   speed of light in fibre (204.2 km/ms), there and back, with a route factor of 2.1. Of 9,900
-//!   measured pairs, half are between 0.84 and 1.34 times the model.
+//! - The model gives 1 ms plus 0.0206 ms for each kilometre of great-circle distance. That is the speed of light in
+//!   fibre (204.2 km/ms), there and back, with a route factor of 2.1. For half of 9,900 pairs of sites, the measured
+//!   round trip is between 0.84 and 1.34 times the model.
 
 const EARTH_RADIUS_KM: f64 = 6_371.0;
 /// The constant part of a modelled round trip. The next constant is the part per kilometre.
@@ -33,8 +33,8 @@ pub fn great_circle_km(one: (f64, f64), other: (f64, f64)) -> f64 {
 /// A site: name, latitude, longitude.
 pub type Site = (&'static str, f64, f64);
 
-/// A hundred data centres all over the world whose round trips were measured. Nearby sites are adjacent
-/// in the list.
+/// A hundred data centres around the world, between which round trips were measured. Nearby sites are adjacent in the
+/// list.
 pub const BANK100: [Site; 100] = [
     ("New York", 40.73, -73.65),
     ("Washington", 38.97, -77.39),

@@ -69,8 +69,8 @@ pub struct Outgoing {
     pub bulk: Vec<Bytes>,
     /// The CRC-32 (IEEE) of the concatenated pieces of `bulk`.
     pub bulk_crc: u32,
-    /// A value that `Event::Sent` returns once the frame's last byte was handed to the kernel. With
-    /// 0, there is no such event.
+    /// A value that identifies the frame in the `Event::Sent` that follows once its last byte was handed to the kernel.
+    /// If the value is 0, no such event is emitted.
     pub token: u64,
 }
 
@@ -92,8 +92,8 @@ pub enum Event {
     Opened(ConnectionId, Remote),
     /// A frame arrived.
     Received(ConnectionId, Frame),
-    /// The frame with this token was handed to the kernel. The last field is the monotonic time of
-    /// that, in nanoseconds.
+    /// The frame with this token was handed to the kernel. The last field is the time of the write, in nanoseconds on
+    /// the monotonic clock.
     Sent(ConnectionId, u64, u64),
     /// The connection is gone; frames not yet sent are lost.
     Closed(ConnectionId),
@@ -113,7 +113,7 @@ pub enum SendError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PeerChange {
-    /// Adds the node with this id and address as a peer. It may not know this node, so it is
+    /// Adds the node with this id and address as a peer. The new peer might not know the local node, so the peer is
     /// dialled regardless of which id is lower.
     Meet(u32, SocketAddr),
     /// Stops dialling the node with this id.
@@ -127,7 +127,7 @@ pub enum PeerChange {
     /// until the peer has been silent for this many nanoseconds. Without this setting, the newer
     /// connection always wins.
     KeepIncumbents(u64),
-    /// The core dials its own address in the layout, to find out which process answers there.
+    /// The core dials the address that the cluster's layout lists for it, to find out which process answers there.
     CheckOwnAddress {
         /// The address at which the other nodes expect this core.
         address: SocketAddr,
@@ -136,7 +136,7 @@ pub enum PeerChange {
     },
     /// Accepts the node with this id again after [`Self::Refuse`].
     Readmit(u32),
-    /// Presents this [founding id](crate::founding) in later handshakes.
+    /// Presents this [founding id](crate::founding), which identifies the cluster, in later handshakes.
     Founded(u64),
 }
 
@@ -174,9 +174,9 @@ pub trait Transport {
     /// Closes a connection; `Event::Closed` follows.
     fn close(&mut self, connection: ConnectionId);
 
-    /// Returns the identity in the verified certificate of a connection's other side, or `None`
-    /// without TLS. It is known for every event of the last `poll`, even if the connection has
-    /// ended since.
+    /// Returns the identity in the verified certificate of a connection's other side, or `None` without TLS.
+    ///
+    /// The identity is available for every event of the last `poll`, even if the connection has ended since.
     fn holder(&self, _connection: ConnectionId) -> Option<Holder> {
         None
     }
@@ -204,8 +204,8 @@ pub trait Transport {
         OwnAddress::Accepted
     }
 
-    /// Marks a connection as a long-distance link, or clears the mark. On such a link, payloads are
-    /// compressed while that pays, even if the handshake agreed on no codec.
+    /// Marks a connection as a long-distance link, or clears the mark. On such a link, payloads are compressed as long
+    /// as compression saves enough, even if the handshake agreed on no codec.
     fn compress(&mut self, _connection: ConnectionId, _is_long: bool) {}
 
     /// Returns an empty frame, which reuses the memory of a sent one if possible.

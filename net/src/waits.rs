@@ -1,8 +1,9 @@
-//! The number of calls that a request joins, and how long each had waited before the request was sent.
+//! The number of application calls that are batched into a request, and how long each call had waited before the
+//! request was sent.
 //!
-//! A ledger client, and with it the HTTP API, sends the calls that have queued up as one request. Without
-//! their waits, a core would measure a stall once, however many calls it has held up. The waits follow the
-//! head of a REQUEST frame and the caller's name, in runs of calls that arrived at about the same time:
+//! The ledger client, which the HTTP API also uses, batches its queued calls into one request. Without the calls'
+//! waiting times, a core would count a stall as one slow request, however many calls the stall has delayed. The waits
+//! follow the head of a REQUEST frame and the caller's name, in runs of calls that arrived at about the same time:
 //!
 //! ```text
 //! bytes  field
@@ -21,22 +22,23 @@ use crate::request::REQUEST_HEAD_BYTES;
 
 /// A wait below this many nanoseconds is not sent, and calls that arrived this close together share a run.
 const RESOLUTION_NS: u64 = 50_000;
-/// Calls also share a run if their waits differ by less than the longest wait divided by this number.
+/// Calls also share a run if their waits differ by less than `longest wait / PARTS`.
 const PARTS: u64 = 64;
 /// The maximum number of runs that one request carries.
 const RUNS_MAX: usize = 2 * PARTS as usize;
 const RUN_BYTES: usize = 6;
 
-/// Calls that arrived at about the same time.
+/// A run: application calls that were queued at about the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     /// The number of calls.
     pub calls: u16,
-    /// The nanoseconds for which the oldest of them had waited.
+    /// The nanoseconds for which the oldest call of the run had waited.
     pub waited_ns: u64,
 }
 
-/// The number of calls that a request joins, and how long they had waited when the request was made.
+/// The number of application calls that are batched into a request, and how long they had waited when the request was
+/// created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waits(Vec<Run>);
 
@@ -92,7 +94,8 @@ impl Waits {
         self.runs().iter().map(|run| u64::from(run.calls)).sum()
     }
 
-    /// Appends the waits to a request's head and name. The request has itself waited `queued_ns` since it was made.
+    /// Encodes the waits after the request's head and the caller's name. `queued_ns` is the additional time that the
+    /// request has waited since its creation.
     pub fn encode(&self, queued_ns: u64, head: &mut Vec<u8>) {
         if self.is_none() && queued_ns < RESOLUTION_NS {
             return;
@@ -105,8 +108,8 @@ impl Waits {
         }
     }
 
-    /// Removes the waits from the head of a REQUEST frame, and returns them. Calls beyond `calls_max` are left
-    /// out, so that no client can claim more than its request has room for.
+    /// Removes the waits from the head of a REQUEST frame, and returns them. Calls beyond `calls_max` are left out, so
+    /// that no client can report more calls than its request can hold.
     #[inline]
     pub fn take(head: &mut Bytes, mut calls_max: u16) -> Self {
         let rest = head.get(REQUEST_HEAD_BYTES..).unwrap_or_default();
@@ -127,7 +130,8 @@ impl Waits {
     }
 }
 
-/// Checks that any bytes after a request's head yield bounded waits, which encode to the same waits again.
+/// Checks that arbitrary bytes after a request's head decode to bounded waits, and that those waits survive a round
+/// trip.
 ///
 /// # Panics
 /// Panics if the check fails.

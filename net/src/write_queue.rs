@@ -56,8 +56,8 @@ pub fn write_some(socket: &mut impl Write, queue: &mut impl WriteQueue) -> io::R
 mod tests {
     use super::*;
 
-    /// A mock socket. Each write pops the number of bytes that it accepts from the first list,
-    /// where `None` simulates an interruption.
+    /// A mock socket. Its first list scripts how many bytes each write accepts, and `None` there simulates an
+    /// interruption.
     struct Slow(Vec<Option<usize>>, Vec<u8>);
 
     impl Write for Slow {

@@ -44,8 +44,8 @@ impl Authority {
         Authority::with(name, None, |_| ())
     }
 
-    /// Creates an authority that `parent` signs, or a root if there is no parent. The closure modifies
-    /// its certificate before signing.
+    /// Creates an authority that `parent` signs, or a root if there is no parent. The closure modifies the new
+    /// authority's certificate before signing.
     pub(crate) fn with(
         name: &str,
         parent: Option<&Authority>,

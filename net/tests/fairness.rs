@@ -45,8 +45,8 @@ fn client(endpoint: &mut Endpoint, last: u8) -> ConnectionId {
     id
 }
 
-/// Returns the connections with a pending write command, which include those that are being sent a
-/// GOODBYE.
+/// Returns the connections with a pending write command. Every connection that is closing with a GOODBYE has such a
+/// command.
 fn closed(endpoint: &mut Endpoint) -> Vec<ConnectionId> {
     let commands = std::iter::from_fn(|| endpoint.next_order());
     let closed = commands.filter_map(|command| match command {

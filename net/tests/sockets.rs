@@ -396,8 +396,8 @@ fn nonsense_lies_and_damage_end_a_connection_with_a_word() {
 #[test]
 fn a_flood_of_connections_is_turned_away_and_peers_are_heard() {
     let mut nodes = Nodes::start(2, |config| {
-        // On the loopback interface every connection has a peer's address, so the full handshake
-        // limit applies.
+        // On the loopback interface every connection comes from the same IP address as the peers, so it may use all
+        // handshake slots.
         config.limits.clients_max = 4;
         config.limits.handshakes_max = 6;
     });
@@ -634,7 +634,7 @@ fn a_wake_up_that_a_poll_has_consumed_still_forbids_the_next_sleep() {
         transport.poll(&mut Vec::new());
         assert_eq!(transport.rest(), None);
     }
-    // Input that its owner has already taken costs no further turn.
+    // If the watched input has already been read, it must not cause another turn of the event loop.
     sender.write_all(&[1]).expect("there is room");
     std::io::Read::read_exact(&mut receiver, &mut [0; 11]).expect("nobody else has read");
     transport.poll(&mut Vec::new());

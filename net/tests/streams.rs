@@ -150,8 +150,8 @@ proptest! {
         assert_same(&sent[..sent.len() - 1], &received);
     }
 
-    /// A flipped bit must be detected or have no effect. The latter is possible because no decoder
-    /// reads four bits of an LZ4 block's last token.
+    /// A flipped bit must be detected or have no effect. It can have no effect because decoders ignore four bits of an
+    /// LZ4 block's last token.
     #[test]
     fn a_flipped_bit_is_found(
         lengths in proptest::collection::vec(frame_lengths(), 1..4),
@@ -235,8 +235,8 @@ fn a_long_frame_is_received_where_it_stays() {
             frames.push(frame);
         }
     }
-    // Each frame takes one short read and then one read of exactly its rest. After a long frame,
-    // the short read is only `LOOKAHEAD_BYTES`.
+    // Each frame needs one short read, and then one read of exactly the remaining bytes. After a long frame, the short
+    // read is only `LOOKAHEAD_BYTES`.
     let frame_bytes = 64 + 64 + MIB;
     assert_eq!(
         read_sizes,

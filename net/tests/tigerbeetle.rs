@@ -124,8 +124,7 @@ fn a_long_message_lies_in_the_pool_and_its_memory_comes_back() {
     let came = read(&mut reader, &all.concat(), 100_000);
     assert_eq!(came, bodies);
     assert!(!reader.is_midway());
-    // The pool fits one long message. While that is held, later long messages get their own
-    // allocations.
+    // The pool fits one long message. While that message is held, later long messages get their own allocations.
     let held = pool.bytes_allocated();
     assert!((1 << 20..2 << 20).contains(&held));
     assert!(pool.exhausted() > 0);

@@ -24,15 +24,15 @@ impl Endpoint {
         (self.peers.range((node, 0)..=(node, u16::MAX))).map(|(_, id)| *id)
     }
 
-    /// Returns whether this core has no connection to a core of `node` that may exist. A node's number
-    /// of cores is certain only while the node is connected, because a restart may change that number.
+    /// Returns whether this core may still need a connection to the given core of `node`. The node's number of cores is
+    /// certain only while the node is connected, because a restart may change that number.
     pub(super) fn lacks_peer(&self, node: u32, core: u16) -> bool {
         let cores = self.peer(node).and(self.node_cores.get(&node));
         !self.peers.contains_key(&(node, core)) && cores.is_none_or(|cores| core < *cores)
     }
 
-    /// Records a connection that has just opened. It replaces the one to the same core, and all
-    /// connections to an earlier process of the node.
+    /// Records a connection that has just opened. It replaces any older connection to the same core, and all
+    /// connections to an earlier process of that node.
     pub(super) fn add_peer(&mut self, id: ConnectionId, node: u32, incarnation: u64) {
         let peer = self.peer_core(id).expect("the handshake has named it");
         (self.dialer).target_opened(self.context.target_id(node, peer.core));
@@ -60,7 +60,7 @@ impl Endpoint {
         }
     }
 
-    /// Decides which cores of a node this core dials besides the one with the same number.
+    /// Decides which cores of a node this core dials, in addition to the core that has this core's number.
     pub(super) fn dial_further_peers(&mut self, node: u32) {
         let own = self.context.identity.node_core();
         let known = self.peer_addresses.iter().find(|known| known.0 == node);

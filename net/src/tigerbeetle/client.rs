@@ -5,9 +5,9 @@
 //!
 //! - A request that gets no reply is sent again with the same request number, so the cluster
 //!   executes it at most once.
-//! - The client speaks release 0.17.0, which all later replicas accept. A replica ignores the pings of
-//!   a client that is newer than itself, so the client could not query the cluster's release.
-//! - If a call fails, the request may or may not have been executed. Open a new session then.
+//! - The client speaks release 0.17.0, which all later replicas accept. A replica ignores the pings of a client that is
+//!   newer than itself, so a client cannot first ask which release the cluster runs.
+//! - If a call fails, the request may or may not have been executed. After such a failure, open a new session.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -76,9 +76,11 @@ pub struct Options {
     pub attempts_max: u32,
     /// A request fails after this time. By default there is no limit.
     pub timeout: Duration,
-    /// True, the default, if the client finds the leader by pinging all replicas, whose addresses
-    /// must then be in the cluster's order. If false, the client uses the first address, and moves
-    /// to the next one only when its connection fails; every Quorate gateway accepts requests.
+    /// If true (the default), the client finds the leader by pinging all replicas, and the addresses must be in the
+    /// cluster's order.
+    ///
+    /// If false, the client uses the first address, and moves to the next only when its connection fails. That suits
+    /// Quorate, where every gateway accepts requests.
     pub follows_leader: bool,
     /// Another thread can set this flag to make the current request fail before its next attempt.
     pub stopped: Arc<AtomicBool>,
@@ -110,8 +112,7 @@ impl Options {
 pub struct Client {
     options: Options,
     replicas: Vec<Replica>,
-    /// The common header fields. Their view identifies the leader, and stays 0 unless `follows_leader`
-    /// is set.
+    /// The common header fields. The `view` field identifies the leader, and stays 0 unless `follows_leader` is set.
     envelope: Envelope,
     /// The number of replicas that the client has given up on in this view.
     skipped: usize,
@@ -277,7 +278,7 @@ impl Client {
             let ping = Message::Ping(Ping {
                 client: self.next.client,
                 sent_at: (self.options.clock)(),
-                // Replicas before release 0.17.6 drop a ping that names its session.
+                // Replicas before release 0.17.6 drop a ping with a session number other than 0.
                 session: 0,
             });
             if self.call(index, ping, &[], CONNECT_TIMEOUT).is_ok() {
@@ -286,8 +287,8 @@ impl Client {
         }
     }
 
-    /// Sends a ping or a request to one replica, and waits for the matching answer. The connection
-    /// stays open if only the answer is late, because it may still arrive there.
+    /// Sends a ping or a request to one replica, and waits for the matching answer. If the answer merely times out, the
+    /// connection stays open, because the answer may still arrive on it.
     fn call(
         &mut self,
         index: usize,
@@ -442,8 +443,8 @@ mod tests {
         assert!(matches!(stopped, Err(ClientError::Stopped)));
     }
 
-    /// Answers one connection by the rules of a replica of release 0.17.0, and returns the numbers
-    /// of the pings that it answered and that it dropped.
+    /// Serves one connection as a replica of release 0.17.0 would. Returns how many pings it answered and how many it
+    /// dropped.
     fn serve_as_first_release(listener: &TcpListener, options: &Options) -> (u32, u32) {
         let (mut stream, _) = listener.accept().expect("the client connects");
         let (mut reader, mut answered, mut dropped) = (Reader::default(), 0, 0);

@@ -78,8 +78,8 @@ pub struct Request {
     pub client: u128,
     /// The client's session number, or 0 in a REGISTER request.
     pub session: u64,
-    /// A commit timestamp chosen by the sender. Only TigerBeetle's recovery sets it, which Quorate
-    /// does not offer, so it is normally 0.
+    /// A commit timestamp chosen by the sender, which is normally 0. Only TigerBeetle's recovery sets it, and Quorate
+    /// does not offer that recovery.
     pub timestamp: u64,
     /// The request's sequence number within the session. REGISTER has the number 0.
     pub number: u32,
@@ -96,7 +96,7 @@ pub struct Request {
 pub struct Reply {
     /// The header checksum of the request that this reply answers.
     pub request_checksum: u128,
-    /// The `parent` of the session's next request.
+    /// The value that the session's next request must send as its `parent`.
     pub context: u128,
     /// The client that the reply is for.
     pub client: u128,
@@ -154,7 +154,7 @@ impl Reason {
     ];
 }
 
-/// A verified header: its message, and the length of the body.
+/// A verified header, decoded into its message and the length of the body that follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announced {
     /// The header fields that every message has.

@@ -12,8 +12,8 @@ pub const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
 pub const REGISTER: u8 = 2;
 /// The lowest code of a ledger operation. Lower codes belong to the replication protocol.
 pub(crate) const FIRST: u8 = 128;
-/// The operation that returns the changes since a timestamp. It is the only one whose body is not a
-/// list of batches.
+/// The operation that returns the changes since a timestamp. It is the only ledger operation whose body is not a list
+/// of batches.
 pub const GET_CHANGE_EVENTS: u8 = 137;
 /// The operation that looks up accounts by id.
 pub const LOOKUP_ACCOUNTS: u8 = 140;
@@ -45,7 +45,7 @@ pub struct Shape {
     pub event_bytes: usize,
     /// The size in bytes of one result in a reply.
     pub result_bytes: usize,
-    /// True if each batch holds a single filter, which sets its own limit on the number of results.
+    /// True if each batch holds a single filter, which includes a limit on the number of results.
     pub filters: bool,
     /// True if the bodies are lists of batches with a trailer.
     pub batched: bool,

@@ -1,5 +1,4 @@
-//! The contents of a certificate, which the library x509-parser reads: its holder, serial number,
-//! dates and key usage.
+//! Parses a certificate with x509-parser, to get its holder, serial number, dates and key usage.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
@@ -46,8 +45,8 @@ pub enum Link {
     Intermediate,
     /// The trusted authority at which the leaf's chain ends.
     Root,
-    /// The authority that expires last among those that sign for the other side: the authorities of
-    /// clients for a node, and those of nodes for a client.
+    /// The trusted authority for the other side's certificates. For a node, this is an authority of clients, and for a
+    /// client, an authority of nodes. If there are several, it is the last to expire.
     OtherRoot,
 }
 
@@ -115,8 +114,8 @@ impl<'a> Parsed<'a> {
         }
     }
 
-    /// Checks the rules for a leaf in sections 4.3 and 5.2 of the X509-SVID standard. A leaf
-    /// without a key usage passes, because earlier versions of `quorate cert` wrote none.
+    /// Checks a leaf certificate against sections 4.3 and 5.2 of the X509-SVID standard. A leaf without a key usage
+    /// passes, because earlier versions of `quorate cert` wrote none.
     pub(super) fn check_leaf(&self) -> Result<(), Cause> {
         let signs_others = |usage: KeyUsage| usage.key_cert_sign() || usage.crl_sign();
         if self.x509.is_ca() || self.usage.is_some_and(signs_others) {
@@ -133,8 +132,7 @@ impl<'a> Parsed<'a> {
         self.usage.is_none_or(|usage| usage.key_cert_sign())
     }
 
-    /// Returns whether this certificate's subject is the issuer of `other`, and its RSA key is too
-    /// short to be verified.
+    /// Returns whether this certificate is the issuer of `other` and has an RSA key that is too short to be accepted.
     pub(super) fn is_weak_issuer_of(&self, other: &Parsed<'_>) -> bool {
         let key = self.x509.public_key().parsed();
         self.x509.subject().as_raw() == other.x509.issuer().as_raw()

@@ -207,8 +207,8 @@ impl Credentials {
     /// Replaces the credentials for new connections. The new certificate must name the same holder,
     /// and its chain must not have expired at `now`, in seconds since the Unix epoch.
     ///
-    /// A revocation list takes effect at once, even if the other files are refused. It only adds to
-    /// the earlier lists, so neither a missing list nor an older one admits a certificate again.
+    /// A revocation list takes effect at once, even if the other files are refused. It is merged into the earlier
+    /// lists, so a revoked certificate stays revoked even if the list is missing or outdated.
     ///
     /// # Errors
     /// Returns any `CredentialsError`. Nothing but the revocation list has changed then.
@@ -244,9 +244,8 @@ impl Credentials {
         Ok(())
     }
 
-    /// Sets the time, in seconds since the Unix epoch, for the expiry checks of open connections. A
-    /// connection ends once a certificate of the other side's chain has expired. Call it every few
-    /// seconds.
+    /// Sets the current time, in seconds since the Unix epoch, and should be called every few seconds. An open
+    /// connection ends once any certificate in the other side's chain has expired by this time.
     pub fn set_time(&self, now: u64) {
         self.trust.set_time(now);
     }
@@ -258,8 +257,8 @@ impl Credentials {
         self.current().periods.clone()
     }
 
-    /// Returns, for the log, the exact reasons why certificates were refused since the last call. It
-    /// omits the refusals that their [`Fault`] fully explains, and keeps only a few.
+    /// Returns the exact reasons why certificates were refused since the last call, for the log. Only a few reasons are
+    /// kept, and only those that say more than their [`Fault`].
     #[must_use]
     pub fn take_causes(&self) -> Vec<String> {
         let diagnoses = self.trust.take_diagnoses();
@@ -284,7 +283,7 @@ impl Credentials {
         self.trust.revoked()
     }
 
-    /// Adds certificates to the revoked ones.
+    /// Adds certificates to the revocation list.
     pub fn revoke(&self, more: Revoked) {
         self.trust.revoke(more);
     }
@@ -295,7 +294,7 @@ impl Credentials {
         self.trust.revocation_list()
     }
 
-    /// Returns the configuration of a server that shows this certificate, and asks its clients for none.
+    /// Returns the configuration of a server that presents this certificate and does not request client certificates.
     ///
     /// # Errors
     /// Fails if rustls refuses the configuration.
@@ -339,7 +338,7 @@ impl Credentials {
             .with_cert_resolver(current.identity.clone());
         config.alpn_protocols = vec![alpn];
         config.send_tls13_tickets = 0;
-        // The alert `access_denied` needs the traffic key; see `Session::deny`.
+        // Sending the alert `access_denied` requires the traffic key; see `Session::deny`.
         config.enable_secret_extraction = true;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok((Arc::new(config), examiner))
@@ -408,7 +407,7 @@ impl Current {
 }
 
 fn revoked(files: &Files) -> Result<Option<Revoked>, CredentialsError> {
-    // A comment in another code page must not invalidate the list.
+    // The list must stay valid even if a comment in it is not UTF-8.
     let read = |bytes: &Vec<u8>| {
         let text = foundation::text::decode(bytes);
         text.unwrap_or_else(|_| String::from_utf8_lossy(bytes))

@@ -1,4 +1,4 @@
-//! The exact cause of a TLS failure, for the failures that a `Fault` only classifies.
+//! The exact cause of a TLS failure, for cases in which a `Fault` gives only the category.
 //!
 //! Programs match on `Fault`, so its variants are fixed. A `Diagnosis` adds the detail that a
 //! person needs, and chooses the alert for the other side (RFC 8446, section 6.2).
@@ -26,7 +26,7 @@ pub(super) enum Cause {
     ChainTooLong,
     CriticalExtension,
     Malformed,
-    /// The other side's signature of the handshake does not fit its certificate.
+    /// The other side's handshake signature does not match the key in its certificate.
     KeyNotHeld,
 }
 
@@ -60,7 +60,7 @@ impl Cause {
     }
 }
 
-/// Continues a sentence that begins with "the certificate of HOLDER".
+/// Writes the rest of a sentence that begins with "the certificate of HOLDER".
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let authority = |link| match link {
@@ -139,7 +139,7 @@ impl From<Diagnosis> for io::Error {
 }
 
 impl Diagnosis {
-    /// Returns an error for which rustls sends the alert that fits this diagnosis.
+    /// Returns the error that makes rustls send the right TLS alert for this diagnosis.
     pub(super) fn alert(&self) -> rustls::Error {
         let error = match (self.fault, self.cause) {
             (_, Some((_, Cause::KeyNotHeld))) => CertificateError::BadSignature,

@@ -55,7 +55,7 @@ pub enum Fault {
     NotTls,
     /// This end requires TLS, and the other end does not use it.
     PlainRefused,
-    /// The other end serves something else at this port.
+    /// The other end serves a different application protocol at this port.
     OtherProtocol,
     /// The other side does not support TLS 1.3, or violates the protocol.
     Broken,

@@ -45,7 +45,7 @@ impl FromStr for Revoked {
 impl fmt::Display for Revoked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (holder, serial) in &self.0 {
-            // The zero keeps the number from being empty.
+            // The leading zero ensures that the number has at least one digit.
             write!(f, "{holder} 0x0")?;
             serial.iter().try_for_each(|byte| write!(f, "{byte:02X}"))?;
             writeln!(f)?;
@@ -54,7 +54,7 @@ impl fmt::Display for Revoked {
     }
 }
 
-/// Returns the magnitude of the serial number that is written as `word`, followed by `next`.
+/// Parses the serial number in `word`, and returns its magnitude. `next` is the following word of the line, if any.
 fn serial_in(word: &str, next: Option<&str>) -> Option<Vec<u8>> {
     // OpenSSL prints a small number in decimal and then in hexadecimal, as in `4096 (0x1000)`.
     let repeated = next.and_then(|next| next.strip_prefix('(')?.strip_suffix(')'));
@@ -106,8 +106,8 @@ impl Revoked {
             self.0
                 .contains(&(holder, without_leading_zeros(bytes).to_vec()))
         };
-        // An authority that omits DER's zero byte makes the number negative, and OpenSSL then
-        // prints its magnitude.
+        // If an authority omits DER's leading zero byte, the serial number is negative, and OpenSSL prints its
+        // magnitude.
         let is_either =
             |bytes: Vec<u8>| is_listed(&bytes) || bytes[0] >= 0x80 && is_listed(&negated(&bytes));
         bytes_with_colons(serial).is_some_and(is_either)

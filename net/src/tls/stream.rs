@@ -4,7 +4,7 @@
 //! - An encrypted write is reported as done only once the socket has accepted all of its records,
 //!   so the limits and timeouts of send queues stay accurate.
 //! - After a TLS failure, nothing more is decrypted. The socket is read only to detect its end.
-//! - Dropping an encrypted wire sends `close_notify`, if the socket takes it at once.
+//! - Dropping an encrypted wrapper sends `close_notify`, if that is possible without blocking.
 
 mod buffers;
 mod secured;
@@ -296,8 +296,10 @@ impl<S: Socket> Wire<S> {
         matches!(&self.state, State::Secured(secured) if secured.is_half_closed())
     }
 
-    /// Returns whether the other side has sent `close_notify` but may still be reading. The local
-    /// socket must be non-blocking. Call this again after the local socket's next readiness event.
+    /// Returns whether the other side has sent `close_notify` but may still be reading.
+    ///
+    /// The local socket must be non-blocking. The answer may change, so call this again after the local socket's next
+    /// readiness event.
     pub fn is_heard(&mut self) -> bool {
         match &mut self.state {
             State::Secured(secured) => {
@@ -307,7 +309,7 @@ impl<S: Socket> Wire<S> {
         }
     }
 
-    /// Ends this side's writing with `close_notify`. It does nothing without TLS.
+    /// Closes the write side with `close_notify`. It does nothing without TLS.
     ///
     /// # Errors
     /// Fails in the same cases as a write. After `WouldBlock`, call it again.
@@ -318,8 +320,8 @@ impl<S: Socket> Wire<S> {
         }
     }
 
-    /// Ends this side's writing with the alert `access_denied`, for a valid certificate whose role
-    /// may not use this port.
+    /// Closes the write side with the alert `access_denied`. Use it if the other side's certificate is valid, but its
+    /// role may not use this port.
     pub fn deny(&mut self) {
         if let State::Secured(secured) = &mut self.state {
             // The connection is over, so an error does not matter.
@@ -340,7 +342,7 @@ impl<S: Socket> Wire<S> {
 }
 
 impl<S: Socket + AsFd> Wire<S> {
-    /// Acts as a read, and also returns the nanoseconds for which the bytes have waited in this machine.
+    /// Reads bytes, and also returns the nanoseconds for which they have waited since they reached this machine.
     ///
     /// # Errors
     /// Fails as a read does.

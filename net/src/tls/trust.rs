@@ -48,8 +48,8 @@ impl Roots {
         })
     }
 
-    /// Returns the periods of the certificates for this anchor that may sign others. There are
-    /// several if a root was renewed with the same key.
+    /// Returns the validity periods of the root certificates that match this trust anchor and may sign certificates.
+    /// There are several if a root was renewed with the same key.
     pub(super) fn periods_of(&self, anchor: &TrustAnchor<'_>) -> Vec<Period> {
         let all = self.anchors.iter().zip(&self.terms);
         let fitting = all.filter(|(known, (_, may_certify))| *known == anchor && *may_certify);
@@ -168,7 +168,7 @@ pub(super) struct Chain {
     pub(super) periods: Vec<Period>,
 }
 
-/// The other side's certificate on an open connection.
+/// The other side's verified certificate on an open connection, with the state for rechecking it.
 #[derive(Debug)]
 pub(super) struct Belief {
     pub(super) holder: Holder,
@@ -176,8 +176,8 @@ pub(super) struct Belief {
     root: TrustAnchor<'static>,
     /// The earliest expiry among the certificates that the other side has presented.
     shown_until: u64,
-    /// The `Trust::version` at the last full check, and the root's expiry in that version. It
-    /// begins as `None`, because revocations or authorities may have changed during the handshake.
+    /// The `Trust::version` at the last full check, and the root's expiry time as of that check. The value is initially
+    /// `None`, because revocations or authorities may have changed during the handshake.
     checked: Option<(u64, u64)>,
 }
 

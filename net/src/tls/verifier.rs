@@ -65,7 +65,7 @@ impl Verifier {
             let periods = check_authorities(path, roots, now);
             let is_good = periods.is_ok();
             verdict.set(Some(periods.map(|all| (path.anchor().to_owned(), all))));
-            // After an error, webpki looks for another chain.
+            // Returning an error makes webpki look for another chain.
             is_good.then_some(()).ok_or(Error::UnknownIssuer)
         };
         let end_entity = EndEntityCert::try_from(leaf).map_err(explain)?;
@@ -100,7 +100,7 @@ impl Verifier {
     ) -> Result<Vec<Period>, Diagnosis> {
         let holder = certificate.name.holder;
         let roots = self.authorities.of(holder);
-        // A process that only connects may lack the authority of its own certificate, and then
+        // A process that accepts no connections may not have the authority that signed its own certificate. It then
         // cannot check the chain.
         if roots.anchors.is_empty() {
             let parsed = Parsed::new(&shown[0]).ok_or(Fault::Unreadable)?;

@@ -4,9 +4,9 @@
 //!   and limits.
 //! - Readiness events are edge-triggered, so the transport remembers them and continues unfinished
 //!   work in the next poll.
-//! - A poll reads about `read_bytes_per_poll_max` from one connection at most, and about
-//!   `poll_bytes_max` in total. This keeps the turns of the event loop short, and shares their time
-//!   fairly among connections.
+//! - A poll stops reading a connection after about `read_bytes_per_poll_max`, and stops altogether after about
+//!   `poll_bytes_max` in total. This keeps the turns of the event loop short, and shares their time fairly among
+//!   connections.
 //! - A wait ends when a socket is ready, the waker is triggered, a tick is due, or the timeout
 //!   expires.
 //!
@@ -72,12 +72,12 @@ pub enum TcpError {
     Poll(#[from] io::Error),
 }
 
-/// An accepted connection and its source address. If there is a refusal, the connection may
-/// continue only with a certificate.
+/// The result of an admission check: the connection, its source address, and possibly a refusal. The refusal applies
+/// unless the connection presents a certificate.
 pub type Verdict = (TcpStream, IpAddr, Option<Refusal>);
 
-/// A check of accepted connections that runs on another thread, and triggers the transport's waker
-/// whenever it has a verdict.
+/// An admission check for accepted connections. It runs on another thread, and triggers the transport's waker whenever
+/// it has a verdict.
 pub trait Admission: std::fmt::Debug + Send {
     /// Returns whether another connection may be submitted.
     fn has_room(&self) -> bool;
@@ -124,8 +124,8 @@ pub struct TcpTransport {
     /// True if `wait` has just collected readiness events, so that the next poll can skip that
     /// system call.
     is_fresh: bool,
-    /// True if the last poll has consumed a wake-up. The caller may have checked for work before the
-    /// wake-up was sent, so it must not sleep.
+    /// True if the last poll has consumed a wake-up. The next wait must then not sleep, because the caller may have
+    /// checked for work before the wake-up was sent.
     is_woken: bool,
     /// The TLS settings, or `None` if the transport does not use TLS.
     security: Option<Security>,
@@ -245,9 +245,10 @@ impl TcpTransport {
         Ok(())
     }
 
-    /// Flushes, and returns the latest time of the next poll, for a thread that waits on this
-    /// transport's file descriptor itself. `u64::MAX` means no deadline. `None` means that the
-    /// caller must poll at once, because there is work that the descriptor does not signal.
+    /// Flushes, and returns the time by which the caller must poll again.
+    ///
+    /// This is for a thread that does its own waiting on the transport's file descriptor. `u64::MAX` means no deadline.
+    /// `None` means that the caller must poll at once, because there is work that the descriptor does not signal.
     pub fn rest(&mut self) -> Option<u64> {
         self.flush_and_rest((self.clock)())
     }
@@ -369,7 +370,8 @@ impl TcpTransport {
         }
     }
 
-    /// Gives a connection to the endpoint. With a `refusal`, it goes on only if it shows a certificate.
+    /// Gives a connection to the endpoint. If `refusal` is set, the connection is refused unless it presents a
+    /// certificate.
     fn admit(&mut self, stream: TcpStream, from: IpAddr, refusal: Option<Refusal>, now: u64) {
         match self.endpoint.accept(Some(from), now) {
             Ok(id) => {
@@ -513,9 +515,9 @@ impl TcpTransport {
                     // would be an inaccurate timestamp.
                     self.endpoint.filled(id, count, (self.clock)());
                     taken += count;
-                    // A short read has drained a plain socket, and the kernel will signal new
-                    // bytes. Keep reading if the end of the stream was already signalled, because
-                    // that event does not repeat, or if TLS may have buffered more.
+                    // A short read means that a plain socket is empty, and the kernel will signal new bytes. But keep
+                    // reading if TLS may have buffered more, or if the end of the stream was signalled, because that
+                    // event does not repeat.
                     if count < requested && !socket.is_ended && is_plain {
                         return self.endpoint.rest(id);
                     }

@@ -20,8 +20,8 @@ const ENDED: Change = |params| params.not_after = date_time_ymd(2021, 1, 1);
 const ENDS_IN_2400: Change = |params| params.not_after = date_time_ymd(2400, 1, 1);
 const YEAR_2400: u64 = 13_569_465_600;
 
-/// Returns the files of a holder with a root and an intermediate authority of its own. The changes
-/// are for the root, the intermediate certificate and the leaf.
+/// Returns the TLS files of a holder that has its own root and intermediate authority. The three changes apply to the
+/// root, the intermediate certificate and the leaf.
 fn chained(holder: &str, [root, middle, leaf]: [Change; 3]) -> Files {
     let root = Authority::with("root", None, root);
     let middle = Authority::with("middle", Some(&root), middle);

@@ -83,7 +83,7 @@ impl ByHand {
             .extend(header.into_iter().chain(inner));
     }
 
-    /// Gives the client what the node has sent, and returns whether that ended in `close_notify`.
+    /// Passes the node's output to the client, and returns whether that output ended with `close_notify`.
     fn hear(&mut self) -> Result<bool, rustls::Error> {
         let sent = std::mem::take(&mut self.node.socket_mut().left);
         self.client
@@ -172,7 +172,7 @@ fn a_client_that_may_not_use_the_port_is_told_so() {
     assert_eq!(pair.hear(), Err(denied));
 }
 
-/// Starts a node that closes no connection for a timeout.
+/// Starts a node whose connections never time out.
 fn node_without_timeouts(authorities: &Authorities) -> Nodes {
     let credentials = authorities.credentials("node/1");
     Nodes::start_as(

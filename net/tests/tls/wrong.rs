@@ -15,8 +15,8 @@ use crate::authority::{Authorities, Authority, Wish};
 use crate::sockets::{TIMEOUT, serve_on};
 use crate::world::client_hello;
 
-/// A verifier that accepts any server. The tests use it in a plain rustls client, which presents
-/// certificates that Quorate's client would refuse to load.
+/// A verifier that accepts any server. The tests use it in a plain rustls client, so that they can present certificates
+/// that Quorate's client would refuse to load.
 #[derive(Debug)]
 struct Credulous;
 

@@ -9,9 +9,8 @@
 //! sweep:  delete the unreferenced objects that are older than the grace period
 //! ```
 //!
-//! - It runs for one group and one job at a time, and for each group at most once per interval.
-//! - An object is deleted only after a manifest edit has released it, which forbids any later reference
-//!   to it.
+//! - Maintenance handles one group at a time, with one job at a time. It handles each group at most once per interval.
+//! - An object is deleted only after a manifest edit has *released* it. No later edit may reference a released object.
 //! - After a crash at any step, the next leader starts again. Nothing is lost, because the inputs
 //!   of a merge are deleted only after the manifest references the merged segment.
 //! - If two leaders merge the same segments, their files may differ in their compressed bytes. The later
@@ -46,7 +45,7 @@ pub type Merge = Box<dyn Fn(&[Bytes]) -> Option<Vec<u8>> + Send>;
 
 /// The settings of store maintenance.
 pub struct Plan {
-    /// Minimum age in seconds of an unreferenced object that is deleted.
+    /// The grace period: an unreferenced object is deleted only once it is this many seconds old.
     pub grace: u64,
     /// Minimum seconds between two runs for one group.
     pub every: u64,
@@ -84,7 +83,7 @@ pub struct ChoreCounts {
     pub swept: Swept,
 }
 
-/// The part of [`Chores`] that a run borrows for the length of each poll.
+/// The part of [`Chores`] that a maintenance run borrows while it is being polled.
 struct MaintenanceState {
     plan: Plan,
     /// The highest index that may expire, for each group that has such a limit.
@@ -114,7 +113,7 @@ impl MaintenanceState {
     }
 }
 
-/// The maintenance of one group, and the slot into which the shared state is moved for each poll.
+/// The maintenance workflow of one group, and the slot that holds the shared state while the workflow is polled.
 type MaintenanceRun = (Workflow<Result<(), JobError>>, Shared<MaintenanceState>);
 
 /// The scheduler of store maintenance for all groups. There is one per store.
@@ -151,17 +150,17 @@ impl Chores {
         if self.last.len() >= self.paced_max {
             self.last.retain(|_, last| second.abs_diff(*last) < every);
         }
-        // `last` has space for all groups of a node. If it were full anyway, further groups would wait,
-        // so that none runs too early.
+        // `last` has space for all groups of a node. If it is full anyway, skip the group, because without a record the
+        // group could run again too early.
         if self.last.len() < self.paced_max || self.last.contains_key(&group) {
             self.last.insert(group, second);
             self.waiting.push_back(group);
         }
     }
 
-    /// Limits the expiry of a group's segments to those that end at or below `upto`. The newest segment
-    /// is then always kept, because a leader compares its own log with that segment. `None` removes
-    /// this limit.
+    /// Lets only segments that end at or below `upto` expire, or removes that limit if `upto` is `None`.
+    ///
+    /// While a limit is set, the newest segment never expires, because a leader compares its own log with that segment.
     pub(crate) fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
         match upto {
             Some(upto) => self.state.expiry_limits.insert(group, upto),
@@ -274,8 +273,7 @@ impl GroupMaintenance {
         Ok(())
     }
 
-    /// Removes the expired segments from the manifest. `named` is its number of segments before the
-    /// removal.
+    /// Removes the expired segments from the manifest. `named` is the manifest's number of segments before the removal.
     async fn expire(&self, named: u64, wanted: Wanted) -> Result<Manifest, JobError> {
         let start = |context: &mut Context| {
             let known = context.known.manifest(self.group);
@@ -294,7 +292,7 @@ impl GroupMaintenance {
         Ok(manifest)
     }
 
-    /// Returns the files of these segments, up to the first one that is lost.
+    /// Downloads the files of these segments, and stops at the first lost segment.
     async fn download(&self, parts: &[Stored]) -> Result<Vec<Bytes>, JobError> {
         let mut files: Vec<Bytes> = Vec::new();
         for part in parts {
@@ -337,8 +335,8 @@ impl GroupMaintenance {
         self.scope
             .upload(segment, Arc::new(file), |_| retention)
             .await?;
-        // Start from a manifest that was read before the upload, so that the job sees any edit that has
-        // released the new object since.
+        // Start from a manifest that was read before the upload, so that the job notices if a later edit has marked the
+        // new object for deletion.
         let put = |context: &mut Context| {
             let (change, wanted) = (stored(segment, retention), Wanted::Range(first, last));
             (context.jobs).publish(change, manifest.clone(), wanted, Bounds::NONE)

@@ -1,7 +1,7 @@
 //! Encrypts the objects that were stored before the cluster had keys.
 //!
-//! - An object is replaced under its own name by the encrypted form of the same file, so no manifest or
-//!   restore point changes. A reader that meets the replacement reads the object again.
+//! - Each object is overwritten with its encrypted form and keeps its name, so no manifest or restore point changes. If
+//!   an object is replaced during a read, the reader reads it again.
 //! - The replacement is atomic, and conditional on the object being unchanged. A pass may therefore be
 //!   interrupted and repeated, and several nodes may run it at once.
 //! - Afterwards unencrypted [old versions and temporary files](Task::ListRemnants) are deleted,
@@ -21,11 +21,12 @@ use crate::rewrap::continuation;
 use crate::store::{Listed, StoreError, Task};
 use crate::store_port::StorePort;
 
-/// The number of objects that are handled at once, and the size above which one is handled alone.
+/// The number of objects that are encrypted concurrently. An object above the size in the next constant is encrypted
+/// alone.
 const AT_ONCE: usize = 16;
 const SMALL_BYTES_MAX: u64 = 4 << 20;
 
-/// The number of reads after which a header counts as damaged. Reporting that is left to the scrub.
+/// A header counts as damaged after this many failed reads. The scrub reports the damage, so this module does not.
 const HEADER_READS_MAX: usize = 4;
 
 /// The objects, old versions and temporary files that a pass has had to leave unencrypted.
@@ -41,13 +42,13 @@ pub struct LeftInClear {
     pub locked_until: u64,
 }
 
-/// A number of objects, and a description of the first one.
+/// A count of objects, and a description of the first of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Examples {
     /// The number of objects.
     pub count: u64,
-    /// The name of the first object, and the reason if it has failed.
+    /// The name of the first object, and the cause if its encryption or deletion has failed.
     pub first: String,
 }
 
@@ -62,7 +63,7 @@ impl Examples {
 
 /// The reason why an object, or an old version of one, stays unencrypted.
 enum Obstacle {
-    /// It is locked until this Unix time in seconds, which is 0 if the store does not tell.
+    /// The object is locked until this Unix time in seconds. The time is 0 if the store does not report it.
     Locked(u64),
     Failed(String),
 }
@@ -153,7 +154,7 @@ impl Pass<'_> {
     async fn delete_remnant(&self, name: &str, object: &str) -> Result<Option<Obstacle>, JobError> {
         let until = self.store.locked_until(name).await?;
         if until > (self.second)() {
-            // A pass may have been interrupted between a replacement and its lock.
+            // An earlier pass may have replaced the object, and then been interrupted before it set the lock.
             self.lock(object, until).await?;
             return Ok(Some(Obstacle::Locked(until)));
         }
@@ -171,13 +172,13 @@ impl Pass<'_> {
         (self.store.change(Task::Delete { name }).await).map(|()| None)
     }
 
-    /// Locks a replacement until the lock of the version before it ends, at the Unix time `until`.
+    /// Locks a replacement object at least until the Unix time `until`, at which the replaced version's lock ends.
     async fn lock(&self, name: &str, until: u64) -> Result<(), JobError> {
         let now = (self.second)();
         if until <= now || self.store.locked_until(name).await? >= until {
             return Ok(());
         }
-        // Retention assumes that an object is locked for a whole period from its last write.
+        // Retention assumes that an object stays locked for a full retention period after its last write.
         let until = match self.policy {
             Policy::Lock(period) => until.max(now.saturating_add(period)),
             _ => until,
@@ -190,8 +191,7 @@ impl Pass<'_> {
     }
 }
 
-/// Returns the header of an object or an old version, both parsed and as stored, if it is
-/// unencrypted.
+/// If an object or an old version is unencrypted, returns its header, both parsed and as raw bytes.
 async fn clear_header(store: &StorePort, name: &str) -> Result<Option<(Segment, Bytes)>, JobError> {
     for _ in 0..HEADER_READS_MAX {
         let start = match store.get(name, 0..HEAD_BYTES_MAX as u64).await {

@@ -45,8 +45,8 @@ pub fn manifest(bytes: &[u8], group: u64, number: u64) {
     }
 }
 
-/// Parses the bytes as a page of a manifest. A valid root must survive a round trip, and must keep
-/// all of its segments when it is packed into pages that are then opened again.
+/// Parses the bytes as a page of a manifest. A valid root must survive a round trip, and must keep all of its segments
+/// when it is split into pages and read back.
 pub fn page(bytes: &[u8], group: u64, number: u64) {
     if let Ok(page) = Page::parse(bytes, group, number) {
         let mut lines = page.lines();
@@ -95,8 +95,8 @@ pub fn object(bytes: &[u8], piece: usize, key: Option<&DataKey>) {
     }
 }
 
-/// Parses the bytes as a key file, as a wrapped key and as a key program's output. Also uses them
-/// to tamper with a rewrapped key.
+/// Parses the bytes as a key file, as a wrapped key and as a key program's output. Also uses the bytes to alter a
+/// rewrapped key.
 pub fn keys(bytes: &[u8]) {
     let parsed = text_of(bytes.to_vec()).and_then(|text| FileKeeper::parse(&text).ok());
     let usual = || FileKeeper::parse(&format!("k {:064}", 7)).expect("a key");

@@ -1,9 +1,9 @@
 //! Jobs: operations on the object store that consist of a sequence of tasks (single requests).
 //!
-//! - A job is a deterministic `async` procedure without threads or random numbers. Tasks that fail
-//!   temporarily are retried for it, so it sees only final results.
-//! - A job can be abandoned at any point and started again. Its earlier work does no harm, and the
-//!   new job finds it.
+//! - A job is a deterministic `async` procedure without threads or random numbers. Temporary failures of its tasks are
+//!   retried automatically, so the job sees only final results.
+//! - A job can be abandoned at any point and started again. The abandoned work does no harm, and the new job detects
+//!   what is already done.
 
 pub(crate) mod abort;
 pub mod download;
@@ -30,7 +30,7 @@ pub enum JobError {
     /// A task failed permanently, or failed the maximum number of times.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The object in the store is damaged or has other content.
+    /// The object in the store is damaged or does not hold the expected file.
     #[error("{name}: {error}")]
     Object {
         /// The name of the object.

@@ -41,8 +41,8 @@ pub enum KeyError {
     /// The key file cannot be read.
     #[error("the key file cannot be read: {0}")]
     File(String),
-    /// The key file has this mode, with which other users have access to it, or its group may do more than
-    /// read it.
+    /// The key file's mode, which is the field, is too permissive: other users have access, or the file's Unix group
+    /// may do more than read.
     #[error(
         "the key file is accessible to other users (mode {0:03o}): chmod 600 it, or give a Kubernetes secret volume defaultMode: 0440 and its pod an fsGroup"
     )]
@@ -85,8 +85,8 @@ pub trait KeyKeeper: Send {
     /// Fails if the wrapping key is gone, or if the bytes are not a key that this provider wrapped.
     fn open(&mut self, wrapped: &WrappedKey) -> Result<DataKey, KeyError>;
 
-    /// Returns whether calls are slow or cost money. A store then derives the keys of many objects
-    /// from one data key, and keeps unwrapped keys for an hour.
+    /// Returns whether calls to the provider are slow or cost money. If so, the store derives the keys of many objects
+    /// from one data key, and caches unwrapped keys for an hour.
     fn is_service(&self) -> bool {
         false
     }
@@ -111,15 +111,17 @@ impl fmt::Debug for FileKeeper {
 }
 
 impl FileKeeper {
-    /// The size in bytes from which a file is refused as a key file.
+    /// The size limit of a key file, in bytes.
     pub const FILE_BYTES_MAX: u64 = 16 << 20;
 
     /// The permission bits that a key file must not have. The file's Unix group may read it, because that
     /// is how Kubernetes and systemd give a root-owned file to a service.
     const FORBIDDEN_BITS: u32 = 0o037;
 
-    /// Reads a key file. It waits while a writer holds the file's lock, so that it returns no key
-    /// that is incomplete or not yet durable. A pipe can be read only once, so share the result.
+    /// Reads a key file.
+    ///
+    /// It waits while a writer holds the file's lock, so that it returns no key that is incomplete or not yet durable.
+    /// A pipe can be read only once, so callers should share the returned provider.
     ///
     /// # Errors
     /// Fails if the file cannot be read, is a pipe that times out, is not a valid key file, or is open to

@@ -1,8 +1,8 @@
-//! The table of all kinds of objects in a store, from which their names and their treatment follow.
+//! The table of all kinds of objects in a store. It determines each object's name, and how the object is encrypted,
+//! locked, checked and deleted.
 //!
-//! A new kind needs a row here and in docs/internals/formats-backup.md, because [`Enforced`] lets a node
-//! create nothing else. The rotation of keys, the locks and the protection from deletion then cover
-//! it without further code.
+//! A new kind needs a row here and in docs/internals/formats-backup.md, because [`Enforced`] refuses to create objects
+//! that have no row. Key rotation, locking and protection from deletion then cover the new kind without further code.
 
 use bytes::Bytes;
 
@@ -18,12 +18,12 @@ const GROUP: &str = "{group}";
 pub enum Kind {
     /// The number of the cluster that the store belongs to.
     Owner,
-    /// The timeline (the cluster's line of descent through restores) that the store holds, and the
-    /// store's own number.
+    /// The store's own number, and the timeline whose data the store holds. A timeline is one continuous history of a
+    /// cluster, and a restore begins a new timeline.
     Identity,
     /// An empty object that tests whether a bucket honours conditional puts.
     CreatedOnce,
-    /// An empty object whose time of writing shows the store's clock.
+    /// An empty object that is written to read the store's clock from the object's modification time.
     ClockProbe,
     /// The data key of another object, wrapped under a newer key.
     RewrappedKey,
@@ -39,8 +39,8 @@ pub enum Kind {
     Page,
     /// A restore point, which states that all groups can be restored to one time.
     Moment,
-    /// An empty object whose name records a span by which the ledger's time has jumped ahead. Retention does not
-    /// count that span towards any age.
+    /// An empty object whose name records a forward jump of the ledger's clock. Retention ignores the skipped time when
+    /// it computes ages.
     Leap,
     /// The list of the blocks that make up a stored snapshot and its chapters.
     State,
@@ -48,30 +48,34 @@ pub enum Kind {
     Block,
     /// A block of a chapter, which is an immutable file with a finished part of a group's state.
     Chapter,
-    /// A block of a file of a volume, which is an index over old chapters.
+    /// A block of a volume's file. A volume is an index over old chapters.
     Volume,
     /// An empty object whose name says which files a group shares with the group from which it was
     /// split.
     Split,
     /// An empty object whose name says that another object was found damaged.
     Loss,
-    /// A list of accounts whose attachments were erased, which a restore to an earlier time erases again.
+    /// A list of the accounts whose attachments (name, description and metadata) were erased. A restore to an earlier
+    /// time uses the list to erase them again.
     Erasures,
-    /// An empty object whose name identifies the erasures whose keys have been overwritten in a group's objects.
+    /// An empty object whose name records which erasures have been applied to a group's objects. An erasure is applied
+    /// by overwriting the key of the erased data.
     Redaction,
-    /// An empty object that announces the removal of a group's old backup, which holds erased data that cannot be
-    /// overwritten. Its name has the last affected index and the delay in seconds.
+    /// An empty object that announces the deletion of a group's old backup, because that backup holds erased data that
+    /// cannot be overwritten.
+    ///
+    /// The object's name has the last affected log index and the delay in seconds.
     Notice,
 }
 
-/// The content of an object, as far as keys and residency are concerned.
+/// Whether an object holds ledger data, which matters for encryption and data residency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Content {
     /// The object has no data of accounts or transfers, and is stored as is, without the header and
     /// chunks of `crate::object`.
     Plain,
-    /// It has data of the ledger in an [envelope](crate::object), with a key if the node has keys.
+    /// The object holds ledger data in the [object format](crate::object), and is encrypted if the node has keys.
     Ledger,
 }
 
@@ -79,11 +83,11 @@ pub enum Content {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lock {
-    /// It has none, because a restore can do without it.
+    /// The object has no lock, because a restore does not need it.
     None,
-    /// It is locked when it is stored, and again while a retained restore point needs it.
+    /// The object is locked when it is stored. The lock is renewed while a retained restore point needs the object.
     WhileKept,
-    /// It is locked for longer than every other object, because any of them may need it.
+    /// The object is locked for longer than all other objects, because any of them may need it.
     Longest,
 }
 
@@ -91,13 +95,13 @@ pub enum Lock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deleter {
-    /// Nothing deletes it.
+    /// The object is never deleted.
     Nobody,
-    /// The node that wrote it deletes it at once, or else retention does.
+    /// The node that wrote the object deletes it at once. If that does not happen, retention deletes the object.
     Writer,
-    /// The sweep of the group's leader deletes it once the manifest has released it.
+    /// The group's leader garbage-collects the object once a manifest edit has marked it for deletion.
     Sweep,
-    /// Retention deletes it once no retained restore point needs it.
+    /// Retention deletes the object once no retained restore point needs it.
     Retention,
 }
 
@@ -107,19 +111,19 @@ pub enum Deleter {
 pub enum Check {
     /// The object is empty.
     None,
-    /// Its content has a checksum, a hash or a tag, which every reader checks.
+    /// The object's content has a checksum, a hash or a tag, which every reader checks.
     Reader,
     /// The nodes also scrub the object, and `quorate backup verify` reads it.
     Scrub,
 }
 
-/// The way in which a cluster's new store gets the objects of a kind.
+/// What happens to the objects of a kind when a cluster moves to a new store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Move {
     /// The objects stay in the old store, and new ones are created in the new store.
     Anew,
-    /// The nodes copy them, because the old store may have the only copy.
+    /// The nodes copy the objects to the new store, because the old store may have the only copy.
     Copied,
 }
 
@@ -135,13 +139,13 @@ pub struct Row {
     pub rest: &'static str,
     /// What the objects hold.
     pub content: Content,
-    /// How they are locked.
+    /// How the objects are locked.
     pub lock: Lock,
-    /// What may delete them.
+    /// What may delete the objects.
     pub deleter: Deleter,
-    /// How they are checked.
+    /// How the objects are checked for damage.
     pub check: Check,
-    /// How a new store gets them.
+    /// What happens to the objects when the cluster moves to a new store.
     pub moves: Move,
 }
 
@@ -230,7 +234,8 @@ impl Kind {
     }
 }
 
-/// Returns the name that all copies of a block of old history share, and the number of this copy.
+/// Splits the object name of a block of old history into the name that all copies of the block share, and the number of
+/// this copy.
 #[must_use]
 pub fn copy_of(name: &str) -> Option<(&str, u64)> {
     Kind::of(name).filter(|kind| matches!(kind, Kind::Chapter | Kind::Volume))?;
@@ -250,7 +255,8 @@ pub(crate) fn holds_ledger(name: &str) -> bool {
     Kind::of(name).is_some_and(|kind| kind.row().content == Content::Ledger)
 }
 
-/// A store that refuses every change which the object's [`Kind`] forbids. All writes of a node pass through it.
+/// A store wrapper that refuses every change that the object's [`Kind`] forbids. All writes of a node pass through this
+/// wrapper.
 pub struct Enforced<S> {
     objects: S,
     is_encrypted: bool,

@@ -6,17 +6,17 @@
 //! 1. **Upload.** The file is encoded as an [`object`], in chunks that are checksummed and
 //!    optionally encrypted, and is named after its content. It is uploaded unless it exists, and is
 //!    then read back and verified.
-//! 2. **Publish.** A numbered edit of the group's [`manifest`] references the object. The edit is
-//!    created only if its number is free.
+//! 2. **Publish.** A numbered edit of the group's [`manifest`] references the object. The edit is created only if no
+//!    other writer has used that number.
 //! 3. **Receipt.** An entry in the group's log allows the replicas to delete their local copies.
 //!    This step is outside this crate.
 //!
 //! A [`reader`] keeps downloaded segments in a bounded cache and prefetches according to access
 //! patterns. Unreferenced objects are deleted after a grace period.
 //!
-//! All work runs as [`jobs`] in a [`tier`], which never blocks. Jobs send single requests, called
-//! tasks, through the [`store`] interface. A background thread implements it in production, and
-//! memory with injected faults in tests.
+//! All work runs as [`jobs`] in a [`tier`], which never blocks. Jobs send single requests, called tasks, through the
+//! [`store`] interface. In production, a background thread implements that interface. Tests use an in-memory store that
+//! injects faults.
 //!
 //! ```
 //! use cold::{manifest::{Manifest, Retention}, name::{ContentHash, Segment}, store::memory::Memory, tier};

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 
 use crate::tls::fault::Fault;
 
-/// The size of a buffer in bytes. It holds seven TLS records, which is little enough to stay in the
-/// processor's cache between the cipher and the socket.
+/// The size of a buffer in bytes. It holds seven TLS records, and is small enough to stay in the CPU cache between the
+/// cipher and the system call.
 pub(super) const BUFFER_BYTES: usize = 120 << 10;
 /// The maximum number of free buffers that a thread keeps.
 const KEPT_MAX: usize = 16;
@@ -52,7 +52,8 @@ impl Outgoing {
         BUFFER_BYTES - self.unsent.end
     }
 
-    /// Lets `write` fill the free space, and keeps as many bytes as it returns.
+    /// Passes the free space to `write`, which returns how many bytes it has filled. Those bytes are added to the
+    /// queue.
     pub(super) fn append<E>(
         &mut self,
         write: impl FnOnce(&mut [u8]) -> Result<usize, E>,

@@ -23,8 +23,8 @@ use crate::tls::verifier::Examiner;
 /// The maximum number of bytes that one read discards after a TLS failure. The read then reports
 /// the end of the stream, so that a flood cannot keep the core busy.
 const DISCARDED_BYTES_MAX: usize = 2 << 20;
-/// The maximum number of consecutive records without application data in one read. More end the
-/// connection. rustls limits each kind of such records, but not a mixture.
+/// The maximum number of consecutive records without application data in one read. Exceeding it ends the connection.
+/// rustls limits each kind of such record separately, but not a mixture of kinds.
 const IDLE_RECORDS_MAX: usize = 32;
 /// The size of a record's header, which ends with the length of the rest.
 const HEADER_BYTES: usize = 5;
@@ -47,7 +47,7 @@ pub(super) struct Secured {
     failed: Option<Fault>,
     /// True if the other side has sent `close_notify`.
     is_ended: bool,
-    /// True after this side's last record, or after a failure.
+    /// True once this side has sent its last record, or TLS has failed.
     is_closed: bool,
     /// True if `is_heard` has sent its probe.
     is_probed: bool,
@@ -106,8 +106,8 @@ impl Incoming {
         &self.bytes[self.next + self.offered..self.filled]
     }
 
-    /// Makes one more record available to rustls, if it has arrived completely. rustls checks the
-    /// record's size, and sends the alert if it is too long.
+    /// Makes one more record available to rustls, if it has arrived completely. rustls checks the record's size, and
+    /// sends an alert if the record is too long.
     fn offer(&mut self) -> bool {
         let [_, _, _, high, low, body @ ..] = self.rest() else {
             return false;
@@ -237,7 +237,7 @@ impl Secured {
         matches!(self.stage, Stage::Open(_)) && !self.is_closed
     }
 
-    /// Sends `close_notify`, unless this side has sent its last record.
+    /// Sends `close_notify`, unless this side has already sent its last record.
     pub(super) fn close(&mut self, socket: &mut impl Socket) -> io::Result<()> {
         if self.may_send() {
             self.is_closed = true;
@@ -246,7 +246,7 @@ impl Secured {
         self.push(socket)
     }
 
-    /// Sends `access_denied`, unless this side has sent its last record.
+    /// Sends `access_denied`, unless this side has already sent its last record.
     pub(super) fn deny(&mut self, socket: &mut impl Socket) -> io::Result<()> {
         if self.may_send()
             && let Stage::Open(session) = std::mem::replace(&mut self.stage, Stage::Over)
@@ -256,8 +256,8 @@ impl Secured {
         self.push(socket)
     }
 
-    /// Sends `close_notify` before the socket is dropped, without waiting. If a write is unfinished, it
-    /// sends none, so that the other side can detect the truncation.
+    /// Sends `close_notify` before the socket is dropped, without waiting. If a write is unfinished, no `close_notify`
+    /// is sent, so that the other side can detect the truncation.
     pub(super) fn leave(&mut self, socket: &mut impl Socket) {
         if matches!(self.stage, Stage::Open(_)) && self.sealed == 0 {
             socket.stop_waiting();
@@ -282,7 +282,7 @@ impl Secured {
                 return false;
             }
         }
-        // A write of no bytes reports the reset.
+        // If a TCP reset has arrived, even an empty write reports it.
         match self.push(socket).and_then(|()| socket.write(&[])) {
             Ok(_) => true,
             Err(error) => is_wait(&error),
@@ -297,8 +297,8 @@ impl Secured {
         let is_distrusted = checked.is_err();
         let read = checked.and_then(|()| self.read_on(socket, space));
         if is_distrusted || matches!(&read, Err(error) if Fault::of(error).is_some()) {
-            // After an invalid record, its alert is already queued. A certificate that has become
-            // invalid gets no error alert, so that its holder connects again with a renewed one.
+            // If a record was invalid, rustls has already queued an alert. If the certificate has become invalid, send
+            // no error alert, so that its holder reconnects with a renewed certificate.
             let _ = self.close(socket);
             self.stage = Stage::Over;
         }

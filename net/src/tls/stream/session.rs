@@ -15,7 +15,7 @@ use crate::tls::stream::buffers::{self, Outgoing};
 
 /// The maximum number of plaintext bytes in a record.
 const PLAINTEXT_BYTES_MAX: usize = 16 << 10;
-/// The room that a full record needs, with a key update before it and an alert after it.
+/// The buffer space for a full record, plus a key update before the record and an alert after it.
 const RECORD_ROOM: usize = PLAINTEXT_BYTES_MAX + 256;
 const FATAL: u8 = 2;
 
@@ -40,7 +40,7 @@ pub(super) enum Task<'a> {
     Receive(&'a mut dyn FnMut(&[u8])),
     /// As much of these slices as fits is encrypted.
     Send(&'a [IoSlice<'a>]),
-    /// A record without application data is sent, which is a key update.
+    /// A key update is sent, because it is a record that carries no application data.
     Probe,
     /// `close_notify` is sent.
     Close,
@@ -60,8 +60,10 @@ pub(super) struct Progress {
 }
 
 impl Session {
-    /// Processes the complete records in `input`, which must begin with all bytes that earlier calls have not
-    /// consumed, and performs the task. Bytes to send, including the alert after a failure, go to `out`.
+    /// Processes the complete records in `input`, and performs the task.
+    ///
+    /// `input` must begin with all bytes that earlier calls have not consumed. Bytes to send, including the alert after
+    /// a failure, go to `out`.
     pub(super) fn advance(
         &mut self,
         input: &mut [u8],
@@ -177,8 +179,8 @@ fn carry_out<Data>(
     Ok(true)
 }
 
-/// Encrypts as much of `slices` as fits into `out`, and returns the number of plaintext bytes. rustls takes
-/// one slice for each record, so short ones are gathered first.
+/// Encrypts as much of `slices` as fits into `out`, and returns the number of plaintext bytes. rustls makes one record
+/// from each slice, so short slices are concatenated first.
 fn encrypt<Data>(
     traffic: &mut WriteTraffic<'_, Data>,
     slices: &[IoSlice<'_>],

@@ -36,7 +36,7 @@ impl Examiner {
         }
     }
 
-    /// Lets a client come without a certificate.
+    /// Makes the client certificate optional.
     pub(in crate::tls) fn make_optional(&self) {
         let roots = self.verifier.authorities.clients.anchors.iter();
         self.hints.get_or_init(|| {

@@ -1,8 +1,8 @@
 //! The connections of the simulated network, called wires: the bytes in flight, their delays, and
 //! injected faults.
 //!
-//! - Like TCP, a wire delivers bytes in order, and loses only those in flight when it is reset.
-//! - Each direction holds at most the window of its link.
+//! - Like TCP, a wire delivers bytes in order, and loses bytes only on a reset, which discards those in flight.
+//! - At most the link's `window_bytes` are in flight in each direction.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -27,8 +27,8 @@ const HANDSHAKES_PER_POLL: usize = 4;
 pub(super) struct Security {
     reception: Reception,
     allows: Allows,
-    /// The peers that answered without TLS. The next attempt to each is plain. They are listed only
-    /// if plain connections are allowed.
+    /// The peers that answered without TLS, and that the next attempt dials without TLS. The set stays empty unless
+    /// plain connections are allowed.
     plain_next: BTreeSet<u32>,
     /// The number of handshakes that the current poll has advanced.
     handshakes: usize,
@@ -127,7 +127,7 @@ impl TcpTransport {
         }
     }
 
-    /// Ends a connection's writing, with `close_notify` if it uses TLS.
+    /// Closes a connection's write side, and first sends `close_notify` if the connection uses TLS.
     pub(super) fn finish(&mut self, id: ConnectionId, now: u64) {
         let Some(socket) = socket_of(&mut self.sockets, id) else {
             return;

@@ -17,11 +17,11 @@ use crate::store_port::StorePort;
 /// The extent to which a download checks an object, and whether it returns the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// It verifies the file and returns it.
+    /// The download verifies the file and returns it.
     Keep,
-    /// It only verifies the file.
+    /// The download only verifies the file.
     Verify,
-    /// It uses no key, so it checks only the length and the checksums of an encrypted object.
+    /// The download does not decrypt, so it checks only the length and the checksums of an encrypted object.
     WithoutKeys,
 }
 

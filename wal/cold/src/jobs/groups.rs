@@ -4,8 +4,8 @@ use super::JobError;
 use crate::store_port::StorePort;
 
 impl StorePort {
-    /// Returns the groups that have any object in the store, ascending. After each group that it finds,
-    /// it continues the listing after that group's objects.
+    /// Returns the groups that have any object in the store, in ascending order. Once it has found a group, the listing
+    /// skips that group's remaining objects.
     ///
     /// # Errors
     /// Fails if the store fails.
@@ -17,7 +17,7 @@ impl StorePort {
             let Some(group) = groups.find(|group| found.last() < Some(group)) else {
                 return Ok(found);
             };
-            // The character `0` sorts after the slash, and so after all names of this group.
+            // The character `0` sorts after the slash, so this name sorts after all object names of the group.
             after = format!("v1/{group:016x}0");
             found.push(group);
         }

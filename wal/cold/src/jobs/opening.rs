@@ -1,10 +1,12 @@
-//! Reads pages of a manifest for another job, and rebuilds those that are missing or damaged.
+//! Reads the pages of a manifest on behalf of a job, and rebuilds missing or damaged pages.
 //!
-//! - A page is used only if it has the hash that is stated in its link, which is the parent page's
-//!   reference to it.
-//! - Edits are never deleted, and a link says which edits added its segments. A lost page therefore
-//!   costs extra reads, but loses no segment.
-//! - A job that may write pages stores a lost page again, with the same bytes.
+//! A manifest lists a group's segments. Each change to the manifest is stored as a numbered object, called an *edit*. A
+//! large manifest is also stored as a tree of *pages*, in which a parent refers to each child by a *link*.
+//!
+//! - A page is used only if its hash matches the hash in its link.
+//! - Edits are never deleted, and a link records which edits added the page's segments. A lost page therefore costs
+//!   extra reads, but loses no segment.
+//! - If the job may write pages, it stores the rebuilt page, which has the same bytes as the lost one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,10 +20,10 @@ use crate::name;
 use crate::store::StoreError;
 use crate::store_port::StorePort;
 
-/// The number of pages that a job remembers, because it opens some of them more than once.
+/// The number of pages that a job caches, because a job may open the same page more than once.
 const REMEMBERED_MAX: usize = 32;
 
-/// Reads a whole edit, snapshot or page. Returns `None` if it does not exist.
+/// Reads a whole edit, snapshot or page of a manifest. Returns `None` if it does not exist.
 pub(super) async fn read_whole(store: &StorePort, name: &str) -> Result<Option<Bytes>, JobError> {
     match store.get(name, 0..MANIFEST_BYTES_MAX).await {
         Err(JobError::Store(StoreError::NotFound)) => Ok(None),
@@ -29,7 +31,7 @@ pub(super) async fn read_whole(store: &StorePort, name: &str) -> Result<Option<B
     }
 }
 
-/// Reads an object until `check` accepts it, since the damage may have happened in transit. Returns
+/// Reads an object, and retries while `check` rejects it, because the damage may have happened in transit. Returns
 /// `None` if the object is missing or stays damaged.
 pub(super) async fn read_checked<T>(
     store: &StorePort,
@@ -50,11 +52,11 @@ pub(super) async fn read_checked<T>(
 /// A job's reaction when the root or a page of the manifest is missing or damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnDamage {
-    /// It rebuilds the content in memory.
+    /// The job rebuilds the content in memory.
     Rebuild,
-    /// It also stores a rebuilt page again.
+    /// The job rebuilds the content, and also writes a rebuilt page back to the store.
     Repair,
-    /// It fails.
+    /// The job fails.
     Fail,
 }
 
@@ -73,7 +75,7 @@ pub(super) struct Opener {
     on_damage: OnDamage,
     /// The names of the objects that were missing or damaged.
     pub(super) damaged: Vec<String>,
-    /// The number of the edit that the job's latest request read, if that request read an edit.
+    /// The number of the manifest edit that was requested last, or `None` if the latest request was not for an edit.
     pub(super) last_edit: Option<u64>,
 }
 
@@ -87,7 +89,7 @@ impl Opener {
         }
     }
 
-    /// Reads pages into the manifest for as long as `next` returns a link to one.
+    /// Loads the page that `next` selects into the manifest, and repeats until `next` returns no link.
     pub(super) async fn open(
         &mut self,
         store: &StorePort,
@@ -127,7 +129,7 @@ impl Opener {
         }
     }
 
-    /// Reads a page from the first of its objects that is intact, or else from the edits.
+    /// Reads a page from its first intact copy. If no copy is intact, rebuilds the page from the manifest's edits.
     async fn read(&mut self, store: &StorePort, group: u64, link: Link) -> Result<Found, JobError> {
         let check = |bytes: Bytes| {
             Page::linked(&bytes, group, &link)

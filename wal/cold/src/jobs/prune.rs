@@ -1,12 +1,12 @@
 //! The last step of a sweep (garbage collection), which deletes the roots and pages that a manifest no
 //! longer needs.
 //!
-//! A checkpoint is a manifest edit that names the root of a tree of pages. A page's name has the number
-//! of the edit for which it was written, and only that edit can add the page to the tree. So a page
-//! that is older than a checkpoint and is not in that checkpoint's tree is in no later tree either, and
-//! can be deleted without an edit that releases it.
+//! A checkpoint is a manifest edit that names the root of a tree of pages. Each page is written for one edit, whose
+//! number is in the page's name. Only that edit can add the page to the tree. So if a checkpoint's tree lacks an older
+//! page, all later trees lack it too. Such a page can be deleted at once, without an edit that first marks it for
+//! deletion.
 //!
-//! - Pages are compared with the checkpoint before the newest, which readers fall back on.
+//! - The pages of the second-newest checkpoint are kept, because readers fall back on that checkpoint.
 //! - If any page of that checkpoint cannot be read, nothing more is deleted.
 
 use std::collections::BTreeSet;
@@ -19,9 +19,10 @@ use crate::manifest::Manifest;
 use crate::name;
 use crate::store_port::StorePort;
 
-/// Deletes the roots and pages that the checkpoint `kept` does not need and that were written before
-/// the Unix time `before`, and returns their number. It requests one listing of pages from each log
-/// index in `starts`, or lists all pages if `starts` is empty.
+/// Deletes old roots and pages that the checkpoint `kept` does not need, and returns their number.
+///
+/// Old means written before the Unix time `before`. The function requests one listing of pages from each log index in
+/// `starts`, or lists all pages if `starts` is empty.
 pub(super) async fn prune(
     store: &StorePort,
     group: u64,
@@ -74,7 +75,7 @@ pub(super) async fn prune(
     Ok(deleted)
 }
 
-/// Returns those of the pages, each given with its first index, that are not in the checkpoint's tree.
+/// Returns the given pages that are not in the checkpoint's tree. Each page is given with its first log index.
 async fn unused_pages(
     store: &StorePort,
     opener: &mut Opener,

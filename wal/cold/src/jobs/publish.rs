@@ -1,18 +1,17 @@
 //! Changes a group's manifest with optimistic concurrency control.
 //!
-//! The job finds the newest edit, reads the edits that it does not know yet, and writes its own
-//! edit under the next number with a conditional create. If another writer was faster, it starts
-//! again.
+//! A manifest is stored as a series of numbered changes, called *edits*. The job finds the newest edit, reads the edits
+//! that it does not know yet, and writes its own edit under the next number with a conditional create. If another
+//! writer was faster, the job starts again.
 //!
-//! - Edits are numbered without gaps and never deleted, so an exponential and then a binary search
-//!   finds the newest. No listing is needed, and a writer that was paused cannot take a used
-//!   number.
-//! - Snapshots and pages only save reads. Each can be rebuilt from the edits.
+//! - Edits are numbered without gaps and never deleted, so an exponential search and then a binary search find the
+//!   newest edit without a listing. A writer that was paused cannot reuse a number.
+//! - Snapshots and pages of the manifest only reduce the number of reads. Each can be rebuilt from the edits.
 //! - A checkpoint is an edit that names the root of a tree of pages. These pages are stored and read
 //!   back before the edit is created. Every later writer continues from that root, so all writers share
 //!   one tree.
-//! - An object is complete and verified before an edit references it, and is deleted only after an
-//!   edit has released it. So every referenced segment exists.
+//! - An object is complete and verified before an edit references it, and is deleted only after an edit has *released*
+//!   it (marked it for deletion). So every referenced segment exists.
 //! - A job that adds a segment reads every edit since its upload began and uses no snapshot,
 //!   because one of those edits may have released the object.
 
@@ -52,7 +51,7 @@ pub enum Change {
         /// The current Unix time in seconds.
         now: u64,
     },
-    /// Marks the unreferenced objects among these for deletion, after which no edit may reference them.
+    /// Marks the given objects for deletion if they are unreferenced. After that, no edit may reference them.
     Sweep(BTreeSet<String>),
 }
 
@@ -61,10 +60,11 @@ pub enum Change {
 pub(crate) struct Bounds {
     /// The highest index that may expire.
     pub(crate) expires_upto: u64,
-    /// False if a new segment may replace only another copy of the same file.
+    /// False if a new segment may replace a listed segment only when both are copies of the same file.
     pub(crate) replaces: bool,
-    /// The number of a manifest in which all segments that overlap the new one were found to be lost. In
-    /// that manifest the new segment replaces them, whatever their ranges are.
+    /// The number of the manifest version in which all segments that overlap the new segment were found to be lost.
+    ///
+    /// If that version is still the newest, the new segment replaces those segments, whatever their ranges are.
     pub(crate) lost_in: Option<u64>,
     /// A segment that the manifest must still reference. Otherwise the new segment is not added.
     pub(crate) instead_of: Option<Segment>,
@@ -91,7 +91,7 @@ impl Change {
         }
     }
 
-    /// Returns the next page that must be read to find the edit for this change.
+    /// Returns the next page that must be read before the edit for this change can be computed.
     fn next_page(&self, manifest: &Manifest, bounds: Bounds) -> Option<Link> {
         let mut links = manifest.links().iter().copied();
         let link = match self {
@@ -146,7 +146,7 @@ impl Change {
     }
 }
 
-/// Returns the first log index of each of the group's segments among these object names.
+/// Returns the first log index of each object in the given names that is a segment of the group.
 pub(super) fn firsts_of<'a>(
     group: u64,
     objects: impl IntoIterator<Item = &'a String>,
@@ -160,7 +160,7 @@ fn link_of_any(manifest: &Manifest, indexes: &BTreeSet<u64>) -> Option<Link> {
     links.find(|link| indexes.range(link.first..=link.last).next().is_some())
 }
 
-/// The segments that the resulting manifest must list, even if they are in pages.
+/// The segments that the returned manifest must have in memory. The job reads the pages that list them.
 #[derive(Clone, Debug)]
 pub(crate) enum Wanted {
     /// No particular segment.
@@ -169,7 +169,7 @@ pub(crate) enum Wanted {
     Range(u64, u64),
     /// The segments that hold these indexes.
     Holding(BTreeSet<u64>),
-    /// The first segments after the index `after` that can be merged into a file of this size.
+    /// The first run of segments after the index `after` that can be merged into a file of at most `bytes` bytes.
     Joinable { bytes: u64, after: u64 },
 }
 
@@ -199,7 +199,7 @@ impl Wanted {
 }
 
 impl StorePort {
-    /// Returns the newest manifest, which lists at least the segments that overlap `indexes`.
+    /// Returns the newest manifest. At least the segments that overlap `indexes` are loaded.
     ///
     /// # Errors
     /// Fails if the manifest is damaged or the store fails.
@@ -212,7 +212,7 @@ impl StorePort {
         Box::pin(publisher.run(self)).await
     }
 
-    /// Acts as [`Self::manifest`], and stores the pages again that it finds missing or damaged.
+    /// Acts as [`Self::manifest`], and also rewrites any page that it finds missing or damaged.
     ///
     /// # Errors
     /// Fails like [`Self::manifest`].
@@ -226,11 +226,11 @@ impl StorePort {
         Box::pin(reader.run(self)).await
     }
 
-    /// Acts as [`Self::manifest`], as if the edits from the number `end` on did not exist.
+    /// Acts as [`Self::manifest`], but ignores the edits with the number `end` or higher.
     ///
     /// # Errors
-    /// Fails like [`Self::manifest`]. If the failure followed the reading of an edit, the error comes
-    /// with the number of that edit.
+    /// Fails like [`Self::manifest`]. If the last object that was read is an edit, the error includes that edit's
+    /// number.
     pub async fn manifest_before(
         &self,
         known: Manifest,
@@ -246,8 +246,10 @@ impl StorePort {
         })
     }
 
-    /// Replaces a segment by `file`, which has its entries from `first` on. Does nothing if the newest manifest
-    /// lacks that segment. `known` is any earlier manifest. The old object is left to the sweep.
+    /// Replaces a segment by `file`, which holds the segment's entries from index `first` on.
+    ///
+    /// Does nothing if the newest manifest lacks that segment. `known` is any earlier manifest. The old object is left
+    /// for garbage collection.
     ///
     /// # Errors
     /// Fails if the manifest is damaged, or if the store or the key provider fails.
@@ -342,7 +344,7 @@ pub(crate) struct Publisher {
     /// The edits from this number on count as absent.
     end: u64,
     wanted: Wanted,
-    /// The sizes of new pages, if the caller allows pages.
+    /// The sizes of new manifest pages, or `None` if the caller does not allow a paged manifest.
     sizes: Option<PageSizes>,
     pub(crate) bounds: Bounds,
     opener: Opener,
@@ -508,8 +510,8 @@ impl Publisher {
             self.known.pass_checkpoint();
         }
         if recent_root.is_some() {
-            // The checkpoint's root was unreadable. The checkpoint has replaced the small leaves that
-            // our manifest still links to, and a sweep will delete them, so load their content now.
+            // The checkpoint's root was unreadable. Our manifest still links to small leaves that the checkpoint has
+            // replaced. A sweep will delete those leaves, so load their content now.
             let sizes = self.sizes.unwrap_or(PageSizes::USUAL);
             let small = |known: &Manifest| known.link_to_refill(sizes);
             self.opener.open(store, &mut self.known, small).await?;
@@ -541,7 +543,7 @@ impl Publisher {
             self.known = next;
             let is_paged = self.known.checkpoint() > 0;
             if !is_paged && edit.number.is_multiple_of(SNAPSHOT_EVERY) {
-                // A snapshot only saves later readers some edits, so its failure is ignored.
+                // A snapshot only lets later readers skip some edits, so a failure to write it is ignored.
                 let (name, bytes) = (name::snapshot(group, edit.number), self.known.encode());
                 _ = store.create(name, vec![bytes.into()]).await;
             }
@@ -565,8 +567,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Returns the manifest that results from our own edit. If the edit is a checkpoint, it stores
-    /// the pages and the root first, and returns the root's hash too.
+    /// Returns the manifest that results from our own edit. If the edit is a checkpoint, this function first stores the
+    /// pages and the root, and also returns the root's hash.
     async fn prepare(
         &mut self,
         store: &StorePort,

@@ -7,18 +7,18 @@
 //! read the manifest -> no later edits? -> list -> an edit releases unreferenced objects -> delete them
 //! ```
 //!
-//! - An object is deleted only after an edit has released it. A writer that is about to reference
-//!   the object reads that edit first, and then stores its file under another name. If the writer
-//!   was first, the sweep sees its reference. Safety therefore never depends on clocks.
+//! - An object is deleted only after a manifest edit has *released* it (marked it for deletion). A writer that is about
+//!   to reference the object reads that edit first, and then stores its file under another name. If the writer's edit
+//!   comes first, the sweep sees the reference and keeps the object. Safety therefore never depends on clocks.
 //! - The grace period, a minimum age for deletion, only protects uploads in progress and readers of an
 //!   older manifest.
 //! - If the manifest is absent or lacks edits, the references are unknown and nothing is deleted.
-//! - An expired segment stays while the backup's retention needs its entries. It may have left the
-//!   manifest before the backup began, and a restore finds it by a listing.
+//! - An expired segment's object is kept while the backup needs its entries. The segment may have left the manifest
+//!   before the backup began, in which case a restore finds the object by listing the store.
 //! - If the store refuses to delete an object, the sweep counts it and continues.
-//! - A *partial* sweep of a manifest with pages lists a bounded number of referenced objects. It
-//!   makes three passes: from the start, where segments expire; from the oldest recent merge; and
-//!   from a position that moves through the whole log, for everything else.
+//! - If the manifest has pages, a sweep can be *partial*: it lists only a bounded number of referenced objects, in
+//!   three passes. The first pass begins at the start of the log, where segments expire. The second begins at the
+//!   lowest recently merged segment. The third begins at a cursor that moves through the whole log over many sweeps.
 
 use std::collections::BTreeSet;
 
@@ -56,8 +56,8 @@ pub(crate) struct SweepCursors {
 }
 
 impl SweepCursors {
-    /// Returns the cursors of a node that has not swept this group yet. The third pass starts at a
-    /// position that the time selects, so that frequent restarts leave no part of the log out.
+    /// Returns the cursors of a node that has not swept this group yet. The start of the third pass is derived from the
+    /// current time, so that the whole log is covered even if the node restarts often.
     fn first(manifest: &Manifest, now: u64) -> Self {
         let links = manifest.links();
         let leaves = links.iter().rev().take_while(|link| link.height == 1);
@@ -79,7 +79,8 @@ struct Passes {
     /// The index at which each pass starts.
     starts: [u64; 3],
     /// `nth` is the current pass, and `named` counts the referenced objects that it has listed.
-    /// `reached` is the first log index of the last object listed, and `young` that of the first
+    ///
+    /// `reached` is the first log index of the last object listed, and `young` is the first log index of the first
     /// object that was too young to be deleted.
     nth: usize,
     named: u64,
@@ -120,11 +121,11 @@ pub(crate) struct Sweeper {
     group: u64,
     /// The Unix time before which an object must have been written to be deleted.
     before: u64,
-    /// The sizes of new pages, if the caller allows pages.
+    /// The sizes of new manifest pages, or `None` if the caller does not allow a paged manifest.
     sizes: Option<PageSizes>,
     expiry_limit: Option<u64>,
     manifest: Manifest,
-    /// `None` if every object is listed.
+    /// The progress of a partial sweep, or `None` if the sweep lists every object.
     passes: Option<Passes>,
     /// Objects that the store refused to delete.
     refused: BTreeSet<String>,
@@ -175,8 +176,10 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Lists the edits after the newest known one. If the next edit exists, the manifest is read
-    /// again. A gap means that edits and their references are lost, so the sweep fails.
+    /// Checks for edits after the newest known edit.
+    ///
+    /// If the very next edit exists, the manifest is read again. If there is a gap in the numbers, edits are lost and
+    /// the references are unknown, so the sweep fails.
     async fn check_for_later_edits(&mut self) -> Result<(), JobError> {
         let (group, prefix) = (self.group, name::edits_of(self.group));
         loop {
@@ -194,7 +197,7 @@ impl Sweeper {
         }
     }
 
-    /// Chooses where the passes start, and returns the cursors that they move.
+    /// Chooses where the three passes start, and returns the shared cursors that the passes will update.
     fn plan_passes(&mut self, partial: Partial) -> Shared<Option<SweepCursors>> {
         let mut cursors = partial.cursors.lock();
         let cursors =
@@ -254,7 +257,7 @@ impl Sweeper {
                 passes.young = passes.young.or(is_young.then_some(first));
             }
             let is_kept = is_named || is_young || self.is_needed(first, last);
-            // Passes may overlap, so an object may have been refused already.
+            // Passes may overlap, so the store may already have refused to delete this object.
             if !is_kept && !self.refused.contains(name) {
                 doomed.insert(name.clone());
             }
@@ -273,8 +276,8 @@ impl Sweeper {
     /// Marks segments for deletion with an edit, and deletes those that nobody has referenced in
     /// the meantime.
     async fn release_and_delete(&mut self, mut doomed: BTreeSet<String>) -> Result<(), JobError> {
-        // Objects that the store refused to delete are released again by this edit, so that the
-        // next sweep can retry them without a new edit.
+        // This edit also releases the objects that the store has refused to delete, so that the next sweep can retry
+        // them without a new edit.
         let objects = doomed.union(&self.refused).cloned().collect();
         let wanted = Wanted::Holding(firsts_of(self.group, &doomed));
         self.publish(Change::Sweep(objects), wanted).await?;
@@ -314,14 +317,14 @@ impl Sweeper {
         Ok(deleted)
     }
 
-    /// Returns whether the store has refused so many deletions that the sweep stops. Either the
-    /// credentials may not delete, or everything is locked.
+    /// Returns whether the store has refused so many deletions that the sweep stops. So many refusals mean that the
+    /// credentials lack the permission to delete, or that everything is locked.
     fn is_refused(&self) -> bool {
         self.refused.len() >= REFUSALS_MAX
     }
 }
 
-/// Returns the name after which a listing continues, if it does.
+/// Returns the name after which the next page of a listing begins, or `None` if the listing is complete.
 fn continuation(listed: &[Listed], has_more: bool) -> Option<String> {
     Some(listed.last().filter(|_| has_more)?.name.clone())
 }

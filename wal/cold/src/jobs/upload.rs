@@ -8,8 +8,8 @@
 //!   again.
 //! - If the store supports locks, the lock is set after the verification and before an edit
 //!   references the object.
-//! - An object that already exists is accepted too. The job that references it checks whether a
-//!   sweep has released it in the meantime.
+//! - An object that already exists is accepted too. The job that references it checks whether a sweep has marked it for
+//!   deletion in the meantime.
 
 use std::sync::Arc;
 
@@ -108,7 +108,7 @@ impl UploadPlan {
             .await?;
         if let Some(until) = self.locked_until {
             match store.change(Task::Lock { name, until }).await {
-                // If the store has no locks, only Quorate itself protects locked files.
+                // The store may not support locks. In that case only Quorate itself protects locked files.
                 Ok(()) | Err(JobError::Store(StoreError::Unsupported)) => {}
                 Err(error) => return Err(error),
             }
@@ -131,7 +131,7 @@ impl UploadPlan {
         Ok(())
     }
 
-    /// Returns the key of the parts that are uploaded already, or else a new one.
+    /// Returns the data key with which the uploaded parts were encrypted, or a new key if no upload is resumed.
     async fn key(
         &self,
         store: &StorePort,
@@ -152,7 +152,7 @@ impl UploadPlan {
         }
     }
 
-    /// Returns once the store has an object under the segment's name, which is not verified yet.
+    /// Writes the object, unless the store already has one under the segment's name. The object is not verified here.
     async fn write(
         &self,
         store: &StorePort,
@@ -164,8 +164,8 @@ impl UploadPlan {
         let mut resume = progress.lock().clone();
         let is_large = pieces.iter().map(Bytes::len).sum::<usize>() > self.put_bytes_max;
         let mut in_parts = is_large || resume.is_some();
-        // A multipart upload is not conditional, so it must first check whether the object exists.
-        // So must a retry, because a failed attempt may have created the object.
+        // A multipart upload is not conditional, so first check whether the object exists. Check before a retry too,
+        // because the failed attempt may have created the object.
         let mut may_exist = is_large && resume.is_none();
         let (mut restarts, mut last_error) = (0, StoreError::NotFound);
         loop {
@@ -257,7 +257,7 @@ impl UploadPlan {
     }
 }
 
-/// Begins a multipart upload. Returns `None` if the store has no such uploads.
+/// Begins a multipart upload. Returns `None` if the store does not support multipart uploads.
 async fn begin(
     store: &StorePort,
     name: String,

@@ -27,7 +27,7 @@ use crate::limits::WRAPPED_KEY_BYTES_MAX;
 
 /// The exit code for a key that can never be unwrapped: `EX_DATAERR` of `sysexits.h`.
 const REFUSED: i32 = 65;
-/// The limit of the program's output. A program that prints more is killed.
+/// The limit of the program's output in bytes. A program that prints more is killed.
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
 /// The reason why the key program returned no key.
@@ -46,7 +46,7 @@ pub enum CommandError {
     /// The program ended with code 65, so the key can never be unwrapped.
     #[error("the program refuses the key (exit status: 65)")]
     Refused,
-    /// The program's output, or the wrapped key that it should get, violates the protocol.
+    /// The program's output violates the protocol, or the wrapped key to be passed to the program does.
     #[error("{0}")]
     Answer(&'static str),
 }
@@ -90,7 +90,7 @@ pub(crate) fn key_of(output: Vec<u8>) -> Option<DataKey> {
 }
 
 impl KeyCommand {
-    /// Creates the provider. A run of the program that exceeds the timeout `timeout` is killed.
+    /// Creates the provider. A run of the program that takes longer than `timeout` is killed.
     #[must_use]
     pub const fn new(program: PathBuf, timeout: Duration) -> Self {
         Self { program, timeout }

@@ -28,8 +28,8 @@ pub(crate) fn generate(parent: &DataKey, wrapped: &WrappedKey) -> Option<(DataKe
     (wrapped.0.len() <= WRAPPED_KEY_BYTES_MAX).then(|| (derive(parent, &salt), wrapped))
 }
 
-/// Returns the part of an object's wrapped key that the provider wrapped. That is all of it unless
-/// the key is derived.
+/// Returns the part of an object's wrapped key that the provider wrapped. If the key is not derived, that is the whole
+/// wrapped key.
 pub(crate) fn parent_of(wrapped: &WrappedKey) -> WrappedKey {
     WrappedKey(
         split(wrapped)
