@@ -19,24 +19,24 @@ pub(crate) const GET_BYTES: u64 = 8 << 20;
 /// The maximum size in bytes of a wrapped data key.
 pub const WRAPPED_KEY_BYTES_MAX: usize = 512;
 
-/// The maximum number of segments in a manifest for which pages are not allowed. Older releases
-/// cannot read more.
+/// The maximum number of segments in a manifest that may not be split into pages. Older releases cannot read a longer
+/// manifest.
 pub const MANIFEST_SEGMENTS_MAX: usize = 1 << 16;
 
-/// The number of segments in a full leaf of a manifest.
+/// The number of segments in a full leaf page of a manifest.
 pub(crate) const LEAF_LINES: usize = 256;
 
-/// The number of pages that a full branch of a manifest lists.
+/// The number of child pages that a full branch page of a manifest lists.
 pub(crate) const BRANCH_LINKS: usize = 64;
 
-/// The number of damaged responses after which a page itself counts as damaged.
+/// The number of reads that must return damaged bytes before a manifest page counts as damaged in the store.
 pub(crate) const PAGE_READS_MAX: u32 = 3;
 
-/// Once this many segments have been found for one edit to remove, no further page of the manifest is
-/// opened. Another edit removes the rest.
+/// Once this many segments to remove have been found, a manifest edit reads no further pages. A later edit removes the
+/// remaining segments.
 pub(crate) const GONE_PER_EDIT: usize = 1_024;
 
-/// The number of referenced objects after which a partial sweep ends one of its passes.
+/// The number of referenced objects after which a partial sweep (garbage collection) ends one of its passes.
 pub(crate) const PASS_OBJECTS: u64 = 4_000;
 
 /// The maximum size in bytes of a manifest's edit, snapshot or page.
@@ -65,12 +65,11 @@ pub(crate) const MERGE_MIN: usize = 8;
 /// The maximum number of small adjacent segments in one merge.
 pub(crate) const MERGE_MAX: usize = 64;
 
-/// The maximum number of merges in one run of a group's maintenance, after which other groups get
-/// their turn. That is enough for an hour of segments that are uploaded every two seconds, at any
-/// size.
+/// The maximum number of merges in one maintenance run of a group, after which other groups get their turn. It is
+/// enough for an hour of uploads at one segment every two seconds, whatever their size.
 pub(crate) const MERGES_PER_RUN: u32 = 256;
 
-/// The maximum difference, in seconds, between the retention ends of segments that are merged.
+/// The maximum difference in seconds between the expiry times of segments that are merged.
 pub(crate) const MERGE_STAY_SPREAD: u64 = 86_400;
 
 /// The maximum number of tasks that are queued or in flight at the store. Further tasks are

@@ -39,7 +39,7 @@ pub struct Bucket {
     pub region: Option<String>,
 }
 
-/// The service that has a bucket.
+/// The cloud service that hosts a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Service {
     S3,
@@ -91,7 +91,7 @@ pub enum LocationError {
     /// The endpoint is not an HTTP or HTTPS URL.
     #[error("the endpoint is not an http:// or https:// address")]
     Endpoint,
-    /// Objects are to be locked, and the store is not an S3 bucket.
+    /// Object locks were requested, but the store is not an S3 bucket.
     #[error(
         "only an s3:// bucket with object lock can lock objects, so this store needs --cold-retention keep or expire:TIME"
     )]
@@ -138,7 +138,8 @@ fn bucket(url: &Url) -> Result<Location, LocationError> {
     if name.is_empty() {
         return Err(LocationError::NoBucket);
     }
-    // A port suggests `s3://host:9000/bucket`, but the server belongs in the option `endpoint`.
+    // An address with a port is probably a mistake like `s3://host:9000/bucket`. The server belongs in the option
+    // `endpoint`.
     if let Some(port) = url.port() {
         return Err(LocationError::Ignored(format!(":{port}")));
     }

@@ -5,8 +5,8 @@
 //! search the cached manifest -> on a miss, read the newest -> get the segment from cache or store
 //! ```
 //!
-//! - The result is either a complete, verified file, or the report that the manifest lacks the
-//!   entry, with the next index that it has.
+//! - The result is a complete, verified file. If the manifest lacks the entry, the result is instead the next higher
+//!   index that the manifest has.
 //! - If a segment has disappeared, it was merged or has expired, so the manifest is read again.
 //! - The number of lookups is limited. Downloaded files are cached by [`crate::reader`].
 
@@ -28,8 +28,7 @@ use crate::tier::Ending;
 use crate::workflow::{Scope, Workflow};
 
 const HOUR: u64 = 3_600;
-/// The number of seconds before the start of an hour at which the segments that are usually read in
-/// that hour are prefetched.
+/// Segments that are usually read in a certain hour are prefetched this many seconds before that hour begins.
 const BEFORE_THE_HOUR: u64 = 300;
 /// The maximum number of segments that are prefetched for one hour.
 const DUE_MAX: usize = 4;
@@ -59,8 +58,8 @@ pub enum Answer {
 /// The downloads that lookups share.
 struct Downloads {
     reader: Reader,
-    /// The downloads that ended in this turn of the scheduler. Lookups get a file from here even if it
-    /// is too large for the cache.
+    /// The downloads that ended in this turn of the scheduler. Lookups get a file from here even if the file is too
+    /// large for the cache.
     ended: BTreeMap<Segment, Result<Bytes, JobError>>,
 }
 
@@ -162,8 +161,8 @@ async fn look_up(
             Some(segment) => segment,
             None => {
                 reads += 1;
-                // Search the manifest that this read returns. The cache may hold a newer one, in which
-                // the entry's page has not been read.
+                // Search the manifest that this read returns. The cached manifest may be newer, and may not have the
+                // entry's page loaded.
                 let manifest = scope.read(group, Wanted::Range(index, index)).await?;
                 match holder(&manifest) {
                     Some(segment) => segment,
@@ -180,7 +179,7 @@ async fn look_up(
     }
 }
 
-/// Returns a segment's file, or `None` while it is being downloaded or the tier is busy.
+/// Returns a segment's file, or `None` while it is being downloaded or no download can be started yet.
 fn file_of(
     scope: &Scope,
     downloads: &mut Downloads,

@@ -7,10 +7,10 @@
 //! - Edits are numbered from 1 without gaps, are created only if their name is free, and are never
 //!   deleted. Each number therefore has exactly one writer. The manifest is the result of applying
 //!   all edits in order.
-//! - After every 64th edit, the complete manifest is saved as a snapshot, which only saves reads.
-//!   For a large manifest, that edit is a *checkpoint* instead: it names the root of a tree of
-//!   immutable pages, which only saves reads as well. Older versions refuse such an edit, so the
-//!   caller must allow it ([`crate::tier::Tier::allow_pages`]).
+//! - After every 64th edit, the complete manifest is saved as a snapshot, so that readers can skip the earlier edits.
+//!   For a large manifest, that edit is instead a *checkpoint*: it names the root of a tree of immutable pages, which
+//!   serves the same purpose. Older versions refuse checkpoints, so the caller must allow them
+//!   ([`crate::tier::Tier::allow_pages`]).
 //! - Segments do not overlap. A new segment that covers others replaces them.
 //! - Before a sweep (garbage collection) deletes an object, an edit must *release* that object. The
 //!   order of the edits resolves races between a sweep and a writer: a referenced object is not
@@ -33,7 +33,7 @@ use crate::name::{self, ContentHash, Segment};
 const FORMAT: &str = "quorate-cold-manifest";
 const EDIT_FORMAT: &str = "quorate-cold-manifest-edit";
 const VERSION: u32 = 1;
-/// The version of an edit that names a root.
+/// The format version of a checkpoint, which is an edit that names a root page.
 const CHECKPOINT_VERSION: u32 = 2;
 
 /// The number of edits between two snapshots.
@@ -92,9 +92,9 @@ impl Stored {
 
 /// A group's manifest.
 ///
-/// [`crate::tier::Tier::publish`] returns it with all of its segments. A manifest from
-/// [`crate::tier::Tier::publish_around`] or from the cache of [`crate::offload::Offloads`] may lack
-/// those in pages that nobody needed.
+/// [`crate::tier::Tier::publish`] returns a manifest with all of its segments. A manifest from
+/// [`crate::tier::Tier::publish_around`] or from the cache of [`crate::offload::Offloads`] may lack the segments in
+/// pages that were not read.
 #[derive(Clone, Debug)]
 pub struct Manifest {
     /// The group whose segments are listed.
@@ -102,14 +102,14 @@ pub struct Manifest {
     /// The number of the last edit that was applied, or 0 if there is none.
     pub number: u64,
     segments: Vec<Stored>,
-    /// For each of `segments`, the range of edits in which it was added.
+    /// For each element of `segments`, the range of edit numbers within which that segment was added.
     added: Vec<Added>,
     /// The links to pages that have not been read. Their segments are not in `segments`.
     links: Vec<Link>,
-    /// The number of the newest edit that named a root, or 0.
+    /// The number of the newest checkpoint (an edit that names a root page), or 0.
     checkpoint: u64,
-    /// This manifest as it was before pages were opened for a reader. Writers start from that form,
-    /// so that they do not rewrite unchanged pages.
+    /// A copy of this manifest from before pages were loaded for a reader. Writers start from this copy, so that they
+    /// do not rewrite unchanged pages.
     closed: Option<Arc<Manifest>>,
     /// The names of the pages that could not be read.
     damaged: Vec<String>,
@@ -248,8 +248,8 @@ impl Manifest {
             .is_some_and(|stored| stored.segment == *segment)
     }
 
-    /// Returns whether the manifest references the object with this name. If only a page that was
-    /// not read could decide that, the object counts as referenced.
+    /// Returns whether the manifest references the object with this name. If the answer depends on an unread page, the
+    /// object counts as referenced.
     #[must_use]
     pub(crate) fn names_object(&self, object: &str) -> bool {
         name::range_of(self.group, object).is_some_and(|(first, _)| {
@@ -268,8 +268,8 @@ impl Manifest {
     /// Returns `file` with a copy number chosen so that no sweep has released the resulting object
     /// name. `taken` is a copy number that cannot be used because that object is lost or damaged.
     ///
-    /// A sweep may release a name and delete the object much later. If that could affect this file,
-    /// the copy number is derived from the manifest's number. No earlier writer can have used that
+    /// A sweep may release a name and delete the object much later. If such a late deletion could hit this file, the
+    /// copy number is derived from the manifest's current edit number. No earlier writer can have used the resulting
     /// name, and the job that adds the segment sees all later edits.
     #[must_use]
     pub(crate) const fn free_name(&self, file: Segment, taken: Option<u64>) -> Segment {
@@ -383,7 +383,7 @@ impl Manifest {
         Ok(())
     }
 
-    /// Encodes the manifest as a snapshot, or as a root if it has pages that were not read.
+    /// Encodes the manifest as a snapshot, or as a root page if the manifest links to unread pages.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         if !self.links.is_empty() {
@@ -463,8 +463,8 @@ pub struct Edit {
     pub swept: BTreeSet<String>,
 }
 
-/// The limit up to which copy numbers are consecutive. Higher copy numbers are this value plus a
-/// manifest's number.
+/// Copy numbers below this value are assigned consecutively. A higher copy number is this value plus the number of a
+/// manifest edit.
 const COPIES_COUNTED: u64 = 256;
 
 #[derive(Serialize, Deserialize)]

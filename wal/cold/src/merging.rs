@@ -5,13 +5,14 @@ use std::mem::discriminant;
 use crate::limits::{MERGE_MAX, MERGE_MIN, MERGE_STAY_SPREAD};
 use crate::manifest::{Manifest, Stored};
 
-/// A segment is negligible if it is this many times smaller than the size limit for merged files.
-/// Rewriting it then costs less than the requests for it.
+/// A segment is negligible if it is this many times smaller than the size limit for merged files. Rewriting it then
+/// costs less than the store requests that it would cause as a separate object.
 const NEGLIGIBLE: u64 = 1_024;
 
-/// Returns the lowest size limit for merged files that allows these segments to be merged. Together
-/// they must fit the limit, and none may exceed a quarter of it. Returns `None` if they are not
-/// adjacent or their retentions differ too much.
+/// Returns the lowest size limit for merged files that allows these segments to be merged.
+///
+/// Together they must fit the limit, and none may exceed a quarter of it. Returns `None` if the segments are not
+/// adjacent or their expiry times differ too much.
 ///
 /// A segment that is larger than all the others together is merged only if it is tiny (see
 /// `NEGLIGIBLE`). Apart from that case, each merge at least doubles the size of the segment that holds

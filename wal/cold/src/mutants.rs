@@ -13,7 +13,7 @@ pub enum Mutant {
     /// All objects are encrypted with the first object's key, so the same pairs of key and nonce
     /// are reused.
     NonceOfIndexAlone,
-    /// The rotation and the check of keys leave out the index volumes.
+    /// Key rotation and the check of keys skip the volumes, which are indexes over old history.
     RotationSkipsVolumes,
 }
 
@@ -34,13 +34,13 @@ mod planted {
         static FIRST: RefCell<Option<(DataKey, WrappedKey)>> = const { RefCell::new(None) };
     }
 
-    /// Plants this fault into the uploads of this thread; `None` removes it.
+    /// Plants this bug into the uploads of this thread; `None` removes it.
     pub fn plant(mutant: Option<Mutant>) {
         switch::plant(mutant);
         FIRST.set(None);
     }
 
-    /// Returns an object's key, or the first object's one if the fault is planted.
+    /// Returns the object's own key, or the first object's key if the bug is planted.
     pub(crate) fn of_object(key: DataKey, wrapped: WrappedKey) -> (DataKey, WrappedKey) {
         match switch::is_planted(Mutant::NonceOfIndexAlone) {
             true => FIRST.with_borrow_mut(|first| {

@@ -1,7 +1,7 @@
 //! The names of objects, which are content-addressed, so that storing a file twice gives one
 //! object.
 //!
-//! [`crate::kinds`] has their patterns.
+//! [`crate::kinds`] has the patterns of the names.
 //!
 //! - Segments and pages sort by index, and edits, snapshots and roots by number.
 //! - A segment's name contains the first 128 bits of the file's BLAKE3 hash. Two different files
@@ -218,8 +218,8 @@ pub(crate) fn pages_of(group: u64) -> String {
     Kind::Page.prefix(group)
 }
 
-/// Returns the object name of the page that starts at the index `first`, and that was written for
-/// the edit with this number.
+/// Returns the object name of a manifest page. The page starts at the log index `first`, and was written for the edit
+/// `number`.
 pub(crate) fn page(group: u64, first: u64, number: u64, hash: &ContentHash) -> String {
     let (pages, hash) = (pages_of(group), hash.to_string());
     format!("{pages}{first:020}-{number:020}-{}", &hash[..32])

@@ -112,7 +112,7 @@ pub fn object_bytes(bytes: u64, key_bytes: usize) -> u64 {
     (HEAD_BYTES + key_bytes) as u64 + bytes + chunks * extra as u64
 }
 
-/// Returns the byte of a copy number that the header stores. Only the object's name has the full
+/// Returns the lowest byte of a copy number, which is all that the header stores. Only the object's name has the full
 /// number.
 const fn low_byte(copy: u64) -> u8 {
     copy.to_le_bytes()[0]
@@ -384,8 +384,10 @@ impl Decoder {
         object_bytes(before.min(self.headed.segment.bytes), key_bytes)
     }
 
-    /// Returns the part of the file in `bytes`, which begin with the chunk of this number. It ends
-    /// with the last complete chunk. Chunks are checked and authenticated, but the file's hash is not.
+    /// Decodes a part of an object, and returns that part of the file.
+    ///
+    /// `bytes` must begin with the chunk number `chunk`, and an incomplete chunk at the end is ignored. Chunks are
+    /// checked and authenticated, but the file's hash is not checked.
     ///
     /// # Errors
     /// Fails at the first invalid chunk, or if the bytes go beyond the object's end.
@@ -434,7 +436,7 @@ impl Decoder {
         }
     }
 
-    /// Finishes decoding, and returns the file if it was to be kept.
+    /// Finishes decoding, and returns the file if the decoder was created with `keep`.
     ///
     /// # Errors
     /// Fails if bytes are missing, or if the file does not match the hash in the header.

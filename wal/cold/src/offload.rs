@@ -8,15 +8,15 @@
 //!        └─ it is lost or damaged -> upload the file in its place
 //! ```
 //!
-//! - Entries that the manifest already has are not stored again in another range. The caller gets a
-//!   receipt for the existing, verified segment, and seals the remaining entries again.
-//! - An existing segment may hold the same entries in other compressed bytes, so it is never compared
-//!   with the file. The caller compares entries, and reports the result with [`Offloads::trust_upto`].
+//! - If a stored segment already holds some of the file's entries, the file is not uploaded. The caller gets a receipt
+//!   for the existing, verified segment, and seals the remaining entries again.
+//! - An existing segment may hold the same entries but be compressed differently, so it is never compared with the
+//!   file. The caller compares entries, and reports the result with [`Offloads::trust_upto`].
 //! - A lost segment is replaced by the file, even if their bytes or their ranges differ. One edit removes
 //!   the segment and adds the file, after the file has been read back.
 //! - After a crash at any step, a new upload finds the earlier work, because names are derived from
 //!   content.
-//! - A receipt says how far back the manifest reaches without a gap.
+//! - A receipt includes the lowest index from which the stored log has no gap.
 //! - If a sweep (garbage collection) releases an object for deletion before the manifest references it,
 //!   the file is stored again under a new name.
 
@@ -104,7 +104,7 @@ struct RunningOffload {
 /// The token and the result of a finished upload.
 pub type Ending = (u64, Result<Receipt, JobError>);
 
-/// The uploads in progress on one tier, and the cache of manifests.
+/// The uploads in progress, the `Tier` that runs their jobs, and the cache of manifests.
 pub struct Offloads<S> {
     tier: Tier<S>,
     policy: Policy,
@@ -175,9 +175,10 @@ impl<S: ObjectStore> Offloads<S> {
         }
     }
 
-    /// Declares that the group's stored log matches the caller's log up to the index `last`. The
-    /// caller's uploads advance that index. After this call an upload replaces no intact segment, and
-    /// fails with [`ManifestError::Overlap`] if somebody else has stored later entries.
+    /// Declares that the group's stored log matches the caller's log up to the index `last`.
+    ///
+    /// The caller's own uploads advance that index. After this call, an upload never replaces an intact segment. It
+    /// fails with [`ManifestError::Overlap`] if another writer has stored entries beyond that index.
     pub fn trust_upto(&mut self, group: u64, last: u64) {
         self.trusted.insert(group, last);
     }
@@ -300,7 +301,7 @@ struct Offload {
     manifest: Manifest,
     /// See [`Offloads::trust_upto`].
     trusted: Option<u64>,
-    /// The number of restarts, because another writer was faster or the existing object was
+    /// The number of times that the upload has restarted because another writer was faster or the existing object was
     /// damaged.
     races: u32,
 }
@@ -323,8 +324,9 @@ impl Offload {
         receipt
     }
 
-    /// Returns a verified segment of the manifest that overlaps the file. Returns `None` if another
-    /// writer has published first, or a sweep has released the object.
+    /// Makes one attempt to store the file, and returns a verified segment of the manifest that overlaps the file.
+    ///
+    /// Returns `None` if another writer has published first, or a sweep has marked the object for deletion.
     async fn attempt(&mut self) -> Result<Option<Segment>, JobError> {
         self.publish(Change::Read, None).await?;
         self.check_trust()?;

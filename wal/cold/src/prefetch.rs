@@ -1,5 +1,5 @@
-//! Predicts which segments to prefetch: those after a sequential read, and those read in the same
-//! hour of earlier weeks.
+//! Predicts which segments to prefetch: those that follow a sequential read, and those that were read at the same hour
+//! in earlier weeks.
 //!
 //! - A prediction is only a hint. It may waste a download, but never changes a result.
 //! - If more than a tenth of the recently prefetched bytes was never read, prefetching pauses. It
@@ -18,12 +18,12 @@ pub(crate) const HOURS: usize = 168;
 const AHEAD_MAX: u32 = 8;
 /// The maximum number of groups whose sequential reads are tracked.
 const RUNS_MAX: usize = 1_024;
-/// The maximum number of segments whose hours of use are tracked.
+/// The maximum number of segments for which the hours of their reads are tracked.
 const HABITS_MAX: usize = 4_096;
 /// A segment is prefetched for an hour of the week if it was read in that hour in at least this
 /// many of the last eight weeks.
 const HABIT_WEEKS: u32 = 2;
-/// The number of bytes that are prefetched before waste can pause prefetching.
+/// Prefetching is never paused until this many bytes have been prefetched, however many of them were wasted.
 const WARM_UP_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug)]
@@ -35,8 +35,8 @@ struct SequentialRead {
 
 #[derive(Clone, Debug)]
 struct WeeklyReads {
-    /// For each hour of the week, a bitmap of the last eight weeks in which the segment was read.
-    /// Bit 0 is the newest week.
+    /// For each hour of the week, a bitmap that shows in which of the last eight weeks the segment was read at that
+    /// hour. Bit 0 is the newest week.
     weeks: Box<[u8; HOURS]>,
     week: u64,
     read: u64,
@@ -144,7 +144,7 @@ impl Prefetch {
             .collect()
     }
 
-    /// Returns whether prefetching is allowed, which requires that little was wasted recently.
+    /// Returns whether prefetching is allowed. It is allowed if few recently prefetched bytes went unread.
     #[must_use]
     pub(crate) const fn may_guess(&self) -> bool {
         self.recent.fetched < WARM_UP_BYTES || self.recent.wasted * 10 <= self.recent.fetched

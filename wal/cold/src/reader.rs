@@ -1,8 +1,8 @@
 //! Reads stored segments through a bounded cache, with prefetching and one shared download for
 //! concurrent readers.
 //!
-//! - The cache holds complete, verified files. Others are downloaded by the tier, which runs the jobs
-//!   on the object store.
+//! - The cache holds complete, verified files. Files that are not cached are downloaded by the tier, which runs the
+//!   jobs on the object store.
 //! - The cache is limited in bytes and is scan-resistant (S3-FIFO), so a single scan does not evict
 //!   everything.
 //! - A prefetch is skipped if the tier is busy.
@@ -149,8 +149,8 @@ impl Reader {
         }
     }
 
-    /// Prefetches at most `most` segments that were read, in earlier weeks, in the hour that is about
-    /// to start.
+    /// Prefetches at most `most` segments for the coming hour. It chooses segments that were read at that hour in
+    /// earlier weeks.
     pub(crate) fn prepare<S: ObjectStore>(&mut self, tier: &mut Tier<S>, hour: u64, most: usize) {
         for segment in self.prefetch.due(hour, most) {
             self.bring(&mut tier.jobs, segment);

@@ -6,8 +6,8 @@
 //!                                                      | the wrapped key that it is encrypted with
 //! ```
 //!
-//! - Objects may be locked, so they are not changed, and the rewrapped key is stored as a separate
-//!   object. A reader searches for it if the object's own wrapped key cannot be unwrapped.
+//! - Objects may be locked, so they are not changed. Instead, the rewrapped key is stored as a separate object. A
+//!   reader searches for that separate object if the object's own wrapped key cannot be unwrapped.
 //! - Nothing is overwritten or deleted. Rewrapping may therefore be interrupted, be repeated and
 //!   run while nodes are running.
 //! - The whole store is listed, and an object of an unknown kind counts as unreadable, because it
@@ -89,8 +89,8 @@ pub struct Objects {
     pub opened: u64,
     /// The number of objects that are not encrypted.
     pub clear: u64,
-    /// The name of each object whose kind is unknown or whose header or key is unreadable, with the
-    /// reason. An object that a later copy supersedes is left out.
+    /// The names of the unreadable objects, each with the reason: an unknown kind, or an unreadable header or key. An
+    /// object is omitted if a later copy supersedes it.
     pub unreadable: Vec<String>,
 }
 
@@ -102,7 +102,8 @@ pub fn check(perform: Perform<'_>) -> Result<Objects, StoreError> {
     each_key(perform, &mut |_, _, _, _| Ok(()))
 }
 
-/// Returns the names of the [remnants](Task::ListRemnants) that hold ledger data in clear.
+/// Returns the names of the [remnants](Task::ListRemnants) (old versions and temporary files) that hold unencrypted
+/// ledger data.
 ///
 /// # Errors
 /// Fails if the store cannot be reached, or does not show its remnants to these credentials.
@@ -126,9 +127,10 @@ pub fn clear_remnants(perform: Perform<'_>) -> Result<Vec<String>, StoreError> {
     Ok(clear)
 }
 
-/// Stores the key of every object under the provider's newest key. A rewrapped key stays locked as
-/// long as its object or the store's `Kind::Owner` object, whichever is longer. Locks that end by
-/// the Unix time `second` are ignored.
+/// Wraps the data key of every object with the provider's newest key, and stores the results.
+///
+/// A rewrapped key stays locked as long as its object or the store's `Kind::Owner` object, whichever is longer. Locks
+/// that end by the Unix time `second` are ignored.
 ///
 /// # Errors
 /// Fails if the store or the key provider cannot be reached or refuses a request.
@@ -137,8 +139,8 @@ pub fn rewrap(perform: Perform<'_>, second: u64) -> Result<Objects, StoreError> 
         return Err(StoreError::Unsupported);
     };
     let under = (key, wrapped);
-    // The backup's retention job extends the locks of rewrapped keys only when it finds the lock of the
-    // `Owner` object too short. So each key must be locked at least as long as that object.
+    // The retention job extends the locks of rewrapped keys only when the lock of the `Owner` object ends too soon. So
+    // each key must be locked at least as long as the `Owner` object.
     let longest = lock_of(perform, Kind::Owner.row().place)?;
     each_key(perform, &mut |perform, object, key, original| {
         let bytes = encode(key, original, &under);
@@ -183,8 +185,8 @@ pub(crate) fn beginning(name: &str, bytes: usize) -> Task {
     }
 }
 
-/// Returns the name after which a listing continues. It skips the rest of a directory whose objects
-/// have no keys, because there can be millions of them.
+/// Returns the name after which a listing continues. If `last` is in a directory of objects without keys, the listing
+/// skips the rest of that directory, which can hold millions of objects.
 pub(crate) fn continuation(last: &str) -> String {
     let plain = Kind::split(last).filter(|(kind, _)| kind.row().content == Content::Plain);
     match plain.and_then(|(_, kind_prefix)| kind_prefix.strip_suffix('/')) {

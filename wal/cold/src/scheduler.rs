@@ -90,7 +90,7 @@ impl<S: ObjectStore> Scheduler<S> {
         self.maintenance.advance(&mut self.offloads, second);
         self.offloads.turn(now_ns, second, budget, random);
         while let Some(ending) = self.offloads.next_other() {
-            // A job that nobody waits for belongs to an operation that has failed in the meantime.
+            // If nobody waits for a job's result, the operation that started the job has already failed.
             if let Some(ending) = self.lookups.deliver(ending) {
                 self.maintenance.deliver(ending);
             }

@@ -2,9 +2,9 @@
 //! submitted and then polled.
 //!
 //! - Each task's result is returned with its token. Results arrive in any order.
-//! - After the error `Exists` or `Unknown`, a change may have taken effect. Check before you repeat
-//!   it.
-//! - A listing may lack recent changes, so objects with known names are checked one by one.
+//! - After the error `Exists` or `Unknown`, a change may have taken effect. Check the object before you repeat the
+//!   change.
+//! - A listing may lack recent changes, so callers check an object with a known name directly.
 
 mod backend;
 #[cfg(feature = "clouds")]
@@ -49,7 +49,7 @@ pub enum Task {
     Replace {
         /// The object's name.
         name: String,
-        /// The first bytes of the present object.
+        /// The first bytes of the existing object.
         start: Bytes,
         /// The new object as a list of consecutive pieces.
         pieces: Vec<Bytes>,
@@ -108,9 +108,10 @@ pub enum Task {
         /// first few objects.
         after: String,
     },
-    /// Lists the store's *remnants* like [`Task::List`]. A remnant is a copy of an object that no other
-    /// listing shows: an old version in a bucket, or a folder's temporary file. Its name is that of
-    /// the object, `#` and an id, and works in `Get`, `Delete` and `LockOf`.
+    /// Lists the store's *remnants* like [`Task::List`].
+    ///
+    /// A remnant is a copy of an object that no other listing shows: an old version in a bucket, or a folder's
+    /// temporary file. A remnant's name has the form `object#id`, and can be used in `Get`, `Delete` and `LockOf`.
     ListRemnants {
         /// The name after which the listing starts, or an empty string to start at the beginning.
         after: String,
@@ -182,8 +183,7 @@ pub enum StoreError {
     /// There is no object with this name, or no such upload.
     #[error("no such object")]
     NotFound,
-    /// The store is busy or cannot be reached. Nothing was done, or it can be done again without
-    /// harm.
+    /// The store is busy or cannot be reached. The task had no effect, or can safely be repeated.
     #[error("the store cannot be reached or is busy: {0}")]
     Unavailable(String),
     /// The response was lost, so the task may or may not have taken effect.
@@ -226,8 +226,7 @@ pub struct Ended {
     pub result: Result<Outcome, StoreError>,
 }
 
-/// The error for a store that has its maximum number of tasks in progress. Try again when one has
-/// ended.
+/// The error for a store that has its maximum number of tasks in progress. Try again when a task has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the store is busy")]
 pub struct Busy;

@@ -1,12 +1,11 @@
-//! Pages, which are the immutable objects that hold the older lines of a large manifest, one line
-//! for each segment.
+//! Pages: the immutable objects that hold the older part of a large manifest. A *line* in a page describes one segment.
 //!
 //! ```text
 //! "QRTPAGE1" | BLAKE3 of the archive | rkyv archive
 //! ```
 //!
-//! Pages form a tree. A *leaf* lists segments, a *branch* lists pages, and the *root* lists both. A
-//! reference to a page has that page's hash, and summarises it, so that most lookups need not read
+//! Pages form a tree. A *leaf* lists segments, a *branch* lists pages, and the *root* lists both. A reference to a
+//! page, called a *link*, contains the page's hash and a summary of its segments, so that most lookups need not read
 //! the page.
 
 use bytes::Bytes;
@@ -23,8 +22,8 @@ pub(crate) const MAGIC: &[u8; 8] = b"QRTPAGE1";
 #[cfg(feature = "testing")]
 pub(crate) const HEAD_BYTES: usize = MAGIC.len() + 32;
 
-/// The range of edits that added some segments. If their page is lost, it is rebuilt by replaying
-/// the edits from the start of this range.
+/// The range of edit numbers within which some segments were added. If the page that lists those segments is lost, it
+/// is rebuilt by replaying the edits from the start of this range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(crate) struct Added {
     pub(crate) from: u64,
@@ -32,7 +31,7 @@ pub(crate) struct Added {
 }
 
 impl Added {
-    /// Returns the smallest range that contains both.
+    /// Returns the smallest range that contains both ranges.
     pub(crate) fn join(self, other: Self) -> Self {
         Self {
             from: self.from.min(other.from),
@@ -47,7 +46,7 @@ pub(crate) struct Link {
     pub(crate) hash: [u8; 32],
     /// The number of the edit for which the page was written.
     pub(crate) number: u64,
-    /// 1 for a leaf. A branch is one higher than the pages that it lists.
+    /// The page's height in the tree, which is 1 for a leaf. A branch is one higher than its child pages.
     pub(crate) height: u8,
     pub(crate) first: u64,
     pub(crate) last: u64,
@@ -56,15 +55,15 @@ pub(crate) struct Link {
     pub(crate) unbroken_from: u64,
     /// The earliest Unix time at which one of the segments expires, or `u64::MAX` if none ever does.
     pub(crate) expires: u64,
-    /// The lowest size limit for merged files at which some segments within one leaf could be
-    /// merged, or `u64::MAX`.
+    /// The smallest size limit for merged files that would allow a merge within one of the leaves, or `u64::MAX` if no
+    /// merge is possible.
     pub(crate) merge_bytes: u64,
     pub(crate) added: Added,
 }
 
 impl Link {
-    /// Returns the names of the objects that hold the page. A branch is stored twice, because
-    /// rebuilding it would take the edits of all its leaves.
+    /// Returns the names of the objects that hold the page. A branch is stored twice, because rebuilding it would mean
+    /// replaying the edits of all its leaves.
     pub(crate) fn objects(&self, group: u64) -> Vec<String> {
         let name = name::page(group, self.first, self.number, &ContentHash(self.hash));
         let twin = (self.height > 1).then(|| format!("{name}-01"));
@@ -118,7 +117,7 @@ pub(crate) struct Content {
     pub(crate) number: u64,
     pub(crate) links: Vec<Link>,
     pub(crate) lines: Vec<PageLine>,
-    /// For each of `lines`, the range of edits in which that segment was added.
+    /// For each element of `lines`, the range of edit numbers within which that segment was added.
     pub(crate) added: Vec<Added>,
     pub(crate) swept: Vec<String>,
     pub(crate) swept_upto: u64,

@@ -4,8 +4,8 @@
 //! - A manifest in memory is a sorted mix of lines and links that never overlap. *Opening* a page
 //!   replaces its link with its content.
 //! - An edit is applied only to lines, so the pages that it touches are opened first.
-//! - A checkpoint *packs* the manifest again. Only the newest lines and links stay in the root, so
-//!   the root's size grows with the height of the tree alone.
+//! - A checkpoint *packs* the manifest, which moves older lines and links into new pages. Only the newest stay in the
+//!   root, so the root's size depends only on the height of the tree.
 
 use std::sync::Arc;
 
@@ -52,8 +52,10 @@ const fn finished(count: usize, size: usize) -> usize {
     (count / size).saturating_sub(1) * size
 }
 
-/// Walks back from `first` through ranges of indexes, newest first, and returns the index at which it meets
-/// a gap. Each range is given as its first index, the index after its own last gap, and its last index.
+/// Walks backwards from `first` through ranges of log indexes, newest first, and returns the index at which it meets a
+/// gap.
+///
+/// Each range is a tuple of its first index, the first index after its last internal gap, and its last index.
 fn reach_back(mut first: u64, ranges: impl Iterator<Item = (u64, u64, u64)>) -> u64 {
     for (begins, unbroken_from, last) in ranges {
         if last.checked_add(1) != Some(first) {
@@ -91,7 +93,7 @@ impl Manifest {
         line.max(self.links.last().map_or(0, |link| link.last))
     }
 
-    /// Returns the highest index below `end` that a segment holds, or that a page which was not read spans.
+    /// Returns the highest index below `end` that lies in a segment or in the range of an unread page.
     #[must_use]
     pub fn index_before(&self, end: u64) -> Option<u64> {
         let lines = self.segments.iter().map(range_of_line);
@@ -100,8 +102,8 @@ impl Manifest {
         earlier.map(|(.., last)| last.min(end - 1)).max()
     }
 
-    /// Returns the names of the pages that were missing or damaged when this manifest was read.
-    /// Their lines came from other objects instead.
+    /// Returns the names of the pages that were missing or damaged when this manifest was read. Their content was
+    /// recovered from other objects.
     #[must_use]
     pub fn damaged_pages(&self) -> &[String] {
         &self.damaged
@@ -117,7 +119,7 @@ impl Manifest {
         self.checkpoint
     }
 
-    /// Records that the edit which was just applied named a root.
+    /// Records that the edit just applied is a checkpoint, which means that it names a root.
     pub(crate) const fn pass_checkpoint(&mut self) {
         self.checkpoint = self.number;
     }
@@ -137,9 +139,10 @@ impl Manifest {
             .find_map(|(first, last)| self.link_in(first, last))
     }
 
-    /// Returns a leaf that is less than half full and is directly followed by a line. If it is opened,
-    /// the next checkpoint packs its lines with the following ones, which refills leaves that merges
-    /// have shrunk.
+    /// Returns a leaf that is less than half full and is directly followed by a line.
+    ///
+    /// Opening that leaf makes the next checkpoint pack its lines together with the following lines. This refills
+    /// leaves that merges have shrunk.
     pub(crate) fn link_to_refill(&self, sizes: PageSizes) -> Option<Link> {
         let is_small = |link: &Link| link.height == 1 && link.segments < sizes.lines as u64 / 2;
         let mut links = self.links.iter().copied().filter(is_small);
@@ -207,8 +210,8 @@ impl Manifest {
         self.added.splice(at..at, added);
     }
 
-    /// Prepares this manifest to be returned to a caller. `closed` is its form before pages were
-    /// opened for reading, which `close` restores.
+    /// Prepares this manifest to be returned to a caller. `closed` is the manifest as it was before pages were opened
+    /// for reading, and `close` restores that state.
     pub(crate) fn present(&mut self, closed: &Self, damaged: Vec<String>) {
         self.closed = (self.links != closed.links).then(|| Arc::new(closed.clone()));
         self.damaged = damaged;
@@ -244,8 +247,7 @@ impl Manifest {
         Checkpoint { root, objects }
     }
 
-    /// Moves lines into leaves: all that precede a link, and as many of the later ones as
-    /// `finished` allows.
+    /// Moves lines into leaves. All lines that precede a link are moved, and as many later lines as `finished` allows.
     fn pack_lines(&mut self, size: usize, objects: &mut Vec<(String, Bytes)>) {
         let (mut links, mut from) = (Vec::new(), 0);
         for next in self.links.iter().map(Some).chain([None]) {
@@ -266,8 +268,8 @@ impl Manifest {
         self.links = links;
     }
 
-    /// Moves links of this height into branches: all that precede a higher link, and as many of the
-    /// later ones as `finished` allows. All lower links already lie after them.
+    /// Moves links of this height into branches. All that precede a higher link are moved, and as many later ones as
+    /// `finished` allows. Links of a lower height always come after the links of this height.
     fn pack_links(&mut self, height: u8, size: usize, objects: &mut Vec<(String, Bytes)>) {
         let higher = self.links.iter().rposition(|link| link.height > height);
         let from = higher.map_or(0, |nth| nth + 1);
@@ -332,8 +334,7 @@ impl Manifest {
     }
 }
 
-/// Adds a page to the objects of a checkpoint, and returns the link to it, which is built from
-/// `summary`.
+/// Adds a page to the objects of a checkpoint, and returns a link to that page. The link is built from `summary`.
 fn written(content: &Content, summary: Link, objects: &mut Vec<(String, Bytes)>) -> Link {
     let (hash, bytes) = content.encode();
     let link = Link {

@@ -2,8 +2,8 @@
 //!
 //! - Objects are deleted one by one, because not every S3 server supports bulk deletion, and single
 //!   objects may be refused.
-//! - Multipart uploads, checksums and locks are used only with S3. The other two services take the
-//!   largest object in one conditional request.
+//! - Multipart uploads, checksums and locks are used only with S3. The other two services accept even the largest
+//!   object in one conditional request.
 //! - The client infers the server's features from its responses. Each such conclusion expires, and is
 //!   then checked again.
 
@@ -55,7 +55,7 @@ const PROBE: &str = "created-once";
 /// The time after which a conclusion about the server is checked again.
 const CONCLUDED_FOR: Duration = Duration::from_secs(600);
 
-/// The number of received bytes that count as progress.
+/// A download reports progress each time it has received this many bytes.
 const PROGRESS_BYTES: usize = 64 << 10;
 
 /// A cached conclusion about the server's behaviour, such as that it refuses checksums. It is valid
@@ -207,7 +207,7 @@ impl BucketClient {
         }
     }
 
-    /// Performs a task on a version of its object. `None` stands for the current one.
+    /// Performs a task on the given version of an object, or on the current version if that is `None`.
     async fn on_version(
         &self,
         task: Task,
@@ -268,7 +268,7 @@ impl BucketClient {
         move |error| answer::failed(self.service, summary, &error, noted::last())
     }
 
-    /// Creates an object with a conditional put. Returns false if it exists.
+    /// Creates an object with a conditional put. Returns false if the object already exists.
     async fn create(
         &self,
         path: &Path,
@@ -282,7 +282,7 @@ impl BucketClient {
         }
     }
 
-    /// Overwrites an object with a conditional put. Returns false unless it begins with `start`.
+    /// Overwrites an object with a conditional put. Returns false unless the existing object begins with `start`.
     async fn replace(&self, path: &Path, start: &[u8], pieces: Vec<Bytes>) -> Result<bool, Error> {
         let options = GetOptions {
             range: Some(GetRange::Bounded(0..start.len() as u64)),
@@ -305,9 +305,8 @@ impl BucketClient {
         }
     }
 
-    /// Fails if the bucket overwrites existing objects despite a conditional put, because two
-    /// writers could then both create the same manifest edit. Ceph's gateway does this in versioned
-    /// buckets.
+    /// Fails if the bucket overwrites existing objects despite a conditional put, because two writers could then both
+    /// create the same manifest edit. Ceph's gateway has this defect in versioned buckets.
     async fn must_create_once(&self, summary: &TaskSummary) -> Result<(), StoreError> {
         let creates_once = self.creates_once.lock().await;
         if creates_once.holds() {
@@ -405,7 +404,7 @@ impl BucketClient {
             _ if after.is_empty() || after == prefix => self.objects().list(Some(&folder)),
             _ => (self.objects()).list_with_offset(Some(&folder), &self.prefix.path(after)),
         };
-        // Most buckets list in name order. Any other listing must be read to its end and sorted.
+        // Most buckets list in name order. The listing of any other bucket must be read to its end and sorted.
         let mut found: Vec<Listed> = Vec::new();
         while let Some(meta) = stream.next().await {
             let listed = self.listed(&meta?);

@@ -1,5 +1,5 @@
-//! Timeouts that follow a task's progress, so that an unanswered request costs seconds and a slow
-//! transfer is not cut off.
+//! Timeouts that are extended while a task makes progress, so that an unanswered request fails within seconds but a
+//! slow transfer is not cut off.
 //!
 //! - A task is given up when it has made no progress for [`STALL`].
 //! - The progress of an upload or an `fsync` cannot be observed, so their timeouts depend on their
@@ -34,7 +34,7 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The deadline of one task, which the task moves while it makes progress.
+/// The deadline of one task, which the task extends while it makes progress.
 #[derive(Debug)]
 pub(super) struct Deadline {
     began: Instant,
@@ -46,13 +46,14 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    /// Reports progress, and that the next step may take `extra` longer than an ordinary one.
+    /// Extends the deadline because the task has made progress. The next step may take `extra` longer than an ordinary
+    /// step.
     pub(super) fn extend(&self, extra: Duration) {
         let allowed = self.began.elapsed() + (self.stall + extra) * self.factor;
         (self.allowed_ms).fetch_max(allowed.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Returns whether nobody waits for the task any more, so that it should change nothing.
+    /// Returns whether nobody waits for the task any more. Such a task should make no further changes.
     pub(super) fn is_abandoned(&self) -> bool {
         self.is_abandoned.load(Ordering::Relaxed)
     }

@@ -1,9 +1,8 @@
 //! A store that is a folder, on a local disk or on a network share.
 //!
-//! Each task opens the folder, checks that it is still the same store ([`root`]), and then works
-//! only relative to that descriptor. A share that is unmounted or exchanged meanwhile can therefore
-//! not redirect the task. No descriptor is held between tasks, because that would keep the share
-//! from being unmounted.
+//! Each task opens the folder, checks that it is still the same store ([`root`]), and then works only relative to that
+//! descriptor. So the task cannot end up in another folder if the share is unmounted or replaced meanwhile. No
+//! descriptor is held between tasks, because that would keep the share from being unmounted.
 
 mod calls;
 mod files;
@@ -40,11 +39,11 @@ const ESCAPED: &AsciiSet = &{
     set
 };
 
-/// The time for which opening a store waits for the file system.
+/// The longest time to wait for the file system when a store is opened.
 const OPENING: Duration = Duration::from_secs(1);
 
-/// The number of calls that check a store's path and still hang in the file system. While there is one,
-/// the process's other threads open their stores without that check.
+/// The number of path checks that have timed out and still hang in the file system. While any check hangs, the
+/// process's other threads open their stores without checking the path.
 static LATE_LOOKS: AtomicUsize = AtomicUsize::new(0);
 
 pub(super) struct Folder {
@@ -121,8 +120,8 @@ impl Folder {
 }
 
 impl FolderState {
-    /// Performs a task. The errors `NotFound` and `AlreadyExists` are about the object only if they
-    /// carry no OS error code. `NotConnected` means that nothing was tried.
+    /// Performs a task. The errors `NotFound` and `AlreadyExists` refer to the object itself if they carry no OS error
+    /// code, and to something else otherwise. `NotConnected` means that nothing was tried.
     fn perform(&self, task: &Task, deadline: &Deadline) -> io::Result<Outcome> {
         let Some(root) = self.root.open_for(task)? else {
             return match task {

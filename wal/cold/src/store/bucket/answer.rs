@@ -5,8 +5,8 @@
 //!   decides.
 //! - S3-compatible servers invent their own errors. A client error or redirect that is not known to
 //!   be temporary counts as permanent, so that it is reported and not retried silently.
-//! - The errors of `object_store` reveal only some statuses, so the status is taken from the task's
-//!   last recorded response.
+//! - The errors of the `object_store` crate expose only some HTTP statuses, so the status is taken from the task's last
+//!   recorded response.
 
 use std::fmt::Write as _;
 
@@ -100,8 +100,7 @@ fn refused(
         }
         (StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED, _) => {
             let rights = rights(service, summary.verb);
-            // Azure refuses a request with the same status whether its firewall or a missing
-            // permission is the cause.
+            // Azure uses the same status for a refusal by its firewall and for a missing permission.
             let network = match service {
                 Service::Azure => ", and that the account's firewall admits this machine",
                 Service::S3 | Service::Google => "",
@@ -216,7 +215,7 @@ impl<'a> ErrorBody<'a> {
         }
     }
 
-    /// Returns whether a retention policy or a hold of Google or Azure protects the object.
+    /// Returns whether Google Cloud or Azure reports that a retention policy or a hold protects the object.
     fn is_protected(&self) -> bool {
         self.code.starts_with("BlobImmutableDueTo")
             || ["RetentionPolicyNotMet", "ObjectUnderActiveHold"].contains(&self.code)

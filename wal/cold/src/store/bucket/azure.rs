@@ -26,7 +26,7 @@ pub(super) struct Azure {
 }
 
 impl Azure {
-    /// `name` is the account and the container, with a slash between them.
+    /// Opens the container. `name` has the form `account/container`.
     pub(super) fn open(
         name: &str,
         endpoint: Option<&str>,
@@ -42,8 +42,8 @@ impl Azure {
             match key_of(&name) {
                 _ if name == CONNECTION_STRING => connection = Some(value),
                 Some(AzureConfigKey::Client(key)) => options = options.with_config(key, value),
-                // These settings are ignored, so that only the address decides where objects go and
-                // every request is signed.
+                // These settings are ignored. Only the address may decide where objects go, and every request must be
+                // signed.
                 Some(AzureConfigKey::UseEmulator | AzureConfigKey::SkipSignature) | None => {}
                 Some(key) => builder = builder.with_config(key, value),
             }
@@ -72,15 +72,17 @@ impl Azure {
         })
     }
 
-    /// Deletes a blob, or one of its old versions, with a request of its own. `object_store` sends a batch, whose
-    /// status does not show that a retention policy has refused the deletion.
+    /// Deletes a blob, or one of its old versions, with a single request.
+    ///
+    /// The `object_store` crate would send a batch request, and a batch's status does not show that a retention policy
+    /// has refused the deletion.
     pub(super) async fn delete(&self, path: &Path, version: Option<&str>) -> Result<(), Error> {
         let query = version.map(|id| ("versionid", id));
         (self.send(Method::DELETE, path, query.as_slice()).await).map(drop)
     }
 
-    /// Requests the next page of a listing of versions. Azure continues a listing by a token, which is kept in the
-    /// place of the version in `walk.next`.
+    /// Requests the next page of a listing of versions. Azure uses a continuation token, which is stored in `walk.next`
+    /// in place of a version id.
     pub(super) async fn list_versions(&self, walk: &Walk<'_>) -> Result<String, Error> {
         let mut query = vec![
             ("restype", "container"),
@@ -128,7 +130,7 @@ struct Blobs {
 #[serde(rename_all = "PascalCase")]
 struct Blob {
     name: String,
-    /// It is empty for a blob that was written while versioning was off.
+    /// The version id, which is empty if the blob was written while versioning was off.
     #[serde(default)]
     version_id: String,
     is_current_version: Option<bool>,
@@ -141,7 +143,7 @@ struct Properties {
     bytes: u64,
 }
 
-/// Advances a listing of versions by a page of [`Azure::list_versions`]. Returns `None` if that is malformed.
+/// Adds a page from [`Azure::list_versions`] to a listing of versions. Returns `None` if the page is malformed.
 pub(super) fn take_versions(walk: &mut Walk<'_>, text: &str) -> Option<()> {
     let page: Page = quick_xml::de::from_str(text).ok()?;
     let marker = Some(page.next_marker).filter(|marker| !marker.is_empty());
@@ -164,8 +166,8 @@ fn endpoint_of(account: &str, suffix: &str) -> String {
     format!("https://{account}.blob.{suffix}")
 }
 
-/// Takes the credentials from a connection string, which is a list of `Name=value` with semicolons. The string must
-/// agree with the store's address, which alone decides where objects go.
+/// Takes the credentials from a connection string, which is a list of `Name=value` pairs separated by semicolons. The
+/// string must agree with the store's address, which alone decides where objects go.
 fn with_connection_string(
     builder: MicrosoftAzureBuilder,
     text: &str,

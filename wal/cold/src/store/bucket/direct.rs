@@ -8,7 +8,7 @@ use url::Url;
 
 use super::noted::RecordingConnector;
 
-/// The connection to one bucket. Its requests have no body, and their caller authorizes them.
+/// The connection to one bucket. Its requests have no body, and the caller adds the authorization.
 pub(super) struct Direct {
     http: HttpClient,
     bucket: Url,

@@ -38,7 +38,7 @@ impl Google {
                 // An unknown variable is meant for other programs.
                 Ok(GoogleConfigKey::SkipSignature) | Err(_) => {}
                 Ok(GoogleConfigKey::Client(key)) => options = options.with_config(key, value),
-                // Other programs keep the account's mail address in this variable.
+                // Other programs use this variable for the service account's email address.
                 Ok(GoogleConfigKey::ServiceAccount) if is_mail_address(&value) => {
                     if !has_key_file {
                         let flaw = format!(
@@ -67,7 +67,8 @@ impl Google {
         let bucket_url = format!("{}/{bucket}", endpoint.trim_end_matches('/'));
         Ok(Self {
             direct: Direct::open(&noting, &options, &bucket_url)?,
-            // The address alone says where the objects go, so it overrides variables and key files.
+            // Only the store's address decides where objects go, so the address overrides environment variables and key
+            // files.
             objects: builder
                 .with_bucket_name(bucket)
                 .with_base_url(endpoint)
@@ -79,7 +80,7 @@ impl Google {
         })
     }
 
-    /// Requests a page of a listing of versions, with the query and in the format of S3.
+    /// Requests a page of a listing of versions. The query and the response have the same format as in S3.
     pub(super) async fn list_versions(&self, query: &[(&str, &str)]) -> Result<String, Error> {
         let mut request = self.direct.request(Method::GET, &Path::default(), query)?;
         let enabled = HeaderValue::from_static("enabled");

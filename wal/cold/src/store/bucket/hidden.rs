@@ -3,10 +3,10 @@
 //! S3 accepts a plain `DELETE` of a locked object, and hides the locked version behind a *delete
 //! marker*. Such an object still counts as present, and is listed, read and locked by its version.
 //!
-//! - The marker must date from before the end of the lock. An object that retention deleted after its
-//!   lock had ended counts as deleted.
-//! - The marker must date from after the store's creation. Otherwise a prefix that was emptied and used
-//!   again would show the objects of its former cluster.
+//! - That applies only if the marker was created before the lock ended. If retention deleted an object after its lock
+//!   had ended, the object counts as deleted.
+//! - The marker must also be newer than the store. Otherwise a prefix that was emptied and used again would show the
+//!   objects of its former cluster.
 //! - A node searches for hidden versions only among the kinds of objects that it never deletes, so that
 //!   its listings need not go through the versions of all expired objects.
 
@@ -45,8 +45,8 @@ pub(super) struct Hidden {
     finds_all: AtomicBool,
     /// True once a hidden object has been found.
     has_found: AtomicBool,
-    /// The cached conclusion that the bucket has no locks, or does not show its versions to these
-    /// credentials.
+    /// The cached conclusion that hidden objects cannot be found: either the bucket has no locks, or these credentials
+    /// may not list versions.
     is_blind: Conclusion,
 }
 
@@ -72,7 +72,7 @@ impl Hidden {
         self.finds_all.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the hidden version of the object that a task has not found.
+    /// Looks for a hidden version of an object, after a task has found no current version.
     pub(super) async fn find(
         &self,
         signed: &Signed,
@@ -125,8 +125,8 @@ impl Hidden {
         Ok(listed.map(|()| found))
     }
 
-    /// Returns advice for the operator if the store looks empty because markers hide its objects, and
-    /// no hidden version can be found.
+    /// Returns advice for the operator if the store looks empty only because delete markers hide its objects, and their
+    /// hidden versions cannot be found.
     pub(super) async fn obstacle(
         &self,
         signed: &Signed,
@@ -149,15 +149,14 @@ impl Hidden {
             .then_some(ALL_HIDDEN))
     }
 
-    /// Returns whether hidden versions are sought for the name or prefix of a task.
+    /// Returns whether a task on this name or prefix should search for hidden versions.
     async fn is_sought(&self, signed: &Signed, summary: &TaskSummary) -> Result<bool, StoreError> {
-        // A letter is appended so that `Kind::of` recognizes a listing's prefix as it would an object's
-        // name. The objects `owner` and `identity` then match no kind, which is intended: a node must
-        // notice when they are deleted.
+        // Append a letter, so that `Kind::of` also recognizes the prefix of a listing. The objects `owner` and
+        // `identity` then match no kind. That is intended, because a node must notice when they are deleted.
         let row = Kind::of(&format!("{}x", summary.name)).map(Kind::row);
         let stays = row.is_some_and(|row| row.deleter == Deleter::Nobody && row.lock != Lock::None);
-        // Skip the kinds that are never locked. Otherwise a standby, which polls for the next
-        // manifest edit every few seconds, would search for a hidden version each time.
+        // Skip the kinds that are never locked. A standby (a continuous restore) polls for the next manifest edit every
+        // few seconds, and would otherwise search for a hidden version each time.
         let is_unlocked = row.is_some_and(|row| row.lock == Lock::None);
         let finds_all = self.finds_all.load(Ordering::Relaxed) && !is_unlocked;
         if !(stays || finds_all) || self.is_blind.holds() {
@@ -287,7 +286,7 @@ async fn has_marker(
     }
 }
 
-/// Returns those hidden objects whose lock ends after the time of their delete marker.
+/// Returns the hidden objects that were still locked when their delete marker was created.
 async fn were_locked(
     signed: &Signed,
     summary: &TaskSummary,
@@ -322,14 +321,14 @@ async fn were_locked(
     results.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// The newest version of a key that has content.
+/// A key's newest version that is not a delete marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Object {
     key: String,
     version: String,
     bytes: u64,
     written_ms: u64,
-    /// The time of the delete marker that hides it, if there is one.
+    /// The time of the delete marker that hides this version, if there is one.
     hidden_ms: Option<u64>,
 }
 
@@ -338,13 +337,13 @@ pub(super) struct Walk<'a> {
     pub(super) prefix: &'a str,
     /// The key and the version after which the next page begins, or `None` at the end.
     pub(super) next: Option<(String, Option<String>)>,
-    /// The key and the time of each current marker whose version may be on a later page.
+    /// The key and the time of each current delete marker for which the hidden version may be on a later page.
     markers: BTreeMap<String, u64>,
     /// The last key whose newest version has been seen.
     seen: String,
-    /// The number of versions that the first page has at most, if it is to be a short one.
+    /// The maximum number of versions on the first page, if the caller wants a short listing.
     first_page: Option<usize>,
-    /// The versions on the last page that are not current.
+    /// The noncurrent versions on the page that was read last.
     pub(super) old: Vec<OldVersion>,
 }
 
@@ -467,7 +466,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Parses a text as a page of versions, whose objects must have ascending keys.
+/// Parses arbitrary text as a page of versions, and checks that the resulting objects have ascending keys.
 #[cfg(feature = "testing")]
 pub(crate) fn fuzz_page(text: &str) {
     let objects = Walk::new("").take(text).unwrap_or_default();

@@ -23,7 +23,7 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// The start of the year 10000 in Unix seconds. RFC 3339 cannot express later dates.
 const YEAR_10000: u64 = 253_402_300_800;
 
-/// The codes with which servers answer, with status 400, a query that they do not know.
+/// The error codes that servers send, with status 400, for a query that they do not know.
 const UNKNOWN_QUERY: [&str; 4] = [
     "InvalidArgument",
     "InvalidRequest",

@@ -29,12 +29,13 @@ pub(super) enum LastResponse {
     Nothing,
     /// The bucket responded with this status.
     Bucket(StatusCode),
-    /// A header of Azure says that the container does not exist. A `HEAD` has no body to say so.
+    /// Azure has reported in a header that the container does not exist. The header matters because the response to a
+    /// `HEAD` has no body.
     NoContainer,
     /// The last request was for credentials, which were refused or have never been available.
     NoCredentials,
-    /// The last request was for credentials. A retry may succeed, because their service is only
-    /// busy or has answered before.
+    /// The last request was for credentials. A retry may succeed, because the credential service is only busy, or has
+    /// worked before.
     CredentialsLater,
 }
 
@@ -61,9 +62,9 @@ fn note(last: LastResponse) {
 /// A factory of HTTP clients that record their responses.
 #[derive(Clone, Debug)]
 pub(super) struct RecordingConnector {
-    /// The service for which requests to the bucket are authorized, unless they are anonymous.
+    /// The service whose authorization scheme the requests to the bucket use, or `None` if they are anonymous.
     service: Option<Service>,
-    /// True once a request to the bucket has been made, which needed credentials.
+    /// True once a request to the bucket has been made, which shows that credentials were available.
     had_credentials: Arc<AtomicBool>,
 }
 

@@ -36,13 +36,13 @@ impl BucketClient {
         let folder = format!("{}/", self.prefix.encoded);
         let mut walk = Walk::new(folder.trim_start_matches('/'));
         if let Some((object, _)) = after.split_once('#') {
-            // Begin before that object, because it may have further versions.
+            // Start the listing just before the object in `after`, because that object may have further versions.
             let mut before = String::from(self.prefix.path(object));
             before.pop();
             walk.next = Some((before, None));
         }
-        // The versions of a key are not sorted by their ids. Fetch more than a listing holds, so that no
-        // version of its last key is missing when it is cut to size.
+        // The versions of a key are not sorted by their ids. So fetch more versions than the result can hold. After
+        // sorting and truncating, the result then skips no version of its last key.
         while found.len() <= 2 * LIST_MAX && walk.next.is_some() {
             match self.next_versions(&mut walk, summary).await {
                 Err(StoreError::Unsupported) => break,

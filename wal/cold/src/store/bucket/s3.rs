@@ -21,7 +21,7 @@ use crate::location::{Bucket, Service};
 use crate::store::remote::OpenError;
 use crate::store::{Outcome, Task};
 
-/// The time for completing a multipart upload, which can take a server minutes.
+/// The timeout for completing a multipart upload. A server can take minutes for that step.
 const COMPLETING: Duration = Duration::from_secs(300);
 
 pub(super) struct S3 {

@@ -1,5 +1,5 @@
-//! Requests to S3 for which `object_store` has no functions. They are built here, and only signed
-//! and sent through it.
+//! Requests to S3 for which `object_store` has no functions. They are built here, and `object_store` only signs and
+//! sends them.
 
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};

@@ -1,10 +1,9 @@
 //! Runs blocking calls to a file system on threads, and limits the calls that never return.
 //!
-//! A hung call to a network share cannot be interrupted, so its thread is left behind when its task is
-//! given up. Further calls for the same object name are then refused for as long as the hang has
-//! already lasted. Once many calls hang, this pause applies to all names. The number of abandoned
-//! threads thus grows only with the logarithm of the time, and a share that is mounted again is found
-//! even if the old calls hang for ever.
+//! A hung call to a network share cannot be interrupted, so its thread is left behind when its task is given up.
+//! Further calls for the same object name are then refused for as long as the hang has already lasted. Once many calls
+//! hang, this pause applies to all names. The number of abandoned threads thus grows only logarithmically with time.
+//! Calls are still retried, so a remounted share is noticed even if the old calls hang for ever.
 
 use std::io::{self, ErrorKind};
 use std::sync::Mutex;
@@ -87,7 +86,7 @@ impl Calls {
         thread.await?
     }
 
-    /// Returns for how long calls have hung, if a call for this name has to pause.
+    /// If a call for this name must be refused during a pause, returns how long the earlier calls have hung.
     fn pauses(&self, name: &str, now: Instant) -> Option<Duration> {
         let mut hung = locked(&self.hung);
         hung.retain(|call| !call.thread.is_finished());

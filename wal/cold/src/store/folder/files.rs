@@ -2,8 +2,8 @@
 //!
 //! - An object is written under a temporary name, synced, and then given its name by a call that
 //!   fails if the name is taken. It therefore appears whole, and only once.
-//! - A creation succeeds only when the file, its entry and the entries of its directories are durable.
-//! - No call waits for a named pipe or a device that is in place of an object.
+//! - A creation succeeds only when the file, its directory entry and the entries of its parent directories are durable.
+//! - No call blocks if an object's path is a named pipe or a device.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -43,7 +43,7 @@ const NO_HARD_LINKS: &str = "the file system has no hard links, and no rename th
 
 #[derive(Default)]
 pub(super) struct Files {
-    /// The name and the inode of each directory whose own entry is known to be durable.
+    /// The name and the inode of each directory whose entry in its parent is known to be durable.
     durable: Mutex<BTreeSet<(String, u64)>>,
 }
 
@@ -65,8 +65,8 @@ impl Files {
         // ignored too, because a leftover file only takes space.
         let _ = fs::unlinkat(directory, &temporary, AtFlags::empty());
         let is_new = is_new?;
-        // Sync even if the object already existed, because the attempt that created it may have
-        // ended before this step.
+        // Sync even if the object already existed, because the attempt that created it may have been interrupted before
+        // its sync.
         deadline.extend(SYNCING);
         sync_directory(directory)?;
         match is_new {
