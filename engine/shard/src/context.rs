@@ -47,7 +47,7 @@ impl<I: Interfaces> Context<'_, I> {
         self.next_peer(from, &|_| true)
     }
 
-    /// Acts as [`Self::other_peer`], but skips the nodes that have no copy of the group.
+    /// Acts like [`Self::other_peer`], but skips the nodes that have no copy of the group.
     pub(crate) fn other_holder(&self, slot: u32, from: NodeId) -> NodeId {
         let membership = self.groups[slot].known_membership();
         self.next_peer(from, &|node| {
@@ -136,7 +136,7 @@ pub(crate) struct Slice {
 }
 
 impl Slice {
-    /// Returns a budget with half of the remaining time and bytes, and deducts those bytes.
+    /// Returns a budget with half of the remaining time and bytes, and deducts those bytes from this budget.
     pub(crate) fn take_half(&mut self, now: Time) -> Self {
         let bytes = self.bytes / 2;
         self.bytes -= bytes;

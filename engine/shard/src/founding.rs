@@ -1,4 +1,4 @@
-//! What a node knows about the founding of its cluster, which its cores and its object store share.
+//! What a node knows about the founding of its cluster. The node's cores and its object store client share this record.
 //!
 //! Nodes are formatted separately, so two clusters may have the same number, nodes and limits. Only
 //! their founding ids tell them apart. A copy of the data folders has the id of its original, so the
@@ -20,15 +20,15 @@ pub struct FoundingRecord {
     /// True if this data folder took part in founding the cluster. Its log may then be empty
     /// without having lost anything.
     pub is_founder: bool,
-    /// If the cluster runs on copied folders, these are the ids of the object stores that belong to
-    /// the clusters from which it was copied, the latest first. Unused places are 0.
+    /// The ids of the object stores of the clusters from which this cluster's folders were copied, the latest first.
+    /// Unused elements are 0.
     pub original_stores: [u64; 4],
 }
 
 /// A callback that makes a record durable, or returns the reason why it cannot.
 pub type SaveFounding = Box<dyn FnMut(FoundingRecord) -> Result<(), String> + Send>;
 
-/// Says whether the node's object store has a history of a cluster with this node's cluster number.
+/// Says whether the node's object store holds a backup of a cluster that has this node's cluster number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredHistory {
     /// The store has no backup of such a cluster, or the node has no store.
@@ -45,26 +45,26 @@ struct State {
     record: FoundingRecord,
     save: Option<SaveFounding>,
     is_saved: bool,
-    /// True if the folder had no record at this start.
+    /// True if the data folder had no founding record when the process started.
     was_missing: bool,
     /// The reason why the last attempt to save the record has failed.
     unsaved: Option<String>,
     stored_history: StoredHistory,
     /// Says whether the store of `--cold-previous` has a backup of a cluster with this number.
     previous_history: StoredHistory,
-    /// The number of the object store that the folder had used before this start, or 0.
+    /// The id of the object store that the data folder used before this start, or 0.
     known_store: u64,
     /// True if the operator has said that this node's cluster is the real one, although its folders
     /// are copies (`--take-over`).
     is_real: bool,
-    /// The number of cores that have found their log to be a copy, and do not know yet whether the
-    /// whole cluster was copied.
+    /// The number of cores that have found that their log is a copy, and do not know yet whether the whole cluster was
+    /// copied.
     doubts: u32,
 }
 
 /// A node's knowledge of its cluster's founding. Clones share it.
 ///
-/// The default is that of a new folder, and is kept only in memory.
+/// The default value describes a new data folder, and is kept only in memory.
 #[derive(Clone, Default)]
 pub struct NodeFounding {
     /// A copy of the record's id, which is read without a lock.
@@ -79,8 +79,8 @@ impl fmt::Debug for NodeFounding {
 }
 
 impl NodeFounding {
-    /// Begins with the record of a data folder, if it has one. `known_store` is the number of the object
-    /// store that the folder has used last, or 0.
+    /// Starts from the founding record of a data folder, if the folder has one. `known_store` is the id of the object
+    /// store that the folder used last, or 0.
     #[must_use]
     pub fn new(
         found: Option<FoundingRecord>,
@@ -118,15 +118,14 @@ impl NodeFounding {
         self.state().record
     }
 
-    /// Returns the founding that this node's internal clients expect of every node to which they
-    /// connect.
+    /// Returns the founding id that this node's internal clients require of every node to which they connect.
     #[must_use]
     pub fn expected(&self) -> ExpectedFounding {
         ExpectedFounding::of_node(Arc::clone(&self.id))
     }
 
-    /// Records the operator's word that this cluster is the real one, even if its folders are copies.
-    /// Call it before the cores are opened.
+    /// Records the operator's statement that this cluster is the real one, even if its folders are copies. Call it
+    /// before the cores are opened.
     pub fn take_over(&self) {
         let state = &mut *self.state();
         state.is_saved &= std::mem::take(&mut state.record.original_stores) == [0; 4];
@@ -142,19 +141,19 @@ impl NodeFounding {
         !state.is_real && (is_doubted || state.record.original_stores.contains(&store))
     }
 
-    /// Returns what is known about the history in the node's object store and in its previous one.
+    /// Returns whether the node's current or previous object store is known to hold a backup of this cluster.
     #[must_use]
     pub fn stored_history(&self) -> StoredHistory {
         let state = self.state();
         state.stored_history.max(state.previous_history)
     }
 
-    /// Records what is known about the history in the node's previous object store.
+    /// Records whether the node's previous object store holds a backup of this cluster.
     pub fn set_previous_history(&self, previous_history: StoredHistory) {
         self.state().previous_history = previous_history;
     }
 
-    /// Records what is known about the history in the node's object store.
+    /// Records whether the node's current object store holds a backup of this cluster.
     pub fn set_stored_history(&self, stored_history: StoredHistory) {
         self.state().stored_history = stored_history;
     }
@@ -175,7 +174,8 @@ impl NodeFounding {
         *doubts = doubts.saturating_add_signed(if is_doubting { 1 } else { -1 });
     }
 
-    /// Records that the cluster is a copy of the one that uses `store`, or else the folder's last store.
+    /// Records that this cluster is a copy of the cluster that uses `store`. Without `store`, it takes the store that
+    /// the data folder used last.
     pub(crate) fn note_copy(&self, store: Option<u64>) {
         let state = self.state();
         let (store, is_real) = (store.unwrap_or(state.known_store), state.is_real);
@@ -184,7 +184,7 @@ impl NodeFounding {
             self.change(|record| {
                 let [latest, second, third, last] = record.original_stores;
                 if !record.original_stores.contains(&store) {
-                    // The first original is the likeliest to be the real cluster, so it is never forgotten.
+                    // The oldest original cluster is the likeliest to be the real one, so its store is never forgotten.
                     let oldest = if last == 0 { third } else { last };
                     record.original_stores = [store, latest, second, oldest];
                 }
@@ -192,9 +192,10 @@ impl NodeFounding {
         }
     }
 
-    /// Notes that the log has entries which were written after the founding record, so that record must
-    /// exist. If it is missing, the cluster is treated as a possible copy, because the record may have
-    /// said so.
+    /// Notes that the founding record must exist, because the log has entries that were written after it.
+    ///
+    /// If the record is missing, the cluster is treated as a possible copy, since the lost record may have marked it as
+    /// one.
     pub(crate) fn expect_record(&self) {
         let was_missing = self.state().was_missing;
         if was_missing {
@@ -207,13 +208,13 @@ impl NodeFounding {
         self.state().unsaved.clone()
     }
 
-    /// Saves the record if the folder lacks it.
+    /// Saves the record, unless the data folder already has its current version.
     pub(crate) fn save(&self) {
         self.change(|_| {});
     }
 
-    /// Changes the record, and saves it if the folder lacks it. A record that cannot be saved still
-    /// protects the running process.
+    /// Changes the record, and saves it unless the data folder already has that version. A record that cannot be saved
+    /// still protects the running process.
     fn change(&self, change: impl FnOnce(&mut FoundingRecord)) {
         let state = &mut *self.state();
         let before = state.record;

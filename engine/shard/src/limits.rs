@@ -45,18 +45,20 @@ pub(crate) const CONNECTION_REQUESTS_MAX: u32 = 4096;
 /// The maximum number of requests for reports, such as the status, that wait on one connection.
 pub const CONNECTION_REPORTS_MAX: usize = 64;
 
-/// The maximum bytes of unsent reports, such as the status, and unsent replies with log entries on
-/// one core. Beyond it, the client with the oldest of them is disconnected.
+/// The maximum total bytes of unsent reports (such as the status) and unsent log-entry replies on one core. Beyond this
+/// limit, the client with the oldest unsent one is disconnected.
 pub const UNSENT_REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The maximum bytes of the requests, and of the replies, in one queue of reads. A connection has
-/// four queues: lookups and scans, each with small and with large replies. Further requests are
-/// answered with "busy", and further replies are not begun yet.
+/// The byte limit of one read queue, which applies separately to its requests and to its replies.
+///
+/// A connection has four queues: small lookups, large lookups, small scans and large scans, by the size of the reply.
+/// Further requests are answered with "busy", and further replies are not begun yet.
 pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum bytes of the requests in all of a core's read queues of one kind. The clients with one
-/// certificate get at most half of it. Reads from other nodes, and each connection's first small read,
-/// may exceed the limit.
+/// The maximum bytes of the requests in all of a core's read queues of one kind. Clients that share a certificate get
+/// at most half of this limit together.
+///
+/// Reads from other nodes, and each connection's first small read, may exceed the limit.
 pub(crate) const READ_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The maximum bytes of the replies in all of a core's read queues of one kind. The clients with one

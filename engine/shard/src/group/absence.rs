@@ -116,7 +116,7 @@ impl Replica {
         voters.copied().filter(is_first).chain(others)
     }
 
-    /// Returns the nodes that are meant to lead the group, in the order of preference.
+    /// Returns the nodes that are the group's preferred leaders, in the order of preference.
     pub(crate) fn preferred_leaders<'a>(
         &'a self,
         setup: &'a Setup,

@@ -1,5 +1,7 @@
-//! The list of a state's chapters, which are immutable files with finished parts of the state. The list
-//! leaves out the chapters of old history, which may be only in the object store.
+//! The list of a state's chapters, which are immutable files with finished parts of the state.
+//!
+//! The list leaves out the chapters of old history (past transfers that are not kept in memory), which may be only in
+//! the object store.
 //!
 //! If chapters are left out, the list begins with a *gap*: a record with the length 0, whose hash field
 //! holds the number of the first listed chapter. No chapter is empty, so a gap is unambiguous.

@@ -1,18 +1,18 @@
 //! A replica's recent digests (hashes of its state), and those of the other replicas at the same
 //! log indexes.
 //!
-//! Replicas can compare their states only at equal indexes, and no log entry says at which indexes
-//! to do so. So a replica takes a *sample* after each entry whose time begins a new period, and
-//! once more when its group has become idle. All replicas thus take the same samples.
+//! Replicas can compare their states only at equal indexes, and no log entry says at which indexes to do so. So a
+//! replica takes a *sample* after each entry whose timestamp is the first in a new fixed-length period, and once more
+//! when its group has become idle. All replicas thus take the same samples.
 
 use std::collections::VecDeque;
 
 use machine::ids::{EntryId, Index, NodeId, Time};
 use raft::membership::Membership;
 
-/// The length of a period, as a power of two of nanoseconds. That is about two seconds.
+/// The base-2 logarithm of the sampling period in nanoseconds. The period is about two seconds.
 const PERIOD_BITS: u32 = 31;
-/// The factor by which the time between two samples exceeds the time that one takes.
+/// The pause between two samples is at least this many times the time needed to compute one sample.
 const PAUSE_FACTOR: u64 = 100;
 /// The number of samples that are kept for replicas that lag.
 const SAMPLES_MAX: usize = 8;
@@ -38,10 +38,10 @@ pub(crate) enum Verdict {
     /// No difference is known, or a majority of the voters has this replica's digest.
     #[default]
     Agreed,
-    /// The named node's digest has differed from this replica's since this time, and neither digest
-    /// is known to be that of a majority.
+    /// Since this time, the named node's digest has differed from this replica's. It is not known which of the two, if
+    /// either, has a majority.
     Disputed(NodeId, Time),
-    /// Since this time a majority of the voters is known to have another digest.
+    /// Since this time, a majority of the voters has been known to agree on a digest that differs from this replica's.
     Outvoted(Time),
 }
 
@@ -58,13 +58,13 @@ pub(crate) struct Digests {
     /// The applied index at the last round of comparisons.
     pub(crate) seen: Index,
     pub(crate) verdict: Verdict,
-    /// True while the replica doubts its own state. Its samples then match no other replica's, so it
-    /// is rebuilt exactly if a majority agrees without it.
+    /// True while the replica suspects that its own state is corrupt. Its samples then match no other replica's, so the
+    /// replica is rebuilt if, and only if, the other replicas form a majority that agrees.
     pub(crate) is_doubtful: bool,
 }
 
 impl Digests {
-    /// Returns the value to keep when the replica discards its state, which has no samples.
+    /// Returns a copy without the samples, for a replica that discards its state.
     pub(crate) fn emptied(&self) -> Self {
         let verdict = match self.verdict {
             Verdict::Outvoted(_) => self.verdict,
@@ -111,9 +111,10 @@ impl Digests {
         self.samples.back()
     }
 
-    /// Returns whether a majority of the voters confirms a snapshot of this replica, because they had
-    /// its digest at its entry, or this replica's digest at a later one. The voters for which
-    /// `is_exempt` is true count without a comparison.
+    /// Returns whether a majority of the voters confirms a snapshot of this replica.
+    ///
+    /// A voter confirms it by matching the snapshot's digest at the snapshot's entry, or this replica's digest at a
+    /// later entry. The voters for which `is_exempt` is true count without a comparison.
     pub(crate) fn confirm(
         &self,
         snapshot: &Compared,

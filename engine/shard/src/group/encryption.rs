@@ -2,9 +2,9 @@
 //!
 //! - The state machine recognizes equal data in unapplied entries only under one secret. So nothing is encrypted until
 //!   the entries of earlier terms, levels and secrets are applied.
-//! - The secret would let its holder test a guess of erased data, so none lasts longer than half an hour.
-//! - A repetition of a request may follow the erasure of its data. It enters the log only once the state machine can
-//!   tell that it is one, and then without keys.
+//! - Whoever knows the secret could test guesses of erased data, so no secret lasts longer than half an hour.
+//! - A retry of a request may arrive after the request's data was erased. The retry enters the log only once the state
+//!   machine can recognize it as a retry, and then it carries no keys.
 
 use machine::ids::{Index, Term, Time};
 use machine::state_machine::Asker;
@@ -38,8 +38,8 @@ impl Replica {
         }
     }
 
-    /// Returns the payload for the log, given the one that the state machine has encrypted. Returns `None` if the
-    /// request must be sent again later.
+    /// Takes the payload that the state machine has encrypted, and returns the payload to write to the log. Returns
+    /// `None` if the request must be sent again later.
     pub(crate) fn accept_encrypted(&self, head: &RequestHead, payload: Vec<u8>) -> Option<Vec<u8>> {
         let (term, operation) = (self.raft.term(), head.operation);
         let is_ready = self.is_caught_up()

@@ -215,8 +215,8 @@ impl EntryHead {
     }
 }
 
-/// Prepares a received payload for being kept in memory. A small payload is copied, so that it does
-/// not pin a large receive buffer. A large one keeps sharing the buffer.
+/// Prepares a received payload for storage in memory. A small payload is copied, so that it does not pin a large
+/// receive buffer. A large one keeps sharing the buffer.
 #[must_use]
 pub(crate) fn keep(bytes: Bytes) -> Bytes {
     if bytes.len() <= limits::PAYLOAD_COPY_MAX {

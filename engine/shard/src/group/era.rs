@@ -1,11 +1,10 @@
 //! Eras are ranges of Raft terms, and a group begins a new era whenever an operator accepts a loss
 //! of data.
 //!
-//! After an accepted loss, a replica that was offline may hold committed entries that the group no
-//! longer has. The jump in terms keeps the group from reusing the terms of those entries. It also
-//! signals to that replica that it must compare its log with the leader's before it follows. The
-//! new era is derived from the wall clock, because replicas with new disks do not remember the
-//! earlier eras.
+//! After an accepted loss, a replica that was offline may hold committed entries that the group no longer has. The jump
+//! in terms keeps the group from reusing the terms of those entries. The jump also tells that replica to compare its
+//! log with the leader's before following the leader. The new era is derived from the wall clock, because replicas with
+//! new disks do not remember the earlier eras.
 
 use machine::ids::Term;
 

@@ -21,8 +21,8 @@ impl Filling {
         self.refused = Some((self.refuses_since(now).unwrap_or(now), now));
     }
 
-    /// Returns since when requests have been refused for a full table. The row count alone does not
-    /// show this, because a large request is refused before the last row is used.
+    /// Returns the time since which a full table has caused requests to be refused. The row count alone does not show
+    /// this, because a large request is refused before the last row is used.
     pub(crate) fn refuses_since(&self, now: Time) -> Option<Time> {
         let (first, last) = self.refused?;
         (now.since(last) < limits::TABLE_REFUSAL_NS).then_some(first)

@@ -37,9 +37,9 @@ pub struct GroupFiles {
     /// The index of the last corrupt entry in the log, which a snapshot has yet to cover, or 0 if
     /// there is none.
     pub corrupt: Index,
-    /// The bytes of entries that were appended to the log since the latest snapshot was begun.
+    /// The total size of the entries that were appended to the log since the latest snapshot was begun.
     pub log_bytes: u64,
-    /// The number of times in a row that the state machine has refused a chapter of its own making.
+    /// The number of times in a row that the state machine has refused a chapter that it had written itself.
     pub refusals: u32,
     /// True if the state machine does not support snapshots.
     pub is_plain: bool,
@@ -127,8 +127,8 @@ impl GroupFiles {
         names
     }
 
-    /// Adopts a state as the group's own although some of its chapters are missing. The files of
-    /// the previous state become unused files (`strays`).
+    /// Makes `state` the group's current state, although some of its chapters are missing. The files of the previous
+    /// state become unused files (`strays`).
     pub(crate) fn adopt_incomplete(&mut self, state: Manifest) {
         self.detach_state(state.group);
         self.strays.remove(&state.name());
@@ -136,7 +136,7 @@ impl GroupFiles {
         self.manifest = Some(state);
     }
 
-    /// Makes all files of the group's state unused files (`strays`).
+    /// Moves all files of the group's state to the list of unused files (`strays`).
     pub(crate) fn detach_state(&mut self, group: u64) {
         self.detach_chapters(group);
         if let Some(state) = self.manifest.take() {

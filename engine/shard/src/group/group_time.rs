@@ -1,5 +1,5 @@
-//! The time that a leader writes into a group's entries, which is its wall clock unless the group's
-//! own time is ahead of that.
+//! The *group's time*, which a leader writes into the group's entries. It is normally the leader's wall-clock time, but
+//! it can be ahead of the wall clock.
 //!
 //! If a clock was once ahead by days, the group has timestamps in the future. Its time must not go
 //! back. It must not stand still until the clocks have caught up either, because a pending transfer
@@ -18,9 +18,10 @@ use machine::ids::Time;
 
 /// The speed of a group's time while it is ahead of the wall clock, in tenths of real speed.
 const TENTHS: u64 = 9;
-/// The nanoseconds by which a state machine's time may be ahead of its entries' timestamps without
-/// advancing the group's time. A request can move the ledger's time ahead by one second, so this is
-/// slightly more.
+/// How far, in nanoseconds, a state machine's time may be ahead of its entries' timestamps without advancing the
+/// group's time.
+///
+/// A request can move the ledger's time ahead by one second, so this limit is slightly more.
 const BEYOND_NS: u64 = 1_100_000_000;
 
 /// One replica's estimate of its group's time.
@@ -31,7 +32,7 @@ pub(crate) struct GroupTime {
     at: Time,
     /// The latest time of the entries that were applied since the start of the process.
     applied: u64,
-    /// True once the clocks of a majority of the group's voters have agreed with this node's time.
+    /// True once this node's time has been confirmed by the clocks of a majority of the group's voters.
     pub(crate) is_checked: bool,
 }
 
@@ -42,19 +43,20 @@ impl GroupTime {
         self.applied = self.applied.max(time);
     }
 
-    /// Returns the latest time that leaders wrote into the applied entries. Requests may have moved the
-    /// state machine's time, `of_machine`, ahead of that by up to `BEYOND_NS`. After a restart or a
-    /// restore the actual lead is unknown, so the result is `of_machine` minus `BEYOND_NS`.
+    /// Returns the latest timestamp of the applied entries, clamped to the range from `of_machine - BEYOND_NS` to
+    /// `of_machine`, the state machine's time.
+    ///
+    /// After a restart or a restore that timestamp is unknown, so the result is the lower bound.
     pub(crate) fn written(&self, of_machine: u64) -> u64 {
         (self.applied).clamp(of_machine.saturating_sub(BEYOND_NS), of_machine)
     }
 
-    /// Advances the group's time to that of its state machine, minus what requests added to it.
+    /// Advances the group's time to the latest timestamp of the applied entries, as `written` estimates it.
     pub(crate) fn saw(&mut self, of_machine: u64, now: Time) {
         self.adopt(self.written(of_machine), now);
     }
 
-    /// Advances the group's time to at least `newest`, which a leader of some group has written.
+    /// Advances the group's time to at least `newest`, a timestamp that the leader of any group has written.
     pub(crate) fn adopt(&mut self, newest: u64, now: Time) {
         if newest > self.passed(now) {
             (self.shown, self.at) = (newest, now);

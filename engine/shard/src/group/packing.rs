@@ -52,7 +52,7 @@ pub fn pack(plain: &[u8], crc: u32) -> Option<Bytes> {
     is_smaller(to.len(), plain.len()).then(|| to.into())
 }
 
-/// Acts as [`pack`] for a payload that has no rows.
+/// Acts like [`pack`], but for a payload that has no rows.
 #[must_use]
 pub(crate) fn compress(plain: &[u8], crc: u32) -> Option<Bytes> {
     let bytes = u32::try_from(plain.len()).ok();
@@ -66,7 +66,7 @@ const fn is_smaller(bytes: usize, of: usize) -> bool {
     bytes <= of / 4 * 3
 }
 
-/// Packs a changed copy of a payload that was packed, however little that saves.
+/// Packs a payload again after it was unpacked and modified, even if packing saves little.
 pub(crate) fn repack(plain: &[u8]) -> Option<Vec<u8>> {
     let (_, packed) = plain.as_chunks::<ROW_BYTES>().0.split_last()?;
     pack_rows(plain, packed, crc32fast::hash(plain))
@@ -128,7 +128,7 @@ impl<'a> Packed<'a> {
         ((ROWS_MIN * ROW_BYTES..=PAYLOAD_BYTES_MAX).contains(&packed.bytes)).then_some(packed)
     }
 
-    /// Decompresses the LZ4 block, and returns whether it has filled `plain` exactly.
+    /// Decompresses the LZ4 block, and returns whether the output has filled `plain` exactly.
     fn decompress(&self, plain: &mut [u8]) -> bool {
         lz4_flex::block::decompress_into(self.blocks, plain).is_ok_and(|bytes| bytes == self.bytes)
     }

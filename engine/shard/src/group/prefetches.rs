@@ -1,5 +1,5 @@
-//! The writes that wait on a group's leader while it prefetches the rows that they may need from old
-//! history, which is the past transfers that are not kept in memory.
+//! The writes that wait on a group's leader while the leader prefetches rows for them from *old history*: the past
+//! transfers that are not kept in memory.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -37,8 +37,8 @@ pub(crate) struct Prefetches {
     /// The writes that were refused while they waited for the object store or a peer, oldest first.
     /// They are kept so that a retry can continue their search.
     pub(crate) deferred: VecDeque<ParkedWrite>,
-    /// The term and the value of `Replica::restores` at the time when the state machine last previewed
-    /// the unapplied entries. The preview tells it how earlier leaders moved the horizon.
+    /// The term and the value of `Replica::restores` when the state machine last previewed the unapplied entries. From
+    /// that preview, the state machine learns how earlier leaders moved the horizon.
     pub(crate) shown: (Term, u64),
     /// The term and the index of the entry with which this replica has last moved the horizon.
     pub(crate) moved: (Term, Index),

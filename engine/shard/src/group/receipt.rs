@@ -1,5 +1,5 @@
-//! Receipts, which are entries in a group's log that confirm that a range of entries is in the
-//! object store.
+//! Upload receipts. A receipt is an entry in a group's log, and confirms that a range of entries is in the object
+//! store.
 //!
 //! A receipt is the payload of an entry of kind 3. Its fields are little-endian:
 //!
@@ -69,7 +69,7 @@ impl Receipt {
         is_sound.then_some(receipt)
     }
 
-    /// Returns the same receipt for the store whose identity has this number.
+    /// Returns a copy of the receipt that names the object store with this id.
     #[must_use]
     pub fn of_store(mut self, store: u64) -> Self {
         self.store = store.into();
@@ -82,7 +82,7 @@ impl Receipt {
         self.store.get()
     }
 
-    /// Extends the receipt back over the adjoining entries that earlier receipts have `confirmed`.
+    /// Extends the receipt's range backwards to include the adjacent entries that earlier receipts have `confirmed`.
     ///
     /// The store lists only entries that have not expired. A replica that has missed the earlier
     /// receipts would otherwise keep its copies of the expired entries for ever.

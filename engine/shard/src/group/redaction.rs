@@ -1,4 +1,4 @@
-//! Finds and zeroes the keys of erased data in the entries of sealed segments.
+//! Finds and zeroes the encryption keys of erased data in the entries of sealed segments.
 //!
 //! A redacted entry keeps its index, its term and its head. Only its payload and checksum change.
 
@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::group::entry::{EntryHead, EntryHeadError, EntryKind};
 use crate::group::packing::repack;
 
-/// The erasures in a group's log. It maps the hash of each key owner (such as an account) that has erased keys to a
-/// *stamp*, a number that changes with every further erasure for that owner.
+/// The erasures in a group's log, as a map from the hash of a key owner (such as an account) to a *stamp*. The stamp is
+/// a number that changes whenever more of that owner's keys are erased.
 #[derive(Clone, Debug)]
 pub struct Erased(BTreeMap<u32, u32>);
 
@@ -45,15 +45,16 @@ fn hash_of(value: u128) -> u32 {
     xxh3_64(&value.to_le_bytes()) as u32
 }
 
-/// The hashes of the owners (such as accounts) whose keys are in a segment, each with its stamp in [`Erased`] at the
-/// time of the scan. The segment need not be scanned again until one of these stamps changes.
+/// The hashes of the owners (such as accounts) of the keys in a segment. Each hash is stored with the stamp that
+/// [`Erased`] had for it when the segment was scanned.
+///
+/// The segment need not be scanned again until one of these stamps changes.
 #[derive(Clone, Debug, Default)]
 pub struct Owners {
     stamps: Vec<(u32, u32)>,
-    /// The index of the last entry that has erased data in clear, or 0.
+    /// The index of the last entry that contains erased data as plaintext, or 0.
     pub last_in_clear: u64,
-    /// True if an entry has erased data in clear, or had such data before they were overwritten
-    /// with zeros.
+    /// True if an entry contains erased data as plaintext, or did so before the data was overwritten with zeros.
     pub(crate) needs_blanks: bool,
 }
 
@@ -115,7 +116,7 @@ pub fn redact(
     })
 }
 
-/// Zeroes the erased data that a group's entry has in clear. The entry must not be replayed afterwards.
+/// Zeroes the erased data that a group's entry contains as plaintext. The entry must not be replayed afterwards.
 pub(crate) fn blank(
     redactor: &dyn Redactor,
     group: u64,
@@ -165,7 +166,7 @@ pub(crate) fn are_copies(redactor: Option<&dyn Redactor>, entries: [&OwnedEntry;
             || without_keys(one).is_some_and(|own| Some(own) == without_keys(other)))
 }
 
-/// Returns an entry's head and its unpacked command, unless it is of another kind.
+/// Returns an entry's head and its unpacked command, unless the entry is not a command.
 fn command_of<'a>(
     entry: &'a OwnedEntry,
     room: &'a mut Vec<u8>,

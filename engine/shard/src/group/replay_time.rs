@@ -1,8 +1,8 @@
-//! Estimates how long a start would replay the log, and when that is worth a snapshot.
+//! Estimates how long a restart would take to replay the log, and decides when to shorten that time with a snapshot.
 //!
-//! A replay applies the entries after each group's snapshot again, so the time for which the core
-//! has applied them is the estimate. It holds for every machine and every kind of entry, which a number
-//! of bytes does not. A start also reads and checks these entries, and writes their chapters, which can take twice as long again.
+//! A replay applies the entries after each group's snapshot again, so the estimate is the time that the core spent on
+//! applying them the first time. Unlike a byte count, this estimate is valid for every machine and every kind of entry.
+//! A start also reads and checks these entries, and writes their chapters, which can take twice as long again.
 //!
 //! - The groups of a core are replayed one after the other, so their times add up.
 //! - A snapshot must save many times what it costs. A group with a very large state therefore
@@ -14,7 +14,7 @@ pub(crate) const REPLAY_NS_MAX: u64 = 2_500_000_000;
 /// A snapshot is taken only if the replay that it saves would take this many times as long as
 /// writing it.
 const SAVING_FACTOR: u64 = 16;
-/// The cost of a snapshot beside its content, which is mostly that of creating its files, in nanoseconds.
+/// The fixed cost of a snapshot in nanoseconds, which is mostly the time to create its files.
 const FILES_NS: u64 = 1_000_000;
 /// The assumed replay time for each byte that was replayed at startup, in nanoseconds. Recovery has no
 /// clock with which to measure it.
@@ -24,7 +24,7 @@ const REPLAYED_BYTE_NS: u64 = 8;
 /// nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayTime {
-    /// The time for the entries that the last start has replayed, until a snapshot covers them.
+    /// The estimated replay time of the entries that were replayed at startup. It counts until a snapshot covers them.
     replayed_ns: u64,
     /// The total time that the replica had spent on applying entries when its latest snapshot was
     /// begun.
@@ -57,7 +57,7 @@ impl ReplayTime {
         self.replayed_ns + apply_ns - self.apply_ns_at_snapshot
     }
 
-    /// Returns the shortest replay that is worth a snapshot.
+    /// Returns the minimum replay time that justifies a snapshot.
     pub(crate) const fn worthwhile_ns(&self) -> u64 {
         SAVING_FACTOR * (FILES_NS + self.snapshot_ns)
     }

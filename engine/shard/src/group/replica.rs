@@ -83,8 +83,9 @@ pub struct Replica {
     pub recorded: HardState,
     /// The snapshot on which the log is based. Every hard state record repeats it.
     pub base: Option<Base>,
-    /// True from a recovery that has chosen a new base until the hard state with that base is durable.
-    /// A watermark that named the base earlier would make the next start report lost votes.
+    /// True from the time when recovery chooses a new `base` until the hard state that names it is durable.
+    ///
+    /// If the watermarks (a file beside the log) named that base any earlier, the next start would report lost votes.
     pub(crate) is_base_unwritten: bool,
     /// The kind of data loss that the newest hard state in the log records.
     pub marked: Damage,
@@ -107,15 +108,15 @@ pub struct Replica {
     pub(crate) secret_use: SecretUse,
     pub(crate) stall: Stall,
     pub(crate) digests: Digests,
-    /// True from the time at which a majority is found to have another digest than this replica, until
-    /// its files are deleted. It ignores its group meanwhile.
+    /// True while the replica is being discarded because a majority has a different digest, until its files are
+    /// deleted. The replica ignores its group meanwhile.
     pub(crate) is_rebuilding: bool,
     /// After an operator accepts a loss of data, a replica must compare its log with a new leader's
     /// before following it. This is the term of the leader for which that comparison is done or
     /// unnecessary.
     pub(crate) compared_term: Term,
     pub(crate) refetched: Refetched,
-    /// For each older snapshot in `files.retired`, its log index and the number of its first chapter
+    /// Has one element for each older snapshot in `files.retired`: its log index and the number of its first chapter
     /// file.
     pub(crate) first_chapters: Vec<(u64, u64)>,
     /// The highest format level that was passed to the state machine.
@@ -131,10 +132,10 @@ pub struct Replica {
     /// The log index of the latest split at which this replica has offered its state to the newly
     /// created group.
     pub(crate) handed_down_at: Index,
-    /// The number of group splits that the replica had handled before the snapshot installation in
-    /// progress. It is `None` if the replica may have lost votes.
+    /// The number of group splits that the replica had handled when the current snapshot installation began. It is
+    /// `None` if the replica may have lost votes.
     pub(crate) splits_before: Option<usize>,
-    /// The newest group that was split off this one, and is known to have had a leader.
+    /// The newest group that was split off this group and is known to have had a leader.
     pub(crate) newest_child: Option<u64>,
     /// The newest group that was split off this one and whose state is known to exist on some node.
     pub(crate) held_child: Option<Child>,
@@ -224,7 +225,7 @@ impl Stamps {
 }
 
 impl Replica {
-    /// Returns the estimated time that a start would replay this replica's entries, in nanoseconds.
+    /// Returns the estimated time that a restart would take to replay this replica's entries, in nanoseconds.
     pub(crate) const fn replay_ns(&self) -> u64 {
         self.replay.estimate_ns(self.apply_ns)
     }
@@ -241,9 +242,9 @@ impl Replica {
     /// Returns the bytes of state that wait in memory to be written to a chapter (an immutable file),
     /// and their current limit.
     ///
-    /// A burst may use the state machine's full limit. A snapshot has to include these bytes, so
-    /// the limit falls to a quarter as the log approaches `snapshot_bytes` or its longest replay,
-    /// where the next snapshot is taken.
+    /// During a burst, these bytes may reach the state machine's full limit. But a snapshot has to include them, so the
+    /// limit falls to a quarter as the next snapshot approaches. That snapshot is due when the log reaches
+    /// `snapshot_bytes` or the maximum replay time.
     #[must_use]
     pub(crate) fn backlog(&self, snapshot_bytes: u64) -> (u64, u64) {
         let (waits, most) = self.machine.backlog();
@@ -274,10 +275,11 @@ impl Replica {
         most > 0 && waits >= most && self.machine.due_chapter().is_some()
     }
 
-    /// Returns whether this follower must stop taking entries because it writes its state to chapter
-    /// files more slowly than its leader. A voter stops when the unwritten state exceeds 150% of its
-    /// limit. A learner stops at 50%, so that it has capacity left when it becomes a voter or the
-    /// leader.
+    /// Returns whether this follower must stop taking entries because it writes its state to chapter files more slowly
+    /// than its leader does.
+    ///
+    /// A voter stops when the unwritten state exceeds 150% of its limit. A learner stops at 50%, so that it has
+    /// capacity left when it becomes a voter or the leader.
     pub(crate) fn is_overrun(&self) -> bool {
         let (waits, most) = self.machine.backlog();
         let is_learner = || !self.raft.membership().is_voter(self.raft.id());

@@ -1,11 +1,11 @@
-//! Tracks which ranges of a group's truncated entries are in sealed segments on this node, and
-//! which are in the object store.
+//! Tracks where a group's entries are kept after log truncation: in sealed segments (immutable files) on this node, or
+//! in the object store.
 //!
 //! - A file is listed once it is durable and open. It may then be read in place.
 //! - `stored` holds the entries that the group's log confirms to be in the object store. Only the
 //!   local copies of these entries may be deleted, unless there is no object store and the local
 //!   files exceed their limit.
-//! - A receipt that names a store counts only if that is this node's store. After a move to another
+//! - An upload receipt that names an object store counts only if this node uses that store. After a move to another
 //!   store, the node's copy may be the only one from which the new store can get the entries.
 //! - Files may overlap for a while, because a replacement becomes durable before the files that it
 //!   replaces are deleted.
@@ -123,7 +123,7 @@ pub struct SealedSegments {
     stored: IndexRanges,
     /// The number that identifies this node's object store, or 0 while it is unknown.
     own_store: u64,
-    /// The entries that receipts confirm in stores other than `own_store`, by the number of the store.
+    /// The entries that upload receipts confirm in object stores other than `own_store`, keyed by the store's id.
     elsewhere: BTreeMap<u64, IndexRanges>,
     /// Ranges of entries that will never be sealed on this node, because no node has them or
     /// retention deleted them.
@@ -131,8 +131,8 @@ pub struct SealedSegments {
     /// Ranges of entries that this node's log lost before they were sealed. Backfill requests them
     /// from peers.
     lost: IndexRanges,
-    /// True once the log's first entry has been deleted on purpose. That keeps anybody from replaying
-    /// the log, whose later entries have had erased data zeroed.
+    /// True once the log's first entry has been deleted on purpose, so that nobody can replay the log. A replay must be
+    /// prevented because erased data in later entries was overwritten with zeros.
     lacks_first_entry: bool,
     /// The index of the snapshot that the replica has last loaded. The replica may have missed upload
     /// receipts in the entries up to that index.
@@ -168,8 +168,8 @@ impl SealedSegments {
         ranges.insert(first, last);
     }
 
-    /// Sets the number of this node's object store, so that the receipts which name it count. Returns
-    /// true if there were any.
+    /// Sets the id of this node's object store, so that the upload receipts which name this store take effect. Returns
+    /// true if there were such receipts.
     pub(crate) fn set_store(&mut self, store: u64) -> bool {
         self.own_store = store;
         let confirmed = self.elsewhere.remove(&store).unwrap_or_default();

@@ -4,9 +4,8 @@
 //! state, by offering a snapshot and its chapter files to the new group. A restart repeats that, unless
 //! it loads a later snapshot.
 //!
-//! A replica that has lost its record of votes cannot rule out that its node has already voted in the
-//! new group. It therefore hands down nothing, and the new group's replica on that node starts as if
-//! its disk had been replaced.
+//! If a replica has lost its record of votes, its node may already have voted in the new group. Such a replica
+//! therefore hands down nothing, and the new group's replica on that node starts as if its disk had been replaced.
 
 use machine::caller;
 use machine::ids::{EntryId, Index, Term};
@@ -28,7 +27,7 @@ pub(crate) const FIRST_ENTRY: EntryId = EntryId {
 /// A group that was split off another one. A later split compares as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Child {
-    /// The timestamp of the parent's entry that has made the split.
+    /// The timestamp of the split's entry in the parent group's log.
     pub(crate) split_at: u64,
     pub(crate) group: u64,
 }
@@ -39,8 +38,8 @@ pub(crate) fn child_at(machine: &dyn StateMachine, applied: Index) -> Option<u64
     machine.hooks().placement.ownership()?.child_at(applied)
 }
 
-/// If the replica has lost its votes, keeps it marked as damaged until every split among these entries
-/// is applied. It then does not offer its state to the new groups.
+/// If the replica has lost its votes, keeps the replica marked as damaged until every split among these entries is
+/// applied. A damaged replica does not offer its state to the new groups.
 #[inline]
 pub(crate) fn expect_splits<'a>(raft: &mut Raft, entries: impl IntoIterator<Item = &'a Entry>) {
     for entry in entries {
@@ -72,19 +71,21 @@ impl Replica {
         Some((own.parent, Child { split_at, group }))
     }
 
-    /// Returns whether a group that was split off this one is running, although this replica's state
-    /// lacks that split. A leader is in this state after an accepted loss, until the split is repeated.
+    /// Returns whether a group that was split off this one is running, although this replica's state lacks that split.
+    ///
+    /// This happens to a leader after an operator has accepted a loss of data, until the split is repeated.
     #[inline]
     pub(crate) fn lacks_split(&self) -> bool {
         self.newest_child.is_some_and(|child| self.lacks(child))
     }
 
-    /// Returns a child group that has no leader, and whose split is missing from this replica's state
-    /// after an accepted loss. The replica must then propose nothing at all, so that its time stays
-    /// before that of the split.
+    /// Returns a child group that has no leader, if an accepted loss has removed the child's split from this replica's
+    /// state.
     ///
-    /// A later time shows that this group has gone on while no node knew of the child. The child is then
-    /// left over from a discarded timeline, and must not stop payments.
+    /// The replica must then propose nothing, so that its time does not pass the split's timestamp.
+    ///
+    /// If the replica's time is already later, this group has kept running while no node knew of the child. The child
+    /// is then left over from a discarded timeline, and must not stop payments.
     #[inline]
     pub(crate) fn halted_child(&self) -> Option<u64> {
         let Child { split_at, group } = self.held_child?;
@@ -97,15 +98,17 @@ impl Replica {
         (self.machine.hooks().placement.ownership()).is_none_or(|own| !own.has_split_off(child))
     }
 
-    /// Returns whether a write must wait for a split that the replica lacks. A payment in one of the
-    /// child's ledgers would vanish when the split is repeated, and a restore point would miss the child.
+    /// Returns whether a write must wait until a lost split is repeated.
+    ///
+    /// Otherwise a payment in one of the child group's ledgers would vanish when the split is repeated, and a backup's
+    /// restore point would miss the child.
     #[inline]
     pub(crate) fn awaits_split(&self, operation: u8, payload: &[u8]) -> bool {
         let is_step = || OPERATIONS_OF_SPLIT.contains(&caller::split(operation, payload).1);
         self.halted_child().is_some() || self.lacks_split() && !is_step()
     }
 
-    /// Returns whether a write was queued before the replica learned that it lacks a split.
+    /// Returns whether a write was queued before the replica learned that its state has lost a split.
     #[inline]
     pub(crate) fn has_write_awaiting_split(&self) -> bool {
         let mut waiting = self.waiting.iter();
@@ -128,8 +131,8 @@ impl Replica {
         }
     }
 
-    /// Returns the groups that were split off this one by entries that the replica skipped when it
-    /// installed a snapshot. This node has never voted in those groups.
+    /// Returns the child groups whose split entries the replica skipped by installing a snapshot. This node has never
+    /// voted in those groups.
     pub(crate) fn take_skipped_heirs(&mut self) -> Vec<u64> {
         let before = self.splits_before.take_if(|_| !self.is_void);
         let splits = before
