@@ -1,5 +1,5 @@
-//! The port (a request queue) through which an `async` procedure sends its requests to the store, and
-//! the only code that retries them.
+//! The port: a request queue through which an `async` procedure uses the object store. It is the only code that retries
+//! requests.
 //!
 //! The procedure's owner delivers the store's results with [`StorePort::answer`], runs the
 //! procedure with [`StorePort::poll`], and passes its new requests on with [`StorePort::submit`].
@@ -20,10 +20,11 @@ use crate::object::Encoder;
 use crate::retry;
 use crate::store::{Busy, Listed, Outcome, StoreError, Task};
 
-/// The maximum number of bytes that a procedure takes from the work budget at a time.
+/// The maximum number of bytes that a procedure takes from the work budget at a time. The budget limits the bytes that
+/// are processed in one poll.
 const SLICE_BYTES: usize = 256 << 10;
 
-/// A procedure's access to the store, to the time and to the work budget. Clones share them.
+/// A procedure's handle to the store, the clock and the work budget. Clones share all three.
 #[derive(Clone)]
 pub struct StorePort {
     tasks: Port<Task, Result<Outcome, StoreError>>,
@@ -37,7 +38,7 @@ pub struct StorePort {
 pub(crate) struct PortState {
     /// A request that the store was too busy to accept.
     refused: Option<(u64, Task)>,
-    /// The random number for the next backoff. Without one, it is derived from the time.
+    /// The random number for the next backoff. If this is `None`, the number is derived from the time.
     pub(crate) jitter: Option<u64>,
     /// The consecutive failures of the latest request.
     pub(crate) failures: u32,
@@ -227,8 +228,8 @@ impl StorePort {
         Ok(encoder.finish())
     }
 
-    /// Overwrites an object, unless it is gone or no longer begins with `start`. An earlier attempt whose answer
-    /// was lost may have changed it.
+    /// Overwrites an object, unless it is gone or no longer begins with `start`. A mismatch can also mean that an
+    /// earlier attempt succeeded and its response was lost.
     ///
     /// # Errors
     /// Fails if the replacement cannot be decoded, or if the store or the key provider fails.
@@ -253,8 +254,7 @@ impl StorePort {
         }
     }
 
-    /// Returns the end of the lock of an object or an old version in Unix seconds, or 0 if the store tells of
-    /// none.
+    /// Returns the end of the lock of an object or an old version in Unix seconds, or 0 if the store reports no lock.
     ///
     /// # Errors
     /// Fails if the store cannot be reached.
@@ -263,7 +263,7 @@ impl StorePort {
         match self.perform(Task::LockOf { name }).await {
             Ok(Outcome::LockedUntil(until)) => Ok(until),
             Err(error) if error.is_passing() => Err(error.into()),
-            // Users of a bucket without locks need no permission to read locks.
+            // Treat a refusal as "no lock", so that users of a bucket without locks need no permission to read locks.
             _ => Ok(0),
         }
     }
@@ -285,7 +285,8 @@ impl StorePort {
         }
     }
 
-    /// Creates an object. Returns false if it exists, perhaps because a response was lost.
+    /// Creates an object. Returns false if the object already exists, which may be because an earlier attempt succeeded
+    /// and its response was lost.
     pub(crate) async fn create(&self, name: String, pieces: Vec<Bytes>) -> Result<bool, JobError> {
         match self.change(Task::Create { name, pieces }).await {
             Err(JobError::Store(StoreError::Exists)) => Ok(false),

@@ -1,5 +1,5 @@
-//! The tier, which runs jobs such as uploads, downloads, manifest changes and sweeps concurrently
-//! on one store.
+//! The `Tier`, which runs jobs concurrently on one object store. Jobs include uploads, downloads, manifest changes and
+//! sweeps (garbage collections).
 //!
 //! - The owner calls `turn` periodically with the time and a work budget. The tier never blocks.
 //! - A task that fails temporarily is retried with exponential backoff. A failed job is returned
@@ -48,11 +48,11 @@ pub enum Finished {
     LockedUntil(Segment, u64),
     /// The group's newest manifest, including the requested change.
     Published(Manifest),
-    /// The result of a sweep.
+    /// The result of a sweep (garbage collection).
     Swept(Swept),
     /// The groups that have objects in the store, ascending.
     Groups(Vec<u64>),
-    /// The store has deleted the parts of this upload.
+    /// The multipart upload was aborted, and the store has deleted its parts.
     Aborted,
     /// All objects of a group in the store.
     Inventory(Vec<Listed>),
@@ -83,8 +83,7 @@ pub struct TierCounts {
     pub downloaded_bytes: u64,
 }
 
-/// The lowest token of the tasks that come from `Tier::shared_port`. Lower tokens are the ids of
-/// jobs.
+/// The lowest token for tasks from `Tier::shared_port`. Tokens below this value are job ids.
 const SHARED_TOKENS: u64 = 1 << 47;
 
 /// The owner of an object store, which runs jobs on it.
@@ -96,8 +95,8 @@ pub struct Tier<S> {
 }
 
 impl<S: ObjectStore> Tier<S> {
-    /// Creates a tier on this store. Uploads are encrypted if `is_secret` is true. The files of all
-    /// running jobs may total `bytes_max` bytes, but a larger file is accepted on its own.
+    /// Creates a tier on this store. Uploads are encrypted if `is_secret` is true. The files of all running jobs may
+    /// total `bytes_max` bytes, but a larger file is accepted if it is the only one.
     #[must_use]
     pub const fn new(store: S, is_secret: bool, bytes_max: u64) -> Self {
         Self {
@@ -108,8 +107,10 @@ impl<S: ObjectStore> Tier<S> {
     }
 
     /// Lets later jobs split this group's manifest into pages, which removes its limit of
-    /// [`crate::limits::MANIFEST_SEGMENTS_MAX`] segments. This cannot be undone, and older versions
-    /// then refuse the manifest, so call it only when none of them uses the store.
+    /// [`crate::limits::MANIFEST_SEGMENTS_MAX`] segments.
+    ///
+    /// This cannot be undone, and older versions then refuse the manifest, so call this only when no older version uses
+    /// the store.
     pub fn allow_pages(&mut self, group: u64, sizes: PageSizes) {
         self.jobs.page_sizes.insert(group, sizes);
     }
@@ -181,9 +182,8 @@ impl<S: ObjectStore> Tier<S> {
     /// Starts a job that changes or reads a group's manifest. `known` is any earlier state of that
     /// manifest, or [`Manifest::empty`].
     ///
-    /// A segment that is added must have been uploaded after `known` was read, under the name that
-    /// `Manifest::free_name` returned. The result lists all segments, so the job reads every page
-    /// of the manifest.
+    /// To add a segment, read `known` first, and then upload the segment under the name that `Manifest::free_name`
+    /// returned. The result lists all segments, so the job reads every page of the manifest.
     ///
     /// # Errors
     /// Fails if the tier is busy.
@@ -191,8 +191,8 @@ impl<S: ObjectStore> Tier<S> {
         self.jobs.publish(change, known, Wanted::ALL, Bounds::NONE)
     }
 
-    /// Starts a job like [`Tier::publish`], which reads only the pages that it needs. Its result
-    /// lists the segments that overlap `indexes`, and may lack others.
+    /// Acts as [`Tier::publish`], but the job reads only the pages that it needs. The resulting manifest lists the
+    /// segments that overlap `indexes`, and may lack others.
     ///
     /// # Errors
     /// Fails if the tier is busy.
@@ -261,8 +261,10 @@ impl<S: ObjectStore> Tier<S> {
         self.jobs.advance(&mut self.store, now_ns, budget);
     }
 
-    /// Returns the port through which the owner's own procedures use the store. [`Self::turn`]
-    /// delivers their results. The owner then polls them, and calls [`Self::submit_shared`].
+    /// Returns the port through which the tier's owner runs its own `async` procedures on the store.
+    ///
+    /// [`Self::turn`] delivers the results of their requests. The owner then polls the procedures, and calls
+    /// [`Self::submit_shared`].
     pub fn shared_port(&mut self) -> &StorePort {
         self.shared
             .get_or_insert_with(|| StorePort::new(ATTEMPTS_MAX))

@@ -1,13 +1,13 @@
-//! Tracks unfinished multipart uploads, which are continued if their file is offered again, and are
+//! Tracks unfinished multipart uploads. An upload is continued if its file is submitted for upload again, and is
 //! aborted otherwise.
 //!
 //! - A store keeps the parts of an upload, and charges for them, until the upload is completed or
 //!   aborted.
-//! - An upload is aborted if nobody has continued it for the grace period of garbage collection. If its
-//!   file is offered later, the file is uploaded from the start.
-//! - Such an upload is forgotten only when the store confirms the abort.
-//! - Uploads that only a dead process knew remain in the store. A lifecycle rule of the bucket
-//!   should remove them, as docs/reference/buckets.md advises.
+//! - An upload is aborted if nobody has continued it for the grace period of garbage collection. If its file is
+//!   submitted later, the file is uploaded from the start.
+//! - An aborted upload is forgotten only when the store confirms the abort.
+//! - If a process dies before it has recorded an upload, that upload remains in the store. A lifecycle rule of the
+//!   bucket should remove them, as docs/reference/buckets.md advises.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,8 +22,8 @@ use crate::tier::{Finished, JobId, Tier};
 #[derive(Default)]
 pub(crate) struct Unfinished {
     resumes: BTreeMap<Segment, Resume>,
-    /// The Unix time at which each upload was last continued. An earlier process's uploads get a
-    /// time at the first check.
+    /// The Unix time at which each upload was last continued. For uploads of an earlier process, it is the time at
+    /// which this process first checked them.
     touched: BTreeMap<Segment, u64>,
     is_changed: bool,
     /// Superseded uploads, to be aborted.
@@ -93,8 +93,8 @@ impl Unfinished {
         others.iter().for_each(|other| self.orphan(other));
     }
 
-    /// Aborts uploads that nobody continued for `grace` seconds, one at a time; `is_used` says
-    /// which are in use.
+    /// Aborts, one at a time, the uploads that nobody has continued for `grace` seconds. `is_used` reports whether an
+    /// upload is currently in use.
     pub(crate) fn go_on<S: ObjectStore>(
         &mut self,
         tier: &mut Tier<S>,

@@ -1,5 +1,5 @@
-//! Workflows: procedures that run a sequence of the tier's jobs, such as an upload with its edit of
-//! the manifest.
+//! Workflows: `async` procedures that run a sequence of jobs on the object store, such as an upload followed by a
+//! manifest edit.
 //!
 //! A procedure cannot borrow from its owner between polls. So the owner moves the state that
 //! workflows need into a workflow's [`Scope`] for the length of each poll, and then takes it back.
@@ -51,7 +51,7 @@ impl StoreState {
     }
 }
 
-/// An `async` procedure that uses the object store, as it is held by the code that polls it.
+/// The handle through which an owner polls a workflow, which is an `async` procedure that uses the object store.
 pub(crate) struct Workflow<T> {
     /// The workflow's future. It is behind a lock so that its owner is `Sync`.
     procedure: Shared<Procedure<'static, T>>,
@@ -84,7 +84,8 @@ impl<T> Workflow<T> {
         progress
     }
 
-    /// Keeps the result of a job for the next poll. Returns it if the job is not this workflow's.
+    /// Keeps the result of a job for the next poll. If the job does not belong to this workflow, the result is returned
+    /// instead.
     pub(crate) fn deliver(&self, ending: Ending) -> Option<Ending> {
         let mut context = self.scope.lock();
         if context.job.take_if(|job| *job == ending.0).is_none() {
@@ -109,7 +110,7 @@ pub(crate) struct Context {
     /// The id of the running job. `result` holds its result once it has ended.
     pub(crate) job: Option<JobId>,
     result: Option<Result<Finished, JobError>>,
-    /// The segment that is being uploaded, or that waits for room in the tier.
+    /// The segment that is being uploaded, or whose upload waits until the tier accepts another job.
     pub(crate) uploading: Option<Segment>,
 }
 

@@ -87,7 +87,7 @@ fn old_versions_are_listed_read_and_deleted_and_current_ones_stay() {
                 other => panic!("{bucket}: {other:?}"),
             }
         };
-        // They fill more than one page of the mock.
+        // These objects fill more than one page of the mock's listing.
         let names = (0..105).map(|nth| format!("{}{nth:03}", Kind::Segment.prefix(1)));
         let names = Vec::from_iter(names);
         assert!(remnants(&mut real, "").is_empty());

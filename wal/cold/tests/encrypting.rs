@@ -1,4 +1,5 @@
-//! Tests the encryption of objects that were stored in clear, in memory, in a folder and in a bucket.
+//! Tests the encryption of objects that were stored unencrypted. The tests use an in-memory store, a folder and a
+//! bucket.
 
 use std::fs;
 use std::pin::pin;
@@ -26,7 +27,7 @@ const NOW: u64 = 1_000_000;
 
 type Perform<'a> = &'a mut dyn FnMut(Task) -> Result<Outcome, StoreError>;
 
-/// Returns the `nth` test segment as an object in clear.
+/// Returns the `nth` test segment as an unencrypted object.
 fn clear_object(nth: u64) -> Vec<u8> {
     let (segment, content) = file(nth, BYTES);
     let mut encoder = Encoder::new(&segment, None);
@@ -34,7 +35,7 @@ fn clear_object(nth: u64) -> Vec<u8> {
     encoder.finish().concat()
 }
 
-/// Stores the segments 0 and 1, and the content of segment 2 as a chapter.
+/// Stores the test segments 0 and 1. Also stores the content of segment 2 as an object of the kind `Chapter`.
 fn fill(perform: Perform<'_>) -> [Segment; 2] {
     let segments = [0, 1].map(|nth| file(nth, BYTES).0);
     for (nth, name) in (0..).zip([segments[0].object(), segments[1].object(), CHAPTER.into()]) {

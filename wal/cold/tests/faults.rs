@@ -94,8 +94,8 @@ fn what_is_corrupted_in_the_store_is_found_and_never_handed_over() {
     );
 }
 
-/// Runs an upload whose tasks `answer` performs. Returns `None` as soon as `answer` does, as if the
-/// process had been killed.
+/// Runs an upload, and lets `answer` perform its tasks. If `answer` returns `None`, this function returns `None` at
+/// once, as if the process had been killed.
 fn run_upload(
     plan: UploadPlan,
     progress: &Shared<Option<Resume>>,
@@ -129,7 +129,7 @@ fn an_upload_in_parts_is_resumed_where_it_stopped() {
         let plan = UploadPlan::new(segment, content.clone(), true).with_sizes(100_000, 200_000);
         let mut answers = 0;
         let uploaded = run_upload(plan, &progress, |task| {
-            // Three responses are enough for the key and a little progress.
+            // Three responses are enough to get the data key and to make a little progress.
             answers += 1;
             (answers <= 3 || life >= 6).then(|| {
                 parts_sent += u32::from(matches!(task, Task::Part { .. }));
@@ -156,7 +156,8 @@ fn an_answer_lost_after_completing_is_no_second_upload() {
     let uploaded = run_upload(plan, &Shared::default(), |task| {
         let mut result = perform(&mut store, task.clone());
         if matches!(task, Task::Complete { .. }) {
-            // Simulate a lost response: the request is repeated when the upload does not exist any more.
+            // Simulate a lost response to the completion. The request is then repeated, when the multipart upload no
+            // longer exists.
             completions += 1;
             result = perform(&mut store, task);
             assert_eq!(result, Err(StoreError::NotFound));

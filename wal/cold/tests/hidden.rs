@@ -11,8 +11,8 @@ const CHAPTERS: &str = "v2/0000000000000001/chapters/";
 const CHAPTER: &str = "v2/0000000000000001/chapters/0/1-0-0";
 const RESTORE_POINTS: &str = "v2/moments/";
 
-/// Returns a bucket with Object Lock and two clients for it. The first is configured as in a node, and
-/// the second as in a restore.
+/// Returns a bucket with Object Lock and two clients for it. The first client is configured as in a node, and the
+/// second as in a restore.
 fn bucket() -> (Server, Real, Real) {
     let server = Server::start();
     server.bucket().has_locks = true;

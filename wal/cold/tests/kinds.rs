@@ -1,4 +1,4 @@
-//! Tests the table of the kinds of objects against the manual, and what follows from the table.
+//! Tests that the table of object kinds matches the documentation, and that the store enforces the table.
 
 #![allow(
     clippy::unwrap_used,

@@ -28,7 +28,7 @@ const FAR: u64 = 1 << 40;
 pub(crate) struct Counted {
     pub(crate) memory: Memory,
     pub(crate) bytes: u64,
-    /// If this is set, every new page is damaged at once.
+    /// If this is true, the store corrupts every manifest page as soon as it is written.
     damages_pages: bool,
     created: Option<String>,
 }
@@ -102,7 +102,7 @@ fn published(tier: &mut Tier<Counted>, job: Result<JobId, TierBusy>) -> Manifest
     }
 }
 
-/// Reads the whole manifest, as a program does that was written against an earlier release.
+/// Reads the whole manifest through the API that callers of an earlier release use.
 pub(crate) fn read(tier: &mut Tier<Counted>) -> Manifest {
     let job = tier.publish(Change::Read, Manifest::empty(GROUP));
     published(tier, job)
@@ -171,7 +171,7 @@ pub(crate) fn tend(node: &mut Scheduler<Counted>, second: u64) {
     assert_eq!(node.counts().chores.failed, 0);
 }
 
-/// Returns a tier without the permission to write pages, on a store with `count` paged segments.
+/// Returns a tier that may not write pages, on a store whose paged manifest has `count` segments.
 fn filled(count: u64) -> Tier<Counted> {
     let mut node = node(Counted::default(), Policy::Keep, SMALL);
     for index in 1..=count {
@@ -197,7 +197,7 @@ fn random_change(model: &mut Model, step: u64, random: &mut dyn FnMut() -> u64) 
             model.retain(|_, line| line.segment.last > upto || is_locked(line));
             return Change::Truncate { upto, now: step };
         }
-        // A merge of old segments, or a segment that fills a gap.
+        // Add a segment that merges old segments or fills a gap.
         2..7 => {
             let first = 1 + random() % (2 * step);
             (first, first + random() % 12)
@@ -397,7 +397,7 @@ fn chores_merge_and_expire_inside_pages_and_leave_no_garbage() {
     let whole = read(node.offloads().tier());
     let lines = whole.segments().iter().map(|line| line.segment);
     assert!(lines.take(20).eq(merged));
-    // More segments expire than one edit removes.
+    // More segments expire than a single manifest edit can remove.
     tend(&mut node, 2_597);
     assert_eq!(node.counts().chores.expired, 20 + 1_596 - 320);
     let old_pages = node.offloads().tier().store().names("/pages/");
@@ -521,8 +521,7 @@ fn sound_pages() -> &'static [Vec<u8>] {
         let mut tier = filled(64);
         let objects = tier.store().memory.objects();
         let mut pages: Vec<_> = objects.filter(|one| one.0.starts_with("v2/")).collect();
-        // The root sorts last. It has the most fields to check, so repeat it to have it picked more
-        // often.
+        // The root sorts last. Repeat it so that it is picked more often, because it has the most fields to check.
         pages.extend([pages[pages.len() - 1]; 20]);
         pages.iter().map(|page| page.1.to_vec()).collect()
     })

@@ -1,5 +1,5 @@
-//! Tests with stores in the format of earlier releases, whose objects are spelled out here, and with a
-//! manifest that outgrows that format's limit on segments.
+//! Tests with stores in the format of earlier releases. The file contains their objects as literals. It also tests a
+//! manifest that grows beyond that format's limit on segments.
 
 use std::fmt::Write as _;
 
@@ -23,7 +23,7 @@ fn signed(text: String) -> Vec<u8> {
     format!("{text}{{\"blake3\":\"{hash}\"}}\n").into_bytes()
 }
 
-/// Returns the line of the segment that [`line`] makes for one index.
+/// Returns the manifest text for the segment that [`line`] makes for one index.
 fn text_of_line(index: u64) -> String {
     let (bytes, hash) = (8, ContentHash::of(&index.to_le_bytes()));
     format!(
@@ -49,7 +49,7 @@ fn snapshot(number: u64, more: &str) -> Vec<u8> {
     signed(text)
 }
 
-/// The end of a snapshot's header in 0.1.1. Release 0.1.0 has nothing there.
+/// The last field of a manifest snapshot's header in release 0.1.1. Release 0.1.0 lacks this field.
 const SWEPT_UPTO: &str = ",\"swept_upto\":0";
 
 /// Returns a store in which each of `count` edits has added one segment.

@@ -107,8 +107,8 @@ fn the_key_of_a_locked_object_is_locked_as_long() {
 #[test]
 fn a_key_program_that_hangs_is_given_up() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    // Another process writes the script. If this one did, a child forked by a parallel test could
-    // inherit the open file, and running it would fail with `ETXTBSY`.
+    // Let a child process write the script. If this process wrote it, a child forked by a parallel test could inherit
+    // the open file, and running the script would fail with `ETXTBSY`.
     let script = "printf '#!/bin/sh\\nsleep 600\\n' > kms; chmod +x kms";
     let made = std::process::Command::new("sh")
         .args(["-c", script])

@@ -173,8 +173,8 @@ fn a_bucket_with_locks_keeps_what_is_locked() {
         let until = second() + 600;
         let segment = upload_locked(&mut real, 1, until);
         assert_eq!(real.lock_of(segment), Ok(until));
-        // When the same file is uploaded again, a later end extends the lock. An earlier end
-        // succeeds and changes nothing.
+        // Uploading the same file with a later lock date extends the lock. An earlier date succeeds and changes
+        // nothing.
         assert_eq!(upload_locked(&mut real, 1, until + 60), segment);
         assert_eq!(real.lock_of(segment), Ok(until + 60));
         assert_eq!(upload_locked(&mut real, 1, until), segment);

@@ -207,9 +207,10 @@ fn unreliable_world(seed: u64) -> World {
     World::new(faults, seed, policy)
 }
 
-/// Two nodes alternate as leader, are killed at random, and both run maintenance. Every entry that
-/// has a receipt must be in the store for the whole retention, counted from when it was first
-/// offered.
+/// Two nodes alternate as leader, are killed at random, and both run maintenance.
+///
+/// Once an upload has confirmed an entry, the entry must stay in the store for the whole retention period, counted from
+/// the first upload attempt.
 #[test]
 fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     let mut sum = SchedulerCounts::default();
@@ -376,8 +377,8 @@ fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
     );
 }
 
-/// A multipart upload of a dead process is aborted by the next one if nobody continues it for the
-/// grace period, and is forgotten only when the store confirms that.
+/// If nobody continues a dead process's multipart upload within the grace period, the next process aborts it. That
+/// process forgets the upload only when the store confirms the abort.
 #[test]
 fn an_upload_that_nobody_goes_on_with_is_given_up() {
     let mut world = World::new(Faults::default(), 11, Policy::Keep);
@@ -506,7 +507,7 @@ fn a_join_in_parts_goes_on_after_a_restart() {
     assert!(resumes.is_empty(), "what has ended is forgotten");
 }
 
-/// A multipart upload is killed after each part, and the next process continues it.
+/// The process is killed after each part of a multipart upload, and the next process continues the upload.
 #[test]
 fn an_upload_in_parts_goes_on_after_a_restart() {
     let content: Arc<Vec<u8>> = Arc::new((0..40_u32 << 20).map(|at| (at >> 9) as u8).collect());
@@ -538,8 +539,8 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
         }
     };
     assert!(ended.is_ok(), "{ended:?}");
-    // 40 MiB and their checksums take six parts. Each process uploaded one, and the seventh
-    // completed the upload.
+    // 40 MiB and their checksums take six parts. Six processes uploaded one part each, and a seventh completed the
+    // upload.
     let begun = world.store.borrow().tasks_done("begin");
     assert_eq!((lives, begun), (7, 1));
     assert!(resumes.is_empty(), "what has ended is forgotten");

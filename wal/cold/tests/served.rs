@@ -139,8 +139,8 @@ fn without_the_right_to_list_it_is_said_what_is_missing() {
     assert_eq!(server.bucket().requests.len(), 2, "nothing is repeated");
 }
 
-/// Checks that small and large files are stored although the server refuses the requests that
-/// `refuses` selects.
+/// Checks that small and large files are stored even though the server rejects every request for which `refuses`
+/// returns true.
 fn stores_all_the_same(refuses: fn(&Request) -> bool, status: u16, code: &'static str) {
     let server = Server::start();
     server.answers(move |request| refuses(request).then_some((status, code)));
@@ -358,8 +358,8 @@ fn an_object_in_parts_is_as_old_as_its_upload() {
     );
 }
 
-/// The requested range is far larger than the object, as in every read of a restore point. That must
-/// not lengthen the timeout.
+/// As in every read of a restore point, the requested range is far larger than the object. The large range must not
+/// lengthen the timeout.
 #[test]
 #[ignore = "slow"]
 fn an_unanswered_read_is_given_up_as_early_as_any_request() {

@@ -8,7 +8,7 @@
 //!   overwrite keeps the old version.
 //! - For a request with a bearer token it acts as the XML API of Google Cloud Storage, which has a
 //!   header of its own for conditional puts.
-//! - It lists and deletes versions also in the manners of Google Cloud Storage and Azure Blob Storage.
+//! - It also supports the requests that list and delete versions in Google Cloud Storage and Azure Blob Storage.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -20,13 +20,13 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-/// The server's certificate for this machine, from `tls/authority.pem`, and its key.
+/// The server's certificate for the local machine, signed by `tls/authority.pem`. The next constant is its key.
 const CERTIFICATE: &[u8] = include_bytes!("tls/server.pem");
 
 /// The number of objects in one page of a listing.
 const PAGE: usize = 3;
 
-/// The status with which a test's rule leaves a request unanswered.
+/// A test's rule returns this pseudo-status to leave a request unanswered.
 pub(crate) const SILENCE: u16 = 0;
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Request {
         (self.headers.get("authorization")).is_some_and(|value| value.starts_with("Bearer "))
     }
 
-    /// Returns the version that the request names, in the parameter that its service has for that.
+    /// Returns the object version that the request names. Each cloud service uses a different query parameter for it.
     pub(crate) fn version(&self) -> Option<&str> {
         let name = match self.headers.contains_key("x-ms-version") {
             true => "versionid",
@@ -81,7 +81,7 @@ struct InParts {
 /// The bucket's objects, and the requests received.
 pub(crate) struct Bucket {
     objects: BTreeMap<String, Object>,
-    /// The objects that markers hide, each with the time of its marker.
+    /// The objects that delete markers hide, each with the time of its marker.
     hidden: BTreeMap<String, (Object, u64)>,
     /// The versions that a conditional put has overwritten.
     overwritten: BTreeMap<String, Object>,

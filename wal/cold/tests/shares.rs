@@ -132,7 +132,7 @@ fn a_named_pipe_in_place_of_an_object_is_not_waited_for() {
     assert!(why.contains("not a regular file"), "{why}");
 }
 
-/// The test below runs this one again under `strace`.
+/// The next test runs this test again under `strace`.
 #[test]
 fn of_several_writers_of_one_name_one_wins() {
     let folder = tempfile::tempdir().unwrap();

@@ -109,8 +109,8 @@ fn a_name_that_a_slow_sweep_knows_is_not_used_again() {
     assert!(deleted_late > 0, "{deleted_late}");
 }
 
-/// A multipart object has the age of its upload, so an upload that continues after a long pause
-/// creates an object that already looks old.
+/// A multipart object's age counts from the start of its upload. So an upload that continues after a long pause creates
+/// an object that already looks old.
 #[test]
 fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     let mut world = begun();

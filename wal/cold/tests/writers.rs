@@ -130,7 +130,7 @@ fn a_writer_that_stood_still_for_long_does_not_write_beside_the_newest_manifest(
         .tier
         .publish(change, Manifest::empty(GROUP))
         .expect("idle");
-    // The slow writer finds that edit 1 is the newest, and pauses before it has taken number 2.
+    // The slow writer finds that edit 1 is the newest, and pauses before it writes edit 2.
     for _ in 0..3 {
         slow.turn();
     }
@@ -228,7 +228,7 @@ fn snapshots_spare_reading_and_are_no_truth_of_their_own() {
         driven.tier.counts().tasks - before
     };
     let quick = read(&mut driven);
-    // The read takes 17 probes for the newest number, the snapshot at edit 192, and 8 edits.
+    // The read needs 17 requests to find the newest edit, one for the snapshot at edit 192, and 8 for the later edits.
     assert!(quick < 30, "{quick} requests");
     let snapshots = [64, 128, 192].map(|number| cold::name::snapshot(GROUP, number));
     driven

@@ -1,7 +1,7 @@
-//! The executor of `async` procedures that do no I/O, which has no thread, clock or waker.
+//! A minimal executor for `async` procedures that do no I/O. It has no thread, clock or waker.
 //!
-//! A procedure sends its requests through a [`Port`], and reads the time from a [`Clock`]. Its owner,
-//! which is a thread in production and the simulator in tests, repeats these steps:
+//! A procedure sends its requests through a [`Port`], and reads the time from a [`Clock`]. The procedure's owner is a
+//! thread in production, and the simulator in tests. The owner repeats these steps:
 //!
 //! 1. It delivers the answers that have arrived, with [`Port::answer`].
 //! 2. It polls the procedure, with [`Clock::poll`], or with [`poll`] if the procedure never sleeps.
@@ -145,7 +145,7 @@ impl<Q, A> Drop for Answer<Q, A> {
     }
 }
 
-/// The monotonic time in nanoseconds, as the owner states it at each poll. Clones share it.
+/// The monotonic time in nanoseconds, which the procedure's owner sets at each poll. Clones share the time.
 #[derive(Clone, Debug, Default)]
 pub struct Clock(Shared<Times>);
 
@@ -162,7 +162,7 @@ impl Clock {
         poll(procedure)
     }
 
-    /// Returns the earliest time at which a sleep of the last poll ends.
+    /// Returns the earliest wake-up time among the sleeps that were pending in the last poll.
     #[must_use]
     pub fn wake_at(&self) -> Option<u64> {
         self.0.lock().wake_at

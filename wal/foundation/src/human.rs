@@ -1,6 +1,6 @@
 //! Formats sizes and large numbers for people.
 
-/// The binary units with their bytes, largest first.
+/// The binary units with their sizes in bytes, largest first.
 const UNITS: [(&str, u64); 4] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -36,8 +36,8 @@ pub fn decimal_size(bytes: u64) -> String {
     }
 }
 
-/// Returns a size as a whole number of the largest unit that divides it. Returns `None` if the size is
-/// 0 or no unit divides it.
+/// Returns a size as a whole number of the largest unit that divides it evenly. Returns `None` if the size is 0 or no
+/// unit divides it evenly.
 #[must_use]
 pub fn whole_units(bytes: u64) -> Option<(u64, &'static str)> {
     let (name, unit) = UNITS

@@ -1,4 +1,4 @@
-//! Turns the bytes of a user's file into text.
+//! Decodes the bytes of a user's file into text.
 //!
 //! Nothing is guessed. A file is UTF-8 unless its byte order mark or the caller names another encoding.
 
@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 pub use encoding_rs::{Encoding, UTF_8};
 
-/// A file has bytes that mean nothing in its encoding.
+/// The error for a file that has bytes which are invalid in its encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} is not text in {}", encoding.name())]
 pub struct NotText {
@@ -24,8 +24,8 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     decode_as(bytes, UTF_8)
 }
 
-/// Decodes a file, in the encoding of its byte order mark if it has one. Every line end becomes `\n`,
-/// so that the signature of a file of rules holds however an editor has saved it.
+/// Decodes a file, in the encoding of its byte order mark if it has one. Line endings are normalised to `\n`, so that a
+/// signed rules file stays valid whichever line endings an editor has used.
 ///
 /// # Errors
 /// Fails if the bytes are not valid in that encoding.
@@ -85,7 +85,8 @@ impl std::fmt::Debug for Decoder {
     }
 }
 
-/// Gives a decoded text uniform line ends, or finds the line of its first replaced bytes.
+/// Normalises the line endings of a decoded text. If the decoder has replaced invalid bytes, returns the line of the
+/// first ones as an error.
 fn checked<'a>(
     mut text: Cow<'a, str>,
     encoding: &'static Encoding,
@@ -102,8 +103,9 @@ fn checked<'a>(
     Ok(text)
 }
 
-/// Names the first character before any comment that looks like a space or like nothing, but is
-/// something else. Text that was copied from a web page or a chat often has one. Call this for a
+/// Describes the first character in a line that is invisible, or looks like an ordinary space but is not one.
+///
+/// Comments are skipped. Text that was copied from a web page or a chat often has such a character. Call this for a
 /// line of TOML that was refused.
 #[must_use]
 pub fn invisible_character(line: &str) -> Option<String> {

@@ -11,7 +11,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 pub struct TokenBucket {
     per_second: u64,
     capacity: u64,
-    /// The number is negative while the bucket is in debt.
+    /// The number of tokens, which is negative while the bucket is in debt.
     tokens: i128,
     refilled_ns: u64,
 }
@@ -27,8 +27,8 @@ impl TokenBucket {
         }
     }
 
-    /// Returns a full bucket that gains one token in each nanosecond. An event then costs the time
-    /// that must pass between two events.
+    /// Returns a full bucket that gains one token in each nanosecond. Each event then takes as many tokens as the
+    /// required interval between events has nanoseconds.
     pub const fn of_time(capacity_ns: u64) -> Self {
         Self::new(SECOND_NS, capacity_ns, 0)
     }
@@ -54,7 +54,7 @@ impl TokenBucket {
         self.tokens
     }
 
-    /// Returns true if the bucket is as good as a new one, so that its owner may forget it.
+    /// Returns true if the bucket is full. It then equals a new bucket, so its owner may drop it.
     pub fn is_full(&mut self, now_ns: u64) -> bool {
         self.available(now_ns) >= i128::from(self.capacity)
     }

@@ -16,7 +16,7 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
     (result, start.elapsed().as_nanos() as f64)
 }
 
-/// Draws a skewed random number below `pool`: half of all draws fall on a hundredth of the range.
+/// Draws a skewed random number below `pool`: half of all draws fall into 1% of the range.
 fn skewed(random: &mut SplitMix64, pool: u64) -> u64 {
     let draw = (random.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
     (draw.powi(7) * pool as f64) as u64
@@ -25,10 +25,9 @@ fn skewed(random: &mut SplitMix64, pool: u64) -> u64 {
 /// The kind of ids that the transfers and their accounts have.
 #[derive(Clone, Copy, Debug)]
 enum Ids {
-    /// Time-ordered transfers between accounts with small numbers.
+    /// Transfer ids are ordered by time, and account ids are small numbers.
     Small,
-    /// Time-ordered transfers, 80 of their bits random, between accounts with random 128-bit
-    /// numbers.
+    /// Transfer ids are ordered by time and have 80 random bits. Account ids are random 128-bit numbers.
     Random,
 }
 

@@ -45,7 +45,7 @@ pub enum Part {
 /// The kinds of damage that a part of a sealed segment can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DamageKind {
-    /// The file has no magic number of a sealed segment, neither at its start nor at its end.
+    /// The magic number of a sealed segment is missing from both the start and the end of the file.
     #[error("it is not a sealed segment")]
     Foreign,
     /// A newer version wrote the file in a format that this version cannot read.
@@ -78,7 +78,7 @@ pub enum DamageKind {
 /// The action that an operator should take about damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Remedy {
-    /// Get the entries from another replica, whose files may hold them in other bytes.
+    /// Get the entries from another replica. That replica's files need not be byte-identical to this one.
     #[error("get its entries from another replica of the group, or from the object store")]
     Refetch,
     /// Read the file with a newer version.

@@ -3,8 +3,8 @@
 
 use crate::segment;
 
-/// Returns whether a file is a sealed segment. `first` and `last` are the file's first and last
-/// bytes: at least 128 each, unless the file is shorter.
+/// Returns whether a file is a sealed segment. `first` and `last` are the beginning and the end of the file. Each must
+/// have at least 128 bytes, unless the file is shorter.
 #[must_use]
 pub fn is_sealed(first: &[u8], last: &[u8]) -> bool {
     let start = last.len().checked_sub(segment::SEGMENT_ENVELOPE_BYTES);

@@ -6,8 +6,8 @@
 //! which is a mapped file in production and a `Vec` in the simulator.
 //!
 //! - No input makes a reader panic, and every result comes from bytes whose checksum matched.
-//! - The same entries may be compressed to other bytes by another release. Segments are therefore
-//!   compared by [`SegmentReader::entries_hash`].
+//! - Another release may compress the same entries differently. Segments are therefore compared by
+//!   [`SegmentReader::entries_hash`].
 //! - The crate uses no log, disk, clock or thread.
 //!
 //! | module | purpose |

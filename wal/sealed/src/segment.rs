@@ -94,8 +94,8 @@ pub struct SegmentSpec {
     pub columns: bool,
     /// The maximum size of a block in bytes, before compression.
     pub block_bytes: u32,
-    /// The caller's ids of the keys with which it has encrypted the payloads. The segment only
-    /// stores them.
+    /// The ids of the keys with which the caller has encrypted the payloads. The segment only stores these ids, and
+    /// does not use them.
     pub key_ids: Vec<u128>,
 }
 
@@ -285,7 +285,7 @@ impl Header {
         self.group.get()
     }
 
-    /// Validates the header of a file. Returns it with the segment's settings, except for the key
+    /// Validates the header of a file, and returns the header and the segment's settings. The settings lack the key
     /// ids, which are in the footer.
     pub(crate) fn check(bytes: &[u8]) -> Result<(Self, SegmentSpec), Damage> {
         let damage = |kind| Damage {
@@ -304,7 +304,7 @@ impl Header {
                 expected,
             })
         })?;
-        // A segment with a damaged beginning is recognized by its end.
+        // If the beginning is damaged, the magic number at the end still identifies the file as a segment.
         let end = bytes.len().saturating_sub(SEGMENT_ENVELOPE_BYTES);
         if header.magic != HEADER_MAGIC && !bytes[end..].starts_with(&ENVELOPE_MAGIC) {
             return Err(damage(DamageKind::Foreign));

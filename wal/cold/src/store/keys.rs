@@ -1,9 +1,9 @@
-//! Performs the tasks for data keys, with few calls to a key service.
+//! Performs the tasks that generate and unwrap data keys, and keeps the number of calls to a key service low.
 //!
 //! - With a key file, each object gets a key from the provider. With a key service, the keys of
 //!   objects are [derived](crate::key::derived) from a parent key, which is replaced every hour.
-//! - Older versions cannot open derived keys. These are therefore used only in a store that has the
-//!   object `identity`, which a cluster creates when all its nodes are new enough.
+//! - Older versions cannot open derived keys. Derived keys are therefore used only if the store has the object
+//!   `identity`. A cluster creates that object once all its nodes are new enough.
 //! - A key rotation finds a parent key only through a stored object that uses it. A parent key is
 //!   therefore replaced early if no object has been stored with it for some minutes.
 //! - The provider runs on a thread of its own, so a provider that hangs delays no other task.
@@ -24,13 +24,13 @@ use crate::rewrap;
 /// The time for which a key from a key service is used without calling the service again.
 const LIFETIME: Duration = Duration::from_secs(3_600);
 
-/// The time for which a parent key stays in use after an object was stored with it.
+/// The time for which a parent key stays in use after an object was last stored with a key derived from it.
 const AFTER_STORED: Duration = Duration::from_secs(300);
 
-/// The time for which a new parent key is used before any object has been stored with it.
+/// The time for which a new parent key stays in use if no object has been stored with it yet.
 const BEFORE_STORED: Duration = Duration::from_secs(30);
 
-/// The time for which a task waits for the provider, including the calls that are ahead of it.
+/// The time for which a task waits for the provider, including the time spent behind earlier calls.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of unwrapped keys that are kept.
@@ -41,8 +41,8 @@ pub(super) struct Keys {
     is_service: bool,
     opened: Opened,
     parent: Mutex<Option<Parent>>,
-    /// Held while a parent key is made. The value is true once the object `identity` has been found
-    /// in the store, which allows derived keys.
+    /// A lock that is held while a new parent key is generated. The value is true once the object `identity` has been
+    /// found in the store, which allows derived keys.
     renewal: Turn<bool>,
 }
 
@@ -109,7 +109,7 @@ impl Keys {
         derived::generate(&parent.key, &parent.wrapped)
     }
 
-    /// Notes that an object which begins with these bytes has been stored.
+    /// Records that an object was stored. `start` is the beginning of the object, which contains its wrapped key.
     pub(super) fn stored(&self, start: &[u8]) {
         self.stored_at(start, Instant::now());
     }
@@ -205,8 +205,8 @@ impl Keys {
 
 type Cache = quick_cache::unsync::Cache<Vec<u8>, (DataKey, Instant)>;
 
-/// The keys that a key service has unwrapped lately. A key file has no such cache, so that a change
-/// of the file shows at once.
+/// A cache of the keys that a key service has unwrapped recently. Keys from a key file are not cached, so that a change
+/// of the file takes effect at once.
 #[derive(Clone)]
 struct Opened(Option<Arc<Mutex<Cache>>>);
 

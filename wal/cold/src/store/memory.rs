@@ -114,8 +114,7 @@ impl Memory {
         self.faults = faults;
     }
 
-    /// Drops all tasks in progress, as if the process was killed. Each takes effect or not, at
-    /// random.
+    /// Drops all tasks in progress, as if the process was killed. Whether each task takes effect is random.
     pub fn abandon(&mut self) {
         for (_, task, _) in std::mem::take(&mut self.waiting) {
             if (self.random)() & 1 == 1 {

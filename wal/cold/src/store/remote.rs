@@ -22,13 +22,13 @@ use crate::key::KeyKeeper;
 use crate::limits::TASKS_MAX;
 use crate::location::Location;
 
-/// The time for which dropping a store waits for its threads. They end later if they hang.
+/// The longest time that dropping a store waits for its threads. Threads that hang are left to end later.
 const CLOSING: Duration = Duration::from_millis(200);
 
 /// The reason why a store could not be opened.
 #[derive(Debug, ThisError)]
 pub enum OpenError {
-    /// The path cannot be that of a folder.
+    /// The path cannot be used as a folder.
     #[error("the folder {0} cannot be used: {1}")]
     Folder(String, std::io::Error),
     /// The certificate file in `AWS_CA_BUNDLE` cannot be read.
@@ -67,8 +67,8 @@ fn environment() -> impl Iterator<Item = (String, String)> {
     all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
-/// Returns the address of a store with the endpoint that the environment gives it, so that the address
-/// alone says where its objects go.
+/// Returns a store's address with the endpoint from the environment filled in, so that the address alone says where the
+/// objects go.
 #[must_use]
 pub fn effective_address(address: &str) -> String {
     let endpoint: Option<String> = match address.parse::<Location>() {
@@ -152,8 +152,8 @@ impl Remote {
         })
     }
 
-    /// Makes the store find objects of every kind that were deleted while they were locked. Without
-    /// this, it finds only those that Quorate never deletes, which keeps a node's listings cheap.
+    /// Makes the store find objects of every kind that were deleted while they were locked. By default, the store looks
+    /// only for the kinds that Quorate never deletes, so that a node's listings stay cheap.
     #[must_use]
     pub fn finding_all_hidden(self) -> Self {
         self.side.backend.find_all_hidden();
@@ -163,7 +163,7 @@ impl Remote {
 
 impl Drop for Remote {
     fn drop(&mut self) {
-        // The closed channel ends the thread, which abandons its tasks at their next wait.
+        // Closing the channel ends the thread, which abandons its tasks at their next `await`.
         self.tasks = None;
         // Nothing is ever sent, so this returns when the threads have ended or the time is over.
         let _ = self.closed.recv_timeout(CLOSING);

@@ -17,16 +17,16 @@ use crate::retry::ATTEMPTS_MAX;
 use crate::store::{ObjectStore, Outcome, StoreError};
 use crate::store_port::StorePort;
 
-/// The number of consecutive failures after which a store is reported as unreachable. They take a
-/// few seconds.
+/// The number of consecutive failures after which a store is reported as unreachable. With backoff, that many failures
+/// take a few seconds.
 const STUCK_AFTER: u32 = 5;
 
 struct RunningJob {
     /// The job's future. It is behind a lock so that `Tier` is `Sync`.
     procedure: Shared<Procedure<'static, Result<Finished, JobError>>>,
     port: StorePort,
-    /// The port's token for the job's one request in flight. The token that the store gets is the job's
-    /// id instead.
+    /// The token that the job's port has given to the request in flight. The store does not see this token, and gets
+    /// the job's id instead.
     token: Option<u64>,
     /// True if the job can continue without a result from the store.
     is_ready: bool,
@@ -53,7 +53,7 @@ pub(crate) struct JobTable {
     is_secret: bool,
     /// The positions at which the next partial sweep continues, for each group that has pages.
     cursors: BTreeMap<u64, SweepCursors>,
-    /// The groups whose manifests may have pages, with the sizes of new ones.
+    /// The groups whose manifests may be split into pages, each with the sizes for new pages.
     pub(super) page_sizes: BTreeMap<u64, PageSizes>,
     pub(super) finished: VecDeque<Ending>,
     pub(super) counts: TierCounts,
@@ -83,7 +83,7 @@ impl JobTable {
         }
     }
 
-    /// Starts a procedure that holds a file of `bytes`, and that sends one request at a time.
+    /// Starts a job. Its procedure holds a file of `bytes` bytes in memory, and sends one request at a time.
     pub(super) fn start<F: Future<Output = Result<Finished, JobError>> + Send + 'static>(
         &mut self,
         bytes: u64,
@@ -158,8 +158,10 @@ impl JobTable {
         })
     }
 
-    /// Starts a sweep that lists only a part of a large group, and continues the previous one.
-    /// `merged` is the lowest log index in the segments merged since then.
+    /// Starts a partial sweep (garbage collection), which lists only some of a large group's objects and continues
+    /// where the previous sweep stopped.
+    ///
+    /// `merged` is the lowest log index in the segments that were merged since that sweep.
     pub(crate) fn sweep_part(
         &mut self,
         group: u64,
@@ -211,7 +213,8 @@ impl JobTable {
         }
     }
 
-    /// Polls the jobs, the oldest first, and submits their requests. They share the `budget`.
+    /// Polls the jobs, the oldest first, and submits their requests. The jobs share `budget`, which is the number of
+    /// bytes that they may process.
     pub(super) fn advance(&mut self, store: &mut dyn ObjectStore, now: u64, budget: usize) {
         let (mut budget, mut ended) = (budget.max(1), Vec::new());
         for (id, job) in self

@@ -32,7 +32,7 @@ const MAGIC: [u8; 4] = *b"QSBK";
 
 /// The flag of a block whose arrays are stored as columns.
 const COLUMNS: u8 = 1;
-/// The flag of a block that starts with the rest of an array payload from the previous block.
+/// The flag of a block whose first bytes continue an array payload from the previous block.
 const LEAD_ARRAY: u8 = 2;
 
 /// The minimum number of 128-byte records for which a block uses columns.
@@ -184,7 +184,7 @@ impl Packer {
     }
 }
 
-/// Appends the compressed bytes to `out`. Returns false unless they are fewer than `bytes_max`.
+/// Appends the compressed bytes to `out`. Returns false if the compressed size is `bytes_max` or more.
 fn compress(
     codec: Codec,
     zstd: Option<&mut Compressor<'static>>,
@@ -348,7 +348,7 @@ impl Unpacker {
     }
 }
 
-/// Interleaves the array payloads and the other bytes again, to restore the canonical bytes.
+/// Restores a block's canonical bytes by interleaving the array payloads with the other bytes.
 struct Weaver<'a> {
     rest: &'a [u8],
     arrays: &'a [u8],

@@ -62,8 +62,8 @@ const fn significant_bytes(value: u64) -> usize {
     (71 - value.leading_zeros() as usize) / 8
 }
 
-/// Chooses the layout for a column. Returns it with the number of significant bytes that the values
-/// have in that layout.
+/// Chooses the layout for a column. Returns the layout, and the number of significant bytes that the values have in
+/// that layout.
 fn choose(values: &[u64]) -> (Layout, usize) {
     let (mut plain, mut differences, mut again, mut before) = (0, 0, 0, 0);
     let mut seen = [0_u64; 256];

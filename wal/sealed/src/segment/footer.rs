@@ -68,7 +68,7 @@ pub(crate) struct Footer {
     pub terms: Vec<TermRun>,
     /// The index entries of the blocks, in order.
     pub blocks: Vec<BlockRow>,
-    /// The caller's ids of the keys with which it has encrypted the payloads.
+    /// The ids of the keys with which the caller has encrypted the payloads.
     pub key_ids: Vec<u128>,
 }
 
@@ -80,8 +80,8 @@ const _: () = assert!(size_of::<ArchivedFooter>() == 112, "the archive's layout"
 const _: () = assert!(align_of::<ArchivedFooter>() == 1, "the archive's layout");
 
 impl ArchivedBlockRow {
-    /// Returns the index of the first entry that starts in this block or, if none does, in a later
-    /// block.
+    /// Returns the index of the first entry that starts in this block. If no entry starts here, returns the index of
+    /// the next entry.
     pub(crate) fn first_begin(&self) -> u64 {
         let first = self.first.to_native();
         first.saturating_add(u64::from(self.continues))

@@ -1,7 +1,7 @@
 //! Merges small adjacent segments of a group into one, in steps of bounded work.
 //!
-//! - The result is the segment that this program would have produced by sealing all entries at once.
-//! - Damage in an input segment makes the merge fail with that damage.
+//! - The result is identical to the segment that this version would write from all the entries at once.
+//! - If an input segment is damaged, the merge fails and reports the damage.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ pub struct Merge<B: AsRef<[u8]>> {
 }
 
 impl<B: AsRef<[u8]>> Merge<B> {
-    /// Starts to merge segments, given oldest first, into one with the settings `layout`. The
+    /// Starts to merge segments into one segment that has the settings `layout`. Pass the oldest segment first. The
     /// result lists the key ids of all inputs, sorted and without duplicates.
     ///
     /// # Errors

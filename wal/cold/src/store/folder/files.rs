@@ -75,8 +75,7 @@ impl Files {
         }
     }
 
-    /// Opens the directory of an object, which it creates if necessary, and returns it with the name
-    /// of the file.
+    /// Opens an object's directory, and creates it if necessary. Returns the directory and the object's file name.
     fn enter<'a>(&self, root: BorrowedFd<'_>, name: &'a str) -> io::Result<(OwnedFd, &'a str)> {
         let (mut parent, mut from) = (root.try_clone_to_owned()?, 0);
         for (slash, _) in name.match_indices('/') {
@@ -104,7 +103,7 @@ impl Files {
     }
 }
 
-/// Overwrites an object atomically, if it still begins with `start`.
+/// Overwrites an object atomically, if the stored object still begins with `start`.
 pub(super) fn replace(
     root: BorrowedFd<'_>,
     name: &str,
@@ -115,21 +114,22 @@ pub(super) fn replace(
     let (parent, file) = name.rsplit_once('/').unwrap_or((".", name));
     let directory = existing(open_directory(root, parent))?.ok_or(ErrorKind::NotFound)?;
     let (directory, temporary) = (directory.as_fd(), temporary_name(file)?);
-    // Compare only after the slow write, so that an object that was deleted meanwhile does not return.
+    // Compare only after the slow write, so that the rename does not recreate an object that was deleted meanwhile.
     let replaced = write(directory, &temporary, pieces, deadline).and_then(|()| {
         match read(directory, file, 0..start.len() as u64, None)? == start {
             true => Ok(fs::renameat(directory, &temporary, directory, file)?),
             false => Err(ErrorKind::NotFound.into()),
         }
     });
-    // This fails after the rename, and a leftover file only takes space.
+    // The unlink fails if the rename has succeeded. Other errors are ignored too, because a leftover file only takes
+    // space.
     let _ = fs::unlinkat(directory, &temporary, AtFlags::empty());
     replaced?;
     deadline.extend(SYNCING);
     Ok(sync_directory(directory)?)
 }
 
-/// Returns a name that ends with `#` and digits, which listings leave out.
+/// Returns a temporary file name. It ends with `#` and digits, so listings skip the file.
 fn temporary_name(file: &str) -> io::Result<String> {
     let random = ring::rand::generate(&SystemRandom::new());
     let random = random.map_err(|_| io::Error::other("the system gives no random bytes"))?;
@@ -166,7 +166,7 @@ fn publish(directory: BorrowedFd<'_>, from: &str, to: &str) -> io::Result<bool> 
     })
 }
 
-/// Interprets the result of a link, and renames the file if the file system has no hard links.
+/// Interprets the result of creating a hard link. Falls back to a rename if the file system has no hard links.
 fn publish_after(
     linked: Result<(), Errno>,
     rename: impl FnOnce() -> Result<(), Errno>,
@@ -275,7 +275,7 @@ pub(super) fn sync_directory(directory: BorrowedFd<'_>) -> Result<(), Errno> {
     }
 }
 
-/// Turns the error for something that never existed, or was deleted meanwhile, into `None`.
+/// Converts a "not found" error into `None`.
 pub(super) fn existing<T>(result: Result<T, impl Into<io::Error>>) -> io::Result<Option<T>> {
     match result.map_err(Into::into) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -20,8 +20,8 @@ pub(super) enum Wanted {
     Unfinished,
 }
 
-/// Returns the files below a directory whose names sort after `after`, up to one more than a
-/// listing holds. It calls `progress` for every entry.
+/// Returns the files below a directory whose names sort after `after`. It returns up to one file beyond the listing's
+/// limit, which shows that more follow. It calls `progress` for every entry.
 pub(super) fn list(
     root: BorrowedFd<'_>,
     directory: &str,
@@ -50,7 +50,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Adds the objects in a directory. `prefix` is its name in the store, with a slash at its end.
+    /// Adds the objects in a directory. `prefix` is the directory's name in the store, with a trailing slash.
     fn enter(&mut self, parent: BorrowedFd<'_>, path: &str, prefix: &str) -> io::Result<()> {
         let Some(directory) = existing(open_directory(parent, path))? else {
             return Ok(());
@@ -75,7 +75,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Returns the sorted names of the wanted entries. That of a directory ends with a slash.
+    /// Returns the sorted names of the wanted entries. A directory's name ends with a slash.
     fn names_in(&self, directory: BorrowedFd<'_>, prefix: &str) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in existing(Dir::read_from(directory))?.into_iter().flatten() {

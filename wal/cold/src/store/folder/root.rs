@@ -1,8 +1,8 @@
-//! Opens the folder of a store, and recognizes an empty mount point or another store at its path.
+//! Opens the folder of a store, and detects if the path now leads to an empty mount point or to another store.
 //!
-//! The objects `owner` and `identity` identify the store. They are remembered when they are first seen,
-//! and compared for every task. A folder that has lost only its `owner` still has other objects, and
-//! may get a new `owner`.
+//! The objects `owner` and `identity` identify the store. They are remembered when they are first seen, and compared
+//! for every task. If only `owner` is lost, the other objects show that the folder is not an empty mount point, so
+//! `owner` may be created again.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -57,7 +57,7 @@ impl Root {
         Ok(Some(root))
     }
 
-    /// Remembers `owner` or `identity` if that is the object that a task has just created.
+    /// Remembers the content of the object that a task has just created, if that object is `owner` or `identity`.
     pub(super) fn created(&self, root: BorrowedFd<'_>, name: &str) -> io::Result<()> {
         let known = match name {
             OWNER => &self.owner,
@@ -85,16 +85,17 @@ impl Root {
     }
 }
 
-/// Removes other users' permissions from a store's folder, which also protects older objects that
-/// they could read.
+/// Removes other users' permissions from a store's folder. This also protects older objects that were created readable
+/// by others.
 fn close_to_others(root: BorrowedFd<'_>) {
     let mode = fstat(root).map(|about| Mode::from_raw_mode(about.st_mode));
-    // A sticky folder is shared with other programs.
+    // A folder with the sticky bit is shared with other programs, so leave its permissions alone.
     if let Ok(mode) = mode
         && mode.intersects(Mode::RWXO)
         && !mode.contains(Mode::SVTX)
     {
-        // Only the owner may do this, and some shares have no permissions. New objects are closed anyway.
+        // Ignore errors: only the owner may change the mode, and some shares have no permissions. New objects are
+        // private anyway.
         let _ = fchmod(root, mode - Mode::RWXO);
     }
 }
@@ -118,8 +119,8 @@ fn compare(name: &str, known: &OnceLock<Bytes>, found: &Bytes) -> io::Result<()>
     }
 }
 
-/// Returns `owner` or `identity` unless it is missing or damaged. A damaged one is replaced while
-/// nodes run, so it must not be remembered.
+/// Reads the object `owner` or `identity`. Returns `None` if it is missing or damaged. A damaged object must not be
+/// remembered, because it may be replaced while nodes run.
 fn read(root: BorrowedFd<'_>, name: &str) -> io::Result<Option<Bytes>> {
     let content = existing(files::read(root, name, 0..COMPARED_BYTES, None))?;
     Ok(content.filter(|content| is_sound(name, &String::from_utf8_lossy(content))))
