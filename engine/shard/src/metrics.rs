@@ -48,7 +48,7 @@ pub type RevocationPages = Box<dyn Fn(u32) -> Vec<u8> + Send>;
 /// The argument of a status request that selects page 0 of the `RevocationPages`. The other pages follow it.
 pub const REVOCATIONS: u64 = 1 << 62;
 
-/// The size in bytes from which no further histogram is added to a reply.
+/// Once a reply has reached this size in bytes, no further histogram is added to it.
 const PAGE_BYTES: usize = 256 << 10;
 
 /// The measurements and reported problems of one shard.
@@ -71,7 +71,7 @@ pub struct Metrics {
     /// The callback that adds the status of components outside the core to the core's own.
     pub(crate) status_extension: Option<StatusExtension>,
     pub(crate) status_annex: Option<StatusAnnex>,
-    /// The names of the application and of its operations, which clients get with the layout.
+    /// The names of the application and of its operations, which clients receive together with the cluster's layout.
     pub(crate) application: Option<serde_json::Value>,
     pub(crate) revocation_pages: Option<RevocationPages>,
     /// The callback that encodes the histograms of components outside the core.
@@ -134,8 +134,8 @@ impl Metrics {
         self.busiest.find_events = find;
     }
 
-    /// Encodes the histograms of the stages if `page` is 0. Otherwise it encodes those with labels, and skips
-    /// `page - 1` of them.
+    /// Encodes the histograms of the request stages if `page` is 0. Otherwise encodes the labelled histograms, skipping
+    /// the first `page - 1`.
     pub(crate) fn histograms(&self, page: u64) -> Vec<u8> {
         let mut out = Vec::new();
         match page.checked_sub(1) {

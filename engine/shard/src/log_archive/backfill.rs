@@ -10,8 +10,8 @@
 //!
 //! - A peer sends only entries that it has applied, so they are committed and identical on all
 //!   nodes.
-//! - An entry is skipped once every other node of the cluster has replied that it lacks it. While such a
-//!   node is unreachable, the request is repeated later.
+//! - An entry is skipped once every other node of the cluster has replied that it lacks the entry. While such a node is
+//!   unreachable, the request is repeated later.
 //! - Entries that the log confirms to be in the object store need no local copy and are not sent.
 //! - Backfill has the lowest priority. Sealing entries of the log or fetching a snapshot ends the
 //!   current backfill early.
@@ -62,8 +62,8 @@ pub(crate) struct Backfill {
     largest: usize,
     /// The time of the next check for gaps in the archived log.
     pub(crate) look_at: Time,
-    /// The slot and first index of the current gap, and the nodes that lack that entry, each with
-    /// the next index that it has.
+    /// The group's slot and the first index of the current gap. The map lists the nodes that lack the entry at that
+    /// index, each with the next index that the node does have.
     lacking: ((u32, u64), BTreeMap<NodeId, u64>),
 }
 
@@ -128,13 +128,13 @@ impl ArchivedLogs {
     /// node nor in the object store. Returns `None` if there is no space to backfill it.
     fn gap(&self, replica: &Replica, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let options = self.sealing.options.as_ref()?;
-        // If the group has moved here, its former nodes keep their copies until this backfill ends, so
-        // the backfill must not stall. Waive the usual headroom of one full file, which a small
-        // `bytes_max` would not leave.
+        // If the group has moved to this node, its former nodes keep their copies until this backfill ends, so the
+        // backfill must not stall. Waive the usual headroom of one full file, which a small `bytes_max` would not
+        // leave.
         let is_awaited = self.offloading.has_store() && replica.raft.membership().pool().is_some();
         let reserve = if is_awaited { 0 } else { options.file_bytes };
-        // The other groups may hold half of the space for as long as they are idle. A leader may use the rest, because
-        // it uploads what it backfills, and no other node can do that in its place.
+        // Idle groups may occupy half of the space indefinitely. A leader may use the other half, because it uploads
+        // what it backfills, and no other node can upload those entries for it.
         let uploads = is_awaited && replica.raft.role() == Role::Leader;
         let has_room = match uploads {
             true => self.sealing.bytes < options.bytes_max,
@@ -146,8 +146,8 @@ impl ArchivedLogs {
         Self::first_gap(replica, wal)
     }
 
-    /// Returns whether this node's archived log of the group has a gap for which it relies on other
-    /// nodes. Without an object store, a gap does not count if there is no space to backfill it.
+    /// Returns whether this node's archived log of the group has a gap that only other nodes can fill. Without an
+    /// object store, a gap does not count if there is no space to backfill it.
     pub(crate) fn needs_peers(&self, replica: &Replica, wal: &dyn DynWal) -> bool {
         match self.offloading.has_store() {
             true => Self::first_gap(replica, wal).is_some(),
@@ -218,8 +218,8 @@ impl ArchivedLogs {
         }
         let lacking = &mut backfill.lacking.1;
         lacking.insert(backfill.from, next.max(first + 1));
-        // A removed node may have the only copy, so it is asked while it is connected. Once it has gone it will never
-        // answer, and the group's former nodes would wait with this one.
+        // A removed node may have the only copy, so it is asked while it is connected. Waiting for it after it has
+        // disconnected would block this node, and the group's former nodes, forever.
         let (replica, peers) = (&context.groups[slot], &context.cluster.peers);
         let membership = replica.known_membership();
         let has_gone = |node: &NodeId| {

@@ -1,5 +1,5 @@
-//! Seals a group's log up to its state machine's newest backup barrier, which is an entry up to
-//! which the log must be uploaded at once. That keeps the backup only seconds old.
+//! Seals a group's log up to the newest *backup barrier*: an entry that the state machine marks so that the log up to
+//! it is uploaded at once. That keeps the backup only seconds old.
 //!
 //! - Only the leader seals for a barrier. Followers wait for its upload receipts.
 //! - An upload receipt is a log entry but not a barrier, so it triggers no further sealing in an idle
@@ -57,10 +57,11 @@ impl Offloading {
 }
 
 impl ArchivedLogs {
-    /// Schedules the sealing and the snapshot upload that a group's newest backup barrier demands. If
-    /// the group has moved to other nodes, its log is also sealed up to that move, so that it gets
-    /// uploaded. The former nodes keep their copies until the new nodes or the object store have the
-    /// whole log, and the new nodes may lack the space for it.
+    /// Schedules the sealing and the snapshot upload that a group's newest backup barrier demands.
+    ///
+    /// If the group has moved to other nodes, its log is also sealed up to the move, so that this part gets uploaded.
+    /// Otherwise the former nodes would have to keep their copies until the new nodes had the whole log, and the new
+    /// nodes may lack the space for it.
     pub(crate) fn follow_barrier<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -95,9 +96,9 @@ impl ArchivedLogs {
         }
         let sealed = &replica.files.sealed;
         let log = context.io.wal.entries(replica.group.0);
-        // The wanted entry may have been uploaded to another object store and truncated here. In that
-        // case, upload a later entry. Only then does the backup see the gap in the stored log when it
-        // makes a restore point, and request a new snapshot.
+        // The wanted entry may have been uploaded to another object store and truncated here. In that case, upload a
+        // later entry. That upload makes the gap in the stored log visible, so that the backup requests a new snapshot
+        // when it makes its next restore point.
         let wanted = match log {
             Some((first, _)) if sealed.last_index() < wanted => wanted.max(first),
             _ => wanted,

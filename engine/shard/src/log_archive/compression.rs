@@ -1,7 +1,7 @@
 //! Compresses and hashes the entries of a sealed segment, on the core or on a background thread.
 //!
-//! - Both threads take the same steps, so the file and its pieces do not depend on which of them does.
-//! - The background thread handles no error. It leaves a refused entry to the core.
+//! - The file and its pieces are identical whichever thread does the work.
+//! - The background thread handles no errors. If the segment writer refuses an entry, the core deals with it.
 
 use std::collections::VecDeque;
 
@@ -75,9 +75,10 @@ impl Compression {
         }
     }
 
-    /// Compresses a slice of the first entry, if there is one, and returns about how many bytes that
-    /// was. The file ends with the entry `last`. If the writer refuses the entry, it stays at the
-    /// front of the queue.
+    /// Compresses a slice of the first entry, if there is one, and returns the slice's approximate size. The file ends
+    /// with the entry `last`.
+    ///
+    /// If the writer refuses the entry, the entry stays at the front of the queue.
     pub(super) fn append(&mut self, last: u64) -> Result<usize, SegmentError> {
         let Some(entry) = self.entries.front() else {
             return Ok(0);

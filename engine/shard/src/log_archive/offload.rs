@@ -1,5 +1,4 @@
-//! Offloading, in which leaders upload sealed segments to the object store and confirm each upload
-//! in the group's log.
+//! Offloading: leaders upload sealed segments to the object store, and confirm each upload in the group's log.
 //!
 //! ```text
 //! sealed segment -> uploaded, read back, published -> receipt in the group's log
@@ -111,8 +110,8 @@ pub struct StoreCounts {
     pub guessed_used_bytes: u64,
     /// The prefetched bytes that were evicted without having been read.
     pub guessed_wasted_bytes: u64,
-    /// The number of times that a group's store maintenance ran, which expires, merges and deletes
-    /// its files in the store.
+    /// The number of times that a group's store maintenance ran. Maintenance expires, merges and deletes the group's
+    /// files in the store.
     pub chores: u64,
     /// The number of times that a group's store maintenance failed and had to be tried again.
     pub chores_failed: u64,
@@ -179,8 +178,8 @@ pub trait StoreClient {
         None
     }
 
-    /// Returns since when the store has been refusing files, in seconds since the Unix epoch, and
-    /// its last response. Returns `None` while it accepts files.
+    /// Returns the time since which the store has been refusing files, in seconds since the Unix epoch, and its last
+    /// response. Returns `None` while it accepts files.
     fn refusal(&self) -> Option<(u64, Arc<str>)> {
         None
     }
@@ -203,7 +202,7 @@ pub(crate) struct Offloading {
     proposed_receipts: Vec<(u32, Term, Index)>,
     /// The time at which the store client is next informed which groups this core leads.
     tend_at: Time,
-    /// The slot that is offered an upload first, which rotates so that no group starves.
+    /// The slot of the group that gets the first chance to upload. It rotates, so that no group starves.
     first_slot: u32,
     /// The groups that this core leads, by slot.
     pub(crate) led: BTreeMap<u32, LedGroup>,
@@ -211,7 +210,7 @@ pub(crate) struct Offloading {
     pub(crate) surveys: usize,
     /// The counter for the tokens of the log reads that surveys make.
     pub(crate) last_token: u64,
-    /// The groups that must upload a snapshot, by slot, each with the snapshot's minimum log index.
+    /// The groups that must upload a snapshot, by slot. The value is the lowest log index that the snapshot may have.
     pub(crate) states_due: BTreeMap<u32, Index>,
     /// The store client's messages about stored snapshots, each with the slot of its group.
     pub(crate) state_events: Vec<(u32, Event)>,
@@ -219,8 +218,8 @@ pub(crate) struct Offloading {
     pub(crate) old_answers: Vec<(u64, machine::old_history::FileAnswer)>,
     pub(crate) standing: Standing,
     pub(super) peer_stores: PeerStores,
-    /// The id (*origin*) of this fork of the cluster's history, if a peer has reported it. The node
-    /// needs the id to recognize its object store.
+    /// The *origin*, which identifies this fork of the cluster's history, if a peer has reported it. The node needs the
+    /// origin to recognize its object store.
     pub(crate) peers_origin: Option<u64>,
     /// The number of the cluster, once it was sent to the store client.
     pub(crate) cluster: Option<u64>,
@@ -242,7 +241,7 @@ impl Offloading {
         self.store_client.as_deref()
     }
 
-    /// Returns whether the store fails, or is not known to be this cluster's.
+    /// Returns whether the store is failing, or has not been verified to belong to this cluster.
     pub(crate) fn doubts_store(&self) -> bool {
         !self.standing.is_own || self.store().is_some_and(|store| store.refusal().is_some())
     }
@@ -317,7 +316,7 @@ impl ArchivedLogs {
             return;
         }
         self.offloading.look_again = false;
-        // This covers the replicas that have joined the core since the store was identified.
+        // Repeat the announcement for replicas that were added to the core after the store was identified.
         self.offloading.announce_store(context);
         self.remove_all_unneeded(context, now);
         let first = self.offloading.first_slot;
@@ -343,8 +342,8 @@ impl ArchivedLogs {
         match event {
             Event::Surveyed { term, log } => self.offloading.surveyed(slot, term, log, now),
             Event::Damaged(first) => {
-                // The damaged file would block all later uploads. Delete it if the log still has
-                // its entries, so that they can be sealed again.
+                // The damaged file would block all later uploads. Delete it if the log still has its entries, so that
+                // they can be sealed again.
                 let log = context.io.wal.entries(group);
                 let is_in_log = log.is_some_and(|log| log.0 <= first);
                 if is_in_log && !self.sealing.is_sealing(slot) {

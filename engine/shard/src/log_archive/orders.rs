@@ -1,8 +1,9 @@
-//! The messages between a shard and its object store client, by which a leader checks the stored log
-//! and stores snapshots. A *timeline* is one fork of a cluster's history, such as a restore begins, and
-//! its *origin* is the recorded time at which it began. A store's *identity* is an object in the store
-//! that names the cluster and the origin. *Old history* is the past transfers that are not kept in
-//! memory.
+//! The messages between a shard and its object store client. A leader uses them to check the stored log and to store
+//! snapshots.
+//!
+//! A *timeline* is one fork of a cluster's history; a restore, for example, begins a new one. A timeline's *origin* is
+//! the recorded time at which it began. A store's *identity* is an object in the store that names the cluster and the
+//! origin. *Old history* means the past transfers that are not kept in memory.
 //!
 //! ```text
 //! Survey -> Surveyed -> Accept or Refuse
@@ -28,8 +29,8 @@ pub struct StoredLog {
     pub last: u64,
     /// True if the store has never had an entry of the group.
     pub is_new: bool,
-    /// The last entry that could be read. Its head has the leader's clock, so it differs between two diverged
-    /// copies of a cluster even if their terms and commands are equal.
+    /// The last entry that could be read. Its head has the leader's timestamp, so the entry differs between two
+    /// diverged copies of a cluster even if the term and the command are equal.
     pub entry: Option<OwnedEntry>,
     /// If the newest segment is missing or damaged, the last index of the log without that segment, or 0.
     pub lost_after: Option<u64>,
@@ -55,7 +56,7 @@ pub enum Mismatch {
     /// The stored entry with this index cannot be read, and no upload receipt in the group's log
     /// confirms it.
     Unreadable(u64),
-    /// The store lacks earlier uploads, and too many of the group's voters have another store.
+    /// The store lacks earlier uploads, and too many of the group's voters use a different store.
     OtherStore,
 }
 
@@ -63,7 +64,8 @@ pub enum Mismatch {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Standing {
-    /// The origin of the cluster's timeline, if the store's identity was found to name it.
+    /// The origin (start time) of the cluster's current timeline, once the node has verified that the store's identity
+    /// object names this origin.
     pub origin: Option<u64>,
     /// True if the node has long been unable to check the store's identity, because it does not know
     /// the origin of the cluster's timeline.
@@ -89,15 +91,14 @@ pub enum Order {
     Survey {
         /// The cluster's number.
         cluster: u128,
-        /// The leader's term, which the answer repeats.
+        /// The leader's term, which is echoed in the answer.
         term: u64,
     },
     /// Reports that the stored log, which ends at this index, matches the leader's log.
     Accept(u64),
     /// Reports that the stored log does not match the leader's log.
     Refuse(Mismatch),
-    /// The group is being backed up, so its log may expire only when no kept restore point needs
-    /// it.
+    /// The group is being backed up, so its stored log may expire only when no retained restore point needs it.
     KeepForBackup,
     /// Stores a snapshot and its chapters.
     StoreState {
@@ -114,7 +115,7 @@ pub enum Order {
     Piece(u64, Option<Bytes>),
     /// Reads a part of a file of old history. Followers may send this too.
     ReadOld {
-        /// A number that the answer repeats.
+        /// A request id that is echoed in the answer.
         token: u64,
         /// True if the file is read from the store that the cluster used before.
         is_previous: bool,
@@ -127,7 +128,7 @@ pub enum Order {
     },
     /// Stores a file of old history, and reads it back.
     StoreOld {
-        /// A number that the answer repeats.
+        /// A request id that is echoed in the answer.
         token: u64,
         /// The file's number.
         file: u64,
@@ -139,7 +140,7 @@ pub enum Order {
     LearnSplits(Vec<machine::ownership::Split>),
     /// Lists chapters, as [`machine::old_history::FileOrder::List`] describes.
     ListOld {
-        /// A number that the answer repeats.
+        /// A request id that is echoed in the answer.
         token: u64,
         /// The number of the first file.
         file: u64,
@@ -169,7 +170,7 @@ pub enum Event {
     },
     /// The client needs a piece of one of the snapshot's files.
     Read {
-        /// A number that the answer repeats.
+        /// A request id that is echoed in the answer.
         token: u64,
         /// The file.
         name: Name,

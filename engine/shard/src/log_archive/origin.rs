@@ -1,8 +1,8 @@
 //! Passes the cluster's *origin* to nodes that have no replica of group 0. The origin is the recorded
 //! time at which this fork (timeline) of the cluster's history began.
 //!
-//! Group 0 records the origin, and a node uses its object store only if the identity object in that
-//! store names the same one. Any node that has verified the store can pass the origin on.
+//! Group 0 records the origin, and a node uses its object store only if the identity object in that store names the
+//! same origin. Any node that has verified the store can pass the origin on.
 
 use machine::ids::GroupId;
 use net::transport::{ConnectionId, Transport};
@@ -14,9 +14,10 @@ use crate::peers::frames;
 use crate::peers::request_kinds::ORIGIN;
 
 impl Offloading {
-    /// Asks all peers for the origin if this node lacks it: at once if group 0 lives on other nodes,
-    /// and otherwise after a while. Before the first membership change no request is needed, because
-    /// every node has a replica of group 0.
+    /// Asks all peers for the origin if this node lacks it: at once if group 0 lives on other nodes, and otherwise
+    /// after a while.
+    ///
+    /// Before the first membership change, no request is needed, because every node has a replica of group 0.
     pub(super) fn request_origin<I: Interfaces>(&self, context: &mut Context<'_, I>) {
         let mut replicas = context.groups.replicas.iter();
         let is_elsewhere = context

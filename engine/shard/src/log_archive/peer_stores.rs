@@ -1,12 +1,12 @@
 //! Compares a leader's object store with those of its group's other voters.
 //!
-//! The log that a leader uploads to a wrong store is missing from the right one, and a receipt that
-//! names no store even makes every replica delete its copies. If the leader's store lacks earlier uploads, either the cluster is moving to a new store or this
-//! node is misconfigured. Only the other nodes can tell which, so the leader asks them before it
-//! uploads there.
+//! If a leader uploads entries to the wrong store, the right store never gets them. An upload receipt that names no
+//! store even makes every replica delete its local copies. If the leader's store lacks earlier uploads, either the
+//! cluster is moving to a new store or this node is misconfigured. Only the other nodes can tell which, so the leader
+//! asks them before it uploads there.
 //!
-//! - A voter objects if it knows the identity of its own store, and that differs from the identity of
-//!   the leader's store.
+//! - A voter objects if it knows the identity of its own store, and that identity differs from the identity of the
+//!   leader's store.
 //! - The leader needs a quorum of voters who do not object, and they must outnumber those who do.
 //! - Only recent answers on the present connections count.
 
@@ -55,8 +55,7 @@ impl PeerStores {
         self.query_at = now.plus(QUERY_EVERY_NS);
         let peers = context.cluster.peers.iter();
         for connection in peers.filter_map(|peer| peer.connection) {
-            // A question that cannot be sent is repeated for as long as a leader's check of the store
-            // needs the answer.
+            // If the question cannot be sent, it is repeated for as long as a leader needs the answer.
             let _ = (context.io.transport).send(connection, frames::request(STORE, QUESTION, 0));
         }
     }
@@ -93,7 +92,7 @@ impl Offloading {
         (objecting > 0 && !is_awaited).then_some(false)
     }
 
-    /// Handles a peer's question about this node's store, or its answer about its own.
+    /// Handles a peer's question about this node's object store, or a peer's answer that names the peer's store.
     pub(crate) fn receive_store(
         &mut self,
         transport: &mut dyn Transport,

@@ -30,7 +30,7 @@ use crate::log_archive::offload::{LookupOutcome, LookupResult};
 use crate::metrics::counts::HistoryCounts;
 use crate::turn::reply::Status;
 
-/// The bit that marks the token of a log read as belonging to a read of the archived log.
+/// The flag bit in a log read's token which shows that the read serves a client of the archived log.
 const READ_BIT: u64 = 1 << 61;
 /// The number of entries that one log read covers at most, since each may need a separate disk
 /// read.
@@ -68,8 +68,8 @@ impl Reads {
             .retain(|reading| reading.connection != connection);
     }
 
-    /// Handles the result of a log read if it belongs to a read of the archived log, and otherwise
-    /// returns it to the caller.
+    /// Handles the result of a log read if that read serves a client of the archived log. Otherwise returns the result
+    /// to the caller.
     pub(crate) fn have_read(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));

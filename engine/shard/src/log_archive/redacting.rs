@@ -1,16 +1,19 @@
-//! Rebuilds the local sealed segments that have erased keys.
+//! Redaction: rebuilds the local sealed segments that still contain erased encryption keys, and zeroes those keys.
 //!
 //! ```text
 //! log purged -> each segment is scanned -> one with erased keys is rebuilt under its name, like a merge
 //! ```
 //!
-//! - A segment that waits for the object store is redacted too, because the store may be away for long.
-//! - A group's erasures are taken when the purge begins. By its end the log has released the entries that they
-//!   cover. If the repair of a log block gets a redacted entry all the same, the block's checksums refuse it.
-//! - A segment is scanned once after a start, and again only if it has a key of a newly erased owner.
-//! - An entry that has erased data in clear cannot be redacted. With an object store, it is uploaded, and the backup
-//!   decides how long it stays. Without one, those data are blanked. The log's first entry, which has no command, is
-//!   given up before that, so the backup in a later store begins with a snapshot and never replays a blanked entry.
+//! - A segment that waits for the object store is redacted too, because the store may be unavailable for a long time.
+//! - The list of a group's erasures is recorded when the purge of the log begins. When the purge ends, the log no
+//!   longer has the affected entries. If a redacted entry is nevertheless used to repair a log block, the block's
+//!   checksums reject it.
+//! - A segment is scanned once after a start, and again only if it has a key whose owner (such as an account) was
+//!   erased since.
+//! - Zeroing keys does not help if an entry contains erased data as plaintext. With an object store, such an entry is
+//!   uploaded, and the backup's retention decides how long it stays. Without a store, the plaintext is overwritten with
+//!   zeros (*blanked*). The log's first entry, which has no command, is deleted beforehand. A later backup must then
+//!   begin with a snapshot, and never replays a blanked entry.
 //! - A damaged segment stays as it is.
 
 use std::collections::BTreeMap;
@@ -55,7 +58,7 @@ struct Scan {
 enum Step {
     /// The step has read about this many bytes, and the scan continues.
     Continues(usize),
-    /// The segment must be replaced by one with its entries from this index on, which may be none.
+    /// The segment must be rebuilt with only its entries from this index on. That may leave no entries.
     Rebuild(SealedSegment, u64),
     Done,
 }
@@ -103,7 +106,7 @@ impl GroupRedaction {
             return Step::Rebuild(file, 2);
         }
         let must_blank = may_blank && scan.owners.last_in_clear > 0;
-        // A segment that was merged or deleted meanwhile is passed over, and a rebuilt one is scanned again.
+        // Skip a segment that was merged or deleted meanwhile. Scan it again if it was rebuilt.
         match sealed.same_file(&scan.file) {
             None => {}
             Some(_) if must_blank || is_intact && scan.has_erased_keys => {
@@ -159,7 +162,7 @@ impl ArchivedLogs {
         }
     }
 
-    /// Performs one step of a redaction, which may start a builder. Returns the bytes that it has read.
+    /// Performs one step of a redaction, which may start to rebuild a segment. Returns the number of bytes read.
     pub(crate) fn redaction_step<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -30,8 +30,8 @@ use crate::log_archive::redacting::Redactions;
 use crate::log_archive::segment_builder::{BuildStep, SegmentBuilder};
 use crate::mutants::{Mutant, is_planted};
 
-/// The bit that marks the token of a log read as belonging to sealing. The tokens of reads for
-/// lagging followers count up from 1.
+/// The flag bit in a log read's token which shows that sealing issued the read. The tokens of reads for lagging
+/// followers count up from 1.
 const READ_BIT: u64 = 1 << 62;
 
 /// The state of one shard's sealing.
@@ -265,9 +265,9 @@ impl ArchivedLogs {
                 if now() < self.sealing.retry_at {
                     return NextRun::Wait(Some(self.sealing.retry_at));
                 }
-                // A partly uploaded file may be split even if there is no room. It blocks the
-                // uploads until it is split, and only uploads can free space. A purge does not wait
-                // for room either, because `is_cut_off` counts what it moves here as part of the log.
+                // A partly uploaded file may be split even if there is no room, because it blocks the uploads that
+                // would free space. A purge of erased keys does not wait for room either, because `is_cut_off` counts
+                // the bytes that the purge seals as part of the log.
                 let has_room =
                     self.has_room(context, &options, now()) || context.io.wal.is_purging();
                 let may_seal = |slot: &u32| has_room || self.cut(context, *slot).is_some();
@@ -388,8 +388,8 @@ impl ArchivedLogs {
         self.sealing.want(builder.slot, replica);
     }
 
-    /// Handles a first entry of a segment that could not be read. The read is retried several
-    /// times, and then the entry is skipped, to be fetched from a peer by the backfill.
+    /// Handles a failure to read the first entry of a segment. The read is retried several times. Then the entry is
+    /// skipped, and the backfill later fetches it from a peer.
     fn pass_over<I: Interfaces>(&mut self, context: &mut Context<'_, I>, index: u64, now: Time) {
         let Some(slot) = self.sealing.builder.as_ref().map(|builder| builder.slot) else {
             return;

@@ -63,14 +63,14 @@ pub(crate) struct SegmentBuilder {
     pub(crate) first: u64,
     /// The index of the last entry to seal. The file ends earlier if it reaches `file_bytes`.
     pub(crate) last: u64,
-    /// The background thread holds this lock while it compresses. The core gives the builder no entries
-    /// meanwhile, so it never waits for that.
+    /// The background thread holds this lock while it compresses. The core gives the builder no entries meanwhile, so
+    /// the core never waits for the lock.
     compression: Arc<Mutex<Compression>>,
     /// True if the entries that were read last are worth offering to the background thread.
     may_offer: bool,
     source: Source,
     redactor: Option<Arc<dyn Redactor>>,
-    /// True if erased data that entries hold unencrypted are zeroed too, and not only erased keys.
+    /// True if the builder zeroes not only erased keys, but also erased data that entries contain as plaintext.
     is_blanking: bool,
     /// The index of the next entry to read.
     next: u64,
@@ -379,8 +379,8 @@ mod tests {
         lock(&builder.compression).writer.next_index() - 1
     }
 
-    /// Returns a builder that has read `count` entries of 100,000 bytes from the log. The one with the
-    /// index `corrupt` has a wrong checksum.
+    /// Returns a builder that has read `count` entries of 100,000 bytes from the log. The entry with the index
+    /// `corrupt` has a wrong checksum.
     fn having_read(count: u64, corrupt: u64) -> SegmentBuilder {
         let options = History {
             codec: Codec::Plain,
@@ -409,7 +409,7 @@ mod tests {
         offered
     }
 
-    /// Lets the core take all remaining steps at this time, and returns the file.
+    /// Runs all remaining steps on the calling thread at the time `now`, and returns the file.
     fn completed(mut builder: SegmentBuilder, now: Time) -> Vec<u8> {
         let (mut archive, mut ended) = (MemoryStore::new(0).archive(), Vec::new());
         while let BuildStep::Continues(_) = builder.step(&mut archive, now) {}

@@ -1,8 +1,7 @@
-//! The survey, by which a leader checks that the log in the object store is a part of its own log.
+//! The *survey*: a leader's check that the log in the object store is a part of its own log.
 //!
-//! A copy of a cluster, or a cluster that lost entries, has the same cluster number and the same log
-//! indexes as the one that filled the store. If it uploaded, the store would mix entries of two
-//! diverged logs.
+//! A copy of a cluster, or a cluster that lost entries, has the same cluster number and the same log indexes as the
+//! cluster that filled the store. If such a cluster uploaded, the store would mix entries of two diverged logs.
 //!
 //! - A leader writes nothing to the store until a survey in its term has passed. A failed upload
 //!   calls for another survey, because somebody else may have stored entries.
@@ -10,8 +9,8 @@
 //!   that a predecessor can have uploaded, and every upload receipt.
 //! - If the last stored entry matches the leader's entry at that index, so do all earlier ones.
 //! - If no copy of that entry is left on this node, only its term can be checked.
-//! - If the newest segment is lost and has no receipt, the leader uploads its own entries in its place,
-//!   unless a stored snapshot shows that another cluster has confirmed that segment.
+//! - If the store's newest segment is lost and has no receipt, the leader uploads its own entries in its place. It does
+//!   not if a stored snapshot shows that another cluster has confirmed that segment.
 //! - Upload receipts for entries beyond the end of the stored log refer to another store, and are
 //!   forgotten once the other voters have accepted the change of stores.
 
@@ -30,7 +29,7 @@ use crate::log_archive::ArchivedLogs;
 use crate::log_archive::offload::Offloading;
 use crate::log_archive::orders::{Mismatch, Order, StoredLog};
 
-/// The bit that marks the token of a log read as belonging to a survey.
+/// The flag bit in a log read's token which shows that a survey issued the read.
 const READ_BIT: u64 = 1 << 58;
 /// The pause before a stored log that did not match the leader's is checked again, in nanoseconds.
 const REFUSED_RETRY_NS: u64 = 20_000_000_000;
@@ -61,7 +60,7 @@ pub(crate) struct LedGroup {
     pub(crate) barrier: Option<Index>,
     /// The index of the newest stored snapshot, or 0.
     pub(crate) newest_state: u64,
-    /// The index of a snapshot whose upload waits until the log is uploaded that far, or 0.
+    /// The index of a snapshot that may be uploaded only after the log up to that index, or 0.
     pub(crate) waiting_state: u64,
 }
 
@@ -292,7 +291,7 @@ fn mismatch(replica: &Replica, log: &StoredLog, own: Option<&OwnedEntry>) -> Opt
     let sealed = &replica.files.sealed;
     let is_confirmed = |index| index == 0 || sealed.stored().holding(index).is_some();
     let is_end_own = match log.lost_after.filter(|_| !is_confirmed(log.last)) {
-        // A snapshot is stored only after the receipt for its entries, so the leader must have missed it.
+        // A snapshot is stored only after the receipt for its entries, so the leader must have missed that receipt.
         Some(end) if log.newest_state > end => {
             log.entry.is_some() && sealed.skipped_upto > log.last
         }

@@ -7,14 +7,14 @@
 //!
 //! - The state in memory was built while the entries were intact, so a snapshot of it can replace
 //!   them. Later entries are in the log or still in memory.
-//! - If the node restarts before the snapshot is durable, it finds the damage as usual. The replica
-//!   then counts in no commit quorum until its peers have sent the missing entries, and votes only for
-//!   a candidate whose log is as up to date as its own was. So no acknowledged entry is lost.
+//! - If the node restarts before the snapshot is durable, it finds the damage as usual. The replica then counts in no
+//!   commit quorum until its peers have sent the missing entries, and votes only for a candidate whose log is as up to
+//!   date as the replica's log was before the damage. So no acknowledged entry is lost.
 //! - A corrupt record whose group cannot be read may belong to any group, so every group of the
 //!   core takes a snapshot.
 //! - These snapshots are taken even if regular snapshots are off (`snapshot_bytes` is 0).
-//! - If a state machine does not support snapshots, its replica gets the entries from its peers at the
-//!   next start. That does not concern the ledger, which supports them.
+//! - If a state machine does not support snapshots, its replica gets the entries from its peers at the next start. The
+//!   ledger does support snapshots.
 
 use machine::ids::{EntryId, Index, Time};
 use wal::Damage;
@@ -26,7 +26,7 @@ use crate::log_space::LogSpace;
 use crate::snapshot::Snapshots;
 
 impl LogSpace {
-    /// Schedules snapshots that cover damage which the scrub found and which cannot be repaired.
+    /// Schedules snapshots to cover the damage that the scrub has found and that cannot be repaired.
     pub(crate) fn cover_damage<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -1,5 +1,4 @@
-//! Gap repair, in which a replica that lost entries fetches them from the other replicas when no
-//! leader sends them.
+//! Gap repair: if a replica has lost entries and no leader sends them, the replica fetches them from its peers.
 //!
 //! ```text
 //! intact entries before the loss -> lost entries fetched from any peer
@@ -16,10 +15,10 @@
 //! - Entries that are missing at the end of the log are appended normally. Entries that are missing
 //!   in the middle are restored in memory. They are then rewritten in one block with all later
 //!   entries, or covered by a snapshot ([`crate::log_space::corruption_snapshot`]).
-//! - The replica may lead only once the restored entries are durable, because a leader overwrites the
-//!   damaged logs of the others, which hold the last durable copies.
-//! - If the group has a leader, it sends the entries as it does to any follower. Only entries that
-//!   the leader lacks on its own disk are still requested from the others.
+//! - The replica may lead only once the restored entries are durable, because until then the others' damaged logs hold
+//!   the only durable copies, and a leader overwrites those logs.
+//! - If the group has a leader, the leader sends the entries as it does to any follower. Only entries that the leader
+//!   lacks on its own disk are still requested from the others.
 
 use bytes::Bytes;
 use machine::ids::{EntryId, Index, NodeId, Term, Time};
@@ -39,8 +38,8 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::request_kinds::LEADING_TO;
 use crate::turn::{decide, persist};
 
-/// The bit that marks the token of a log read as belonging to a gap repair. The remaining bits hold
-/// the group's slot.
+/// The flag bit in a log read's token which shows that a gap repair issued the read. The remaining bits hold the
+/// group's slot.
 const READ_BIT: u64 = 1 << 59;
 
 /// The time after which a repaired replica may lead even though the repair is not durable yet, for
@@ -62,9 +61,10 @@ struct GapRepair {
     refilled_at: Option<Time>,
     /// The log position at which the rewritten entries become durable.
     rewritten: Option<Lsn>,
-    /// The first intact entry after the hole in this node's log. If a peer cannot prove that its
-    /// copy of a lost entry precedes `lost_end`, later requests ask it to prove that the copy
-    /// precedes this entry.
+    /// The first intact entry after the hole in this node's log.
+    ///
+    /// If a peer cannot prove that its copy of a lost entry precedes `lost_end`, later requests ask the peer to prove
+    /// that the copy precedes this entry.
     behind_hole: Option<EntryId>,
     was_refused: bool,
     /// The index of an entry that the log lists but cannot read.
@@ -108,8 +108,7 @@ impl GapRepairs {
         });
     }
 
-    /// Makes a replica fetch the entries up to `end`, which replaces the goal of any repair in
-    /// progress.
+    /// Makes a replica fetch the entries up to `end`. If a repair is in progress, `end` becomes its new goal.
     pub(crate) fn redirect(&mut self, slot: u32, end: EntryId) {
         match self.of(slot) {
             Some(one) => (one.lost_end, one.trusts_log, one.behind_hole) = (end, false, None),

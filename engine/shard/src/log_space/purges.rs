@@ -1,7 +1,8 @@
-//! Decides when a core purges its log, so that a secret which a state machine has discarded leaves the disk.
+//! Decides when a core *purges* its log, which removes from the disk the secrets that its state machines have
+//! discarded.
 //!
-//! The log overwrites its files by itself. Truncation releases their entries for it, and so replaces every snapshot
-//! that is older than the purge.
+//! The log overwrites its own files once truncation has released their entries. Truncation needs new snapshots, so a
+//! purge also replaces every older snapshot.
 
 use machine::ids::Time;
 
@@ -10,8 +11,7 @@ use crate::log_archive::ArchivedLogs;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 
-/// The minimum time between the beginnings of two purges, each of which costs a snapshot of every changed
-/// group.
+/// The minimum time between the starts of two purges. Each purge costs a snapshot of every group that has changed.
 const INTERVAL_NS: u64 = 30 * MINUTE_NS;
 
 /// The delay of the first purge after a start. That purge makes up for any that the previous

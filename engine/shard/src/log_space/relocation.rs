@@ -1,5 +1,4 @@
-//! Relocation, which rewrites entries at the end of the log when they keep its oldest segment from
-//! being recycled.
+//! Relocation: copies entries to the end of the log if they keep the log's oldest segment from being recycled.
 //!
 //! A group without a leader or a quorum commits nothing, so no snapshot can cover its last entries.
 //! All groups of a core share one log, and they would all stop if those entries pinned a segment

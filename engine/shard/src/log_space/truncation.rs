@@ -107,8 +107,8 @@ impl LogSpace {
     }
 }
 
-/// Returns the highest index that all live followers have, so that the leader can keep the later
-/// entries for them. Returns `u64::MAX` if this replica does not lead.
+/// Returns the highest index that all live followers have, so that the leader can keep the later entries for those
+/// followers. Returns `u64::MAX` if this replica does not lead.
 fn needed_from(replica: &Replica) -> u64 {
     if replica.raft.role() != Role::Leader {
         return u64::MAX;

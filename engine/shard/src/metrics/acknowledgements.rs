@@ -4,8 +4,8 @@
 //! form the quorum.
 //!
 //! - The entries that one turn proposes for a group count as one proposal.
-//! - A group remembers a bounded number of proposals. If a follower lags further, the older ones are thinned
-//!   out, so that it gets fewer samples, but true ones.
+//! - A group remembers a bounded number of proposals. If a follower lags further, some of the older proposals are
+//!   dropped. That follower then yields fewer samples, but they are still accurate.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -13,7 +13,8 @@ use std::ops::RangeInclusive;
 use machine::ids::{Index, NodeId, Term, Time};
 use raft::raft::Raft;
 
-/// The most proposals that a group remembers. The newest quarter is never thinned out.
+/// The maximum number of proposals that a group remembers. When older proposals are dropped, the newest quarter is
+/// always kept.
 const PROPOSALS_MAX: usize = 128;
 
 /// A message in which a follower has acknowledged entries that it had not acknowledged before.
@@ -73,8 +74,8 @@ impl Acknowledgements {
         }
     }
 
-    /// Returns what a follower has acknowledged with a message that `raft` has just handled, and that had
-    /// arrived at this time.
+    /// Returns the proposals that a follower has newly acknowledged. Call it right after `raft` has handled the
+    /// follower's message, with the time at which that message arrived.
     #[inline(never)]
     pub(crate) fn heard(
         &mut self,

@@ -4,9 +4,9 @@
 //! exactly, once for each request. The rest comes from a random sample of the events, which feeds three
 //! sketches of frequent items.
 //!
-//! - The distance between samples follows the load, so that a core takes about [`SAMPLES`] in each eighth of a
-//!   second. Under a lighter load every event counts. An event that is not sampled is never looked at.
-//! - A sample weighs as much as that distance, so the estimates are unbiased at any load.
+//! - The distance between samples (the *stride*) adapts to the load, so that a core takes about [`SAMPLES`] in each
+//!   eighth of a second. Under a lighter load every event counts. An event that is not sampled is never looked at.
+//! - A sample's weight is the stride, so the estimates are unbiased at any load.
 //! - The figures cover the present window of ten seconds and the one before.
 //! - Events count as they were sent, whether or not the ledger accepts them.
 
@@ -29,10 +29,10 @@ const PERIOD_NS: u64 = 125_000_000;
 const BURST_SAMPLES: u64 = 512;
 /// The length of a window in nanoseconds.
 const WINDOW_NS: u64 = 10_000_000_000;
-/// The most accounts, clients and ledgers that a core reports.
+/// The maximum length of each list (accounts, clients and ledgers) that a core reports.
 pub const LISTED_MAX: usize = 100;
 
-/// Events that lie one after the other in a request.
+/// A run of consecutive events in a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Events<'a> {
     /// The bytes of all events.
@@ -46,8 +46,7 @@ pub struct Events<'a> {
 }
 
 impl Events<'_> {
-    /// The placeholder for a request that names no account and no ledger, which counts as one
-    /// event.
+    /// The placeholder for a request that names no account and no ledger. Such a request counts as one event.
     const OPAQUE: Events<'static> = Events {
         bytes: &[0],
         event_bytes: 1,
@@ -72,7 +71,7 @@ pub struct BusiestReport {
     pub clients: Vec<(String, u64)>,
     /// The ledgers with their estimated numbers of events, the busiest first.
     pub ledgers: Vec<(String, u64)>,
-    /// The number of each operation, with its exact numbers of calls and of events.
+    /// Each operation's code, with the exact counts of its calls and its events.
     pub operations: Vec<(u8, [u64; 2])>,
 }
 
@@ -83,7 +82,7 @@ struct Window {
     accounts: Sketch<u128>,
     clients: Sketch<String>,
     ledgers: Sketch<u32>,
-    /// The calls and the events, by the number of their operation.
+    /// The counts of calls and of events, indexed by operation code.
     operations: Vec<[u64; 2]>,
 }
 
@@ -91,7 +90,7 @@ struct Window {
 #[derive(Debug)]
 struct Sampler {
     random: SplitMix64,
-    /// The mean distance between two samples, and the events that pass before the next one.
+    /// The mean distance between two samples. `skip` is the number of events to skip before the next sample.
     stride: u64,
     skip: u64,
     /// The start of the sampling period, followed by its number of events and its number of samples
@@ -107,7 +106,7 @@ impl Sampler {
         self.skip = self.random.below(stride);
     }
 
-    /// Begins a new period, with the stride that would have suited the last one.
+    /// Begins a new period, with a stride that is computed from the previous period's load.
     fn next_period(&mut self, now: Time) {
         let periods = now.since(std::mem::replace(&mut self.began, now)) / PERIOD_NS;
         let events = std::mem::take(&mut self.events) / periods.max(1);
@@ -174,7 +173,8 @@ impl Busiest {
         self.count_with(self.find_events, operation, body, calls, caller, now);
     }
 
-    /// Counts a request to another state machine than the ledger. Each command of a batch is a call with one event.
+    /// Counts a request to a state machine other than the ledger. Each command of a batch counts as a call with one
+    /// event.
     #[inline(never)]
     pub(crate) fn count_commands(
         &mut self,
@@ -236,7 +236,7 @@ impl Busiest {
         }
     }
 
-    /// Returns the figures at the time `now`, of a core that has run since `opened_at`.
+    /// Returns the figures as of `now`. `opened_at` is the time at which the core started.
     pub(crate) fn report(&self, opened_at: Time, now: Time) -> BusiestReport {
         let first = (now.0 / WINDOW_NS).saturating_sub(1);
         let windows = || self.windows.iter().filter(|window| window.number >= first);
@@ -258,8 +258,8 @@ impl Busiest {
 }
 
 impl Window {
-    /// Counts one sampled event. The number 0 stands for no account or ledger, as in the post of a pending
-    /// transfer.
+    /// Counts one sampled event. The number 0 stands for no account or ledger, for example in an event that posts a
+    /// pending transfer.
     fn add(&mut self, events: &Events<'_>, nth: usize, stride: u64) {
         let event = &events.bytes[nth * events.event_bytes..][..events.event_bytes];
         let account = |at: &usize| Some(u128::from_le_bytes(*event.get(*at..)?.first_chunk()?));

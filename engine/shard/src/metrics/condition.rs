@@ -1,4 +1,4 @@
-//! Tracks the current problems of a core, and since when each has existed.
+//! Tracks the current problems of a core, and the time at which each began.
 //!
 //! The beginning and the end of a problem are each reported once, as a notice. While it lasts, the
 //! problem appears in the status.

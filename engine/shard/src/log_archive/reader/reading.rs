@@ -54,8 +54,8 @@ impl ArchivedRead {
         is_cut || self.out.len() + size_of::<PieceHead>() >= limits::HISTORY_REPLY_BYTES
     }
 
-    /// Returns whether the read has taken so long that it should reply with the entries that it
-    /// has. A slow disk thus causes shorter replies and no timeouts.
+    /// Returns whether the read has taken so long that it should reply with the entries that it has. A slow disk thus
+    /// causes shorter replies instead of timeouts.
     pub(super) fn is_late(&self, now: Time) -> bool {
         let is_between_reads = matches!(self.source, Source::Look) && !self.is_fresh();
         is_between_reads && now.since(self.began) >= limits::HISTORY_WAIT_NS / 10
@@ -74,7 +74,7 @@ impl ArchivedRead {
         let mut room = Vec::new();
         let unpacked = entry_head.unpack(payload, crc, &mut room);
         let (payload, crc) = unpacked.unwrap_or((payload, crc));
-        // A reader gets the entry as its client sent it, so the head shows neither packing nor a level.
+        // The client gets the original, unpacked payload, so clear the packing flag and the format level in the head.
         self.give_plain(index, term, entry_head.plain().as_bytes(), crc, payload);
     }
 

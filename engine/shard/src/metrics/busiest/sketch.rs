@@ -1,12 +1,14 @@
-//! A sketch of frequent items by Misra and Gries, with weights.
+//! A weighted Misra-Gries sketch, which finds frequent items.
 //!
-//! - When it has too many keys, it subtracts the median weight from all, and drops those that have none left.
+//! - When the sketch has too many keys, it subtracts the median weight from every key, and drops the keys that have no
+//!   weight left.
 //! - A weight is therefore never too high, and too low by at most 1/256 of the sum of all weights.
 
 use std::collections::BTreeMap;
 
 const KEYS_MAX: usize = 512;
-/// The fewest samples with which a key is reported. A key with fewer may be no busier than all others.
+/// The minimum number of samples that a key needs to be reported. A key with fewer samples may be no busier than any
+/// other.
 const SAMPLES_MIN: u64 = 5;
 
 #[derive(Clone, Copy, Debug, Default)]
