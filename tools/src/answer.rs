@@ -62,8 +62,8 @@ impl Answer {
     }
 }
 
-/// Serializes a document as indented JSON with a final line break. Integers that a double cannot
-/// hold get a copy as a string.
+/// Serializes a document as indented JSON with a final line break. An integer that a double cannot hold is also written
+/// as a string.
 pub(crate) fn to_json(document: &impl Serialize) -> String {
     admin::json::write(document)
 }

@@ -28,7 +28,7 @@ const SECTIONS: [(&str, &str); 4] = [
     ("cluster", "Maintain"),
 ];
 
-/// The version, with the commit if the build was given one in `QUORATE_COMMIT`, as packages are.
+/// The version. It includes the commit if the build had `QUORATE_COMMIT` set, as builds of packages do.
 pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     let version = env!("CARGO_PKG_VERSION");
     option_env!("QUORATE_COMMIT").map_or(version.into(), |commit| format!("{version} ({commit})"))
@@ -200,8 +200,10 @@ impl Cli {
     }
 }
 
-/// Removes the environment variable of a global flag that was typed. Otherwise clap would refuse an
-/// invalid variable before it sees the flag that follows the subcommand.
+/// Detaches a global flag from its environment variable if the flag is on the command line.
+///
+/// Otherwise clap would refuse an invalid value in the variable before it sees the overriding flag after the
+/// subcommand.
 fn without_overridden_variable(flag: Arg, line: &[OsString]) -> Arg {
     let long = format!("--{}", flag.get_long().unwrap_or_default());
     let mut words = line.iter().filter_map(|word| word.to_str());

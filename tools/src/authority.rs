@@ -176,8 +176,8 @@ impl Authority {
         ))
     }
 
-    /// Returns the parameters of an authority's own certificate. They are derived from its name for
-    /// each signature, so the certificate need not be parsed.
+    /// Returns the parameters of an authority's own certificate. They are rebuilt from the authority's name whenever it
+    /// signs, so that its certificate need not be parsed.
     fn params(&self, kind: &str) -> CertificateParams {
         let mut params = CertificateParams::default();
         let name = format!(
@@ -276,8 +276,8 @@ impl Authority {
         Ok(issued)
     }
 
-    /// Returns the lines of all certificates that were issued to the holder of this folder, and
-    /// fails if there is none.
+    /// Returns the lines of `issued.txt` for all certificates that were issued to the holder of this folder. Fails if
+    /// there are none.
     pub(crate) fn issued_to(&self, dir: &Path) -> Result<BTreeSet<String>, AuthorityError> {
         // The certificate in the folder may be missing from the list of issued ones, if it is older
         // than the list or was signed elsewhere.
@@ -316,9 +316,10 @@ impl Authority {
         }
     }
 
-    /// Revokes every certificate that was issued to the holder of this folder, and returns their
-    /// lines in the list. The updated list is copied into each of this authority's holder folders
-    /// that lies next to the authority's folder.
+    /// Revokes every certificate that was issued to the holder of this folder, and returns their lines in the list.
+    ///
+    /// The updated list is copied into the holders' folders that lie next to the authority's folder and belong to this
+    /// authority.
     pub(crate) fn revoke(&self, dir: &Path) -> Result<BTreeSet<String>, AuthorityError> {
         let his = self.issued_to(dir)?;
         let mut revoked = self.lines(REVOKED)?;
@@ -327,8 +328,7 @@ impl Authority {
                 revoked += &format!("{line}\n");
             }
         }
-        // Validate the list first. Nodes would reject all of it for one bad line, and revoke
-        // nothing.
+        // Validate the list first. One bad line would make the nodes reject the whole list, and so revoke nothing.
         let parsed = revoked.parse::<Revoked>();
         parsed.map_err(|error| content(&self.dir.join(REVOKED), error))?;
         self.write_list(REVOKED, &revoked)?;
@@ -357,7 +357,7 @@ impl Authority {
         }
     }
 
-    /// Replaces one of the authority's lists, unless it would be too long to be read again.
+    /// Replaces one of the authority's lists, unless the new list is too long to be read back.
     fn write_list(&self, list: &str, lines: &str) -> Result<(), AuthorityError> {
         let path = self.dir.join(list);
         if lines.len() as u64 > LIST_BYTES_MAX {
@@ -400,8 +400,7 @@ fn uri(text: &str, dir: &Path) -> Result<SanType, AuthorityError> {
     uri.map_err(|error| content(dir, error))
 }
 
-/// Makes a certificate valid from shortly before the current time, for this many days but not beyond
-/// the time `end`.
+/// Sets a certificate's validity. It begins shortly before now and lasts this many days, but not beyond the time `end`.
 fn set_validity(params: &mut CertificateParams, days: u32, end: u64) {
     let (now, epoch) = (
         SystemClock.wall() / 1_000_000_000,
@@ -436,7 +435,7 @@ fn parent_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-/// Makes the names in a folder durable.
+/// Fsyncs a folder, which makes its entries durable.
 fn sync(dir: &Path) -> Result<(), AuthorityError> {
     let synced = File::open(dir).and_then(|dir| dir.sync_all());
     synced.map_err(file("sync", dir))

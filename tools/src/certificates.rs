@@ -31,8 +31,8 @@ pub(crate) fn open(dir: &Path) -> Result<Tls, Failure> {
     Tls::open(dir).map_err(to_failure)
 }
 
-/// Loads a folder like `open`, but fails if its certificate or one of its authorities has expired.
-/// Commands that only connect use this, because no connection could be secured.
+/// Loads a folder like `open`, but fails if its certificate or one of its authorities has expired. Commands that only
+/// act as clients use this, because their TLS handshakes would fail anyway.
 pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
     let tls = open(dir)?;
     // Ignore an expired client authority in a node's folder. It is needed only to accept

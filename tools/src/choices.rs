@@ -4,7 +4,7 @@
 
 use clap::ValueEnum;
 
-/// The value of `--output`. Only the subcommands that print one table have CSV.
+/// The value of `--output`. Only the subcommands that print a single table support CSV.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     #[default]
@@ -23,7 +23,7 @@ impl Format {
     }
 }
 
-/// The format of standard output that every subcommand has: text for people, or JSON for programs.
+/// The output formats that every subcommand supports: text for people, or JSON for programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
     Text,

@@ -129,8 +129,8 @@ impl<'a> Ledger<'a> {
         accounts.iter().map(balance).collect()
     }
 
-    /// Returns the timestamp of the newest transfer, or 0. Every later transfer gets a greater one, so
-    /// the balances at that time are final.
+    /// Returns the timestamp of the newest transfer, or 0. Every later transfer gets a greater timestamp, so the
+    /// balances at that time are final.
     pub(crate) fn newest(&self) -> Result<u64, Failure> {
         let mut filter = QueryFilter::new_zeroed();
         (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
@@ -202,8 +202,8 @@ pub(crate) fn warn_of_duplicates(kind: &str, records: impl Iterator<Item = (u128
     }
 }
 
-/// Returns a new id for an event that a command sends. It starts with the time in milliseconds, so it
-/// increases like time-based transfer ids, and ends with the low bits of `number`.
+/// Returns a new id for an event that a command sends. The id starts with the time in milliseconds, so that it
+/// increases like time-based transfer ids. It ends with the low bits of `number`.
 pub(crate) fn fresh_id(number: u128) -> u128 {
     let now = u128::from(SystemClock.wall() / 1_000_000) << 80;
     now | u128::from(std::process::id()) << 48 | number & 0xFFFF_FFFF_FFFF
@@ -263,8 +263,7 @@ pub(crate) fn unanswered(error: &engine::client::ClientError, location: String) 
     }
 }
 
-/// Runs a command again while group splits interrupt it, for about a minute. The command must be safe
-/// to repeat.
+/// Retries a command, for up to about a minute, whenever a group split interrupts it. The command must be idempotent.
 pub(crate) fn despite_splits<T>(run: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
     for _ in 0..300 {
         match run() {

@@ -11,8 +11,8 @@ use std::thread;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-/// Installs the handlers, which call `stop`. If that returns false because nothing is running, they
-/// print `answer` and end the process.
+/// Installs the handlers, which call `stop`. If `stop` returns false because nothing is running, the handlers print
+/// `answer` and end the process.
 pub(crate) fn listen(stop: impl Fn() -> bool + Send + 'static, answer: String) -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let wait = move || {

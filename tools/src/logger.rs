@@ -28,8 +28,8 @@ impl Log for Stderr {
     fn flush(&self) {}
 }
 
-/// Lowers one message of glommio to the debug level. glommio logs an error if a virtual disk has no
-/// polled completions, but works without them.
+/// Lowers one message of glommio to the debug level. glommio logs an error if a virtual disk does not support polled
+/// I/O, although it works without polling.
 fn level_for_people(level: Level, target: &str, message: &str) -> Level {
     if target.starts_with("glommio") && message.contains("iopoll") {
         Level::Debug

@@ -64,16 +64,16 @@ fn main() -> ExitCode {
     events::flush();
     let answer = result.unwrap_or_else(|failure| report(output, &failure));
     let mut out = io::stdout().lock();
-    // The text may quote paths, values and messages of peers, so control characters are escaped. CSV has no escapes,
-    // so in a file that would change the data.
+    // The text may quote paths, values and messages of peers, so control characters are escaped. The exception is CSV
+    // that does not go to a terminal, where escaping would change the data.
     let text = match is_csv && !out.is_terminal() {
         true => answer.text,
         false => printable_lines(&answer.text),
     };
     match is_still_read(out.write_all(text.as_bytes()).and_then(|()| out.flush())) {
         Ok(_) => answer.exit.into(),
-        // The subcommand has already reported this write error. The flush only failed again on the
-        // output that it left in the buffer.
+        // The subcommand has already reported this write error. The flush merely failed again on the output that was
+        // still buffered.
         Err(_) if text.is_empty() && answer.exit != Exit::Done => answer.exit.into(),
         Err(failure) => report(Output::Text, &failure).exit.into(),
     }

@@ -37,18 +37,18 @@ pub(crate) struct Survey<'a> {
     contact: &'a Contact,
     /// The addresses from the command line, which take precedence over those that the nodes report.
     given: BTreeMap<u32, Place>,
-    /// The progress of each core that has groups, for each node that answered.
+    /// For each node that answered, the progress of each of its cores that has groups.
     pub(crate) answers: BTreeMap<u32, Vec<Progress>>,
     /// The site, the keys and the store of each node that answered.
     pub(crate) placements: BTreeMap<u32, Placement>,
     /// The most up-to-date answer from core 0 of any node.
     pub(crate) newest: Progress,
-    /// The pool of nodes over which the groups are spread, according to `newest`. It is `None` if every
-    /// node has every group.
+    /// The pool of nodes over which the groups' replicas are spread, according to `newest`. It is `None` if every node
+    /// has every group.
     pool: Option<Pool>,
     /// The newest known voters of each group.
     pub(crate) group_voters: BTreeMap<u64, GroupVoters>,
-    /// The site of each node, as the node itself or else a peer has reported it.
+    /// The site of each node, as reported by the node itself or, failing that, by a peer.
     sites: BTreeMap<u32, String>,
     /// True if a node has a map of regions.
     pub(crate) is_region: bool,
@@ -168,8 +168,8 @@ impl<'a> Survey<'a> {
         )
     }
 
-    /// Describes what the cluster still waits for to reach the target. The list is empty once it
-    /// has.
+    /// Lists what the cluster is still waiting for before it reaches the target. The list is empty once the target is
+    /// reached.
     pub(crate) fn open(&self, target: &Target) -> Vec<String> {
         let (reached, groups) = self.reached(target.number);
         let mut open = Vec::new();
@@ -193,8 +193,8 @@ impl<'a> Survey<'a> {
                 Some(lacks) if reached < groups => {
                     open.push(format!("node {node} lacks {lacks} entries"))
                 }
-                // Also wait until the node has fetched the archived log, because a removed node may
-                // have the only other copy.
+                // Also wait until the node has fetched the archived log (the older log entries), because a removed node
+                // may have the only other copy.
                 _ if !self.newest.removed.is_empty()
                     && self.sum(node, |core| core.lacks_history.into()) > 0 =>
                 {
@@ -241,8 +241,7 @@ impl<'a> Survey<'a> {
                 return Err(self.failure(&cluster::ORDER_REFUSED, cause));
             }
             let (open, now) = (self.open(target).join("; "), SystemClock.now());
-            // Require two successful rounds, so that all answers in the survey are from after the
-            // change.
+            // Require two successful rounds in a row, so that every answer in the survey was given after the change.
             if std::mem::replace(&mut was_reached, open.is_empty()) && was_reached {
                 return Ok(());
             }
@@ -306,8 +305,8 @@ impl<'a> Survey<'a> {
             match Nodes::query_at(host, |address| query_node(self.contact, address, &[])) {
                 Ok((address, (_, mut cores))) => {
                     let mut placement = cores.pop()?.placement;
-                    // Use the address at which the node was reached, because it may resolve its own
-                    // name to the loopback.
+                    // Use the address at which the node was reached, because the node itself may resolve its name to
+                    // the loopback.
                     placement.address = Some(address.ip());
                     return Some(placement);
                 }

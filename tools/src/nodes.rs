@@ -87,7 +87,7 @@ impl QueryError {
         }
     }
 
-    /// Returns the node's cluster, if the node answered that it belongs to another one.
+    /// Returns the number of the node's cluster, if the node answered that it belongs to a different cluster.
     pub(crate) const fn other_cluster(&self) -> Option<u64> {
         match self {
             Self::Connection(ClientError::Session(SessionError::ToldOff(
@@ -109,7 +109,8 @@ impl Nodes {
         }
     }
 
-    /// Takes the addresses, and the certificates unless they are given, from this settings file.
+    /// Takes the addresses from this settings file. The certificates come from the file too, unless a flag has named
+    /// them.
     pub(crate) fn with_config(mut self, config: Option<PathBuf>) -> Self {
         self.config = config;
         self
@@ -154,7 +155,7 @@ impl Nodes {
         })
     }
 
-    /// Returns a client of a cluster of ledgers, whose requests have this timeout.
+    /// Returns a client for a cluster that runs the built-in ledger. The client's requests have this timeout.
     pub(crate) fn client(&self, timeout: Duration) -> Result<Client, Failure> {
         Ok(client_of(self.discover(timeout)?, timeout))
     }

@@ -1,6 +1,7 @@
 //! A file that a command writes when its long work is done.
 //!
-//! A path that cannot be written is refused before that work, and an earlier file stays if the work fails.
+//! An unwritable path is refused before the work begins. If the work fails, an existing file at that path is left
+//! untouched.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::catalogue::usage;
 use crate::failure::Failure;
 
-/// A path that could be written when it was checked, and the flag that names it.
+/// A path that was writable when it was checked, and the flag that names it.
 pub(crate) struct OutFile {
     path: PathBuf,
     flag: &'static str,
@@ -36,7 +37,7 @@ impl OutFile {
         fs::write(&self.path, content).map_err(|error| self.failure(&error))
     }
 
-    /// Creates the file, and lets `write` fill it bit by bit.
+    /// Creates the file, and lets `write` fill it incrementally.
     pub(crate) fn stream(self, write: impl FnOnce(File) -> io::Result<()>) -> Result<(), Failure> {
         (File::create(&self.path).and_then(write)).map_err(|error| self.failure(&error))
     }

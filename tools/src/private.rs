@@ -1,4 +1,4 @@
-//! Creates files and folders for a ledger's data, to which the other users of the machine have no access.
+//! Creates files and folders for a ledger's data, with permissions that exclude the other users of the machine.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
@@ -9,8 +9,8 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 use tempfile::TempDir;
 
-/// Adds permission bits to the umask, so that nothing which this process creates has them. It must be
-/// called before another thread creates files.
+/// Adds permission bits to the umask, so that files created by this process never get those permissions. Call it before
+/// another thread creates files.
 pub(crate) fn withhold(bits: u32) {
     let inherited = umask(Mode::RWXG | Mode::RWXO);
     umask(inherited | Mode::from_raw_mode(bits));

@@ -40,7 +40,7 @@ struct Pipe {
     from: usize,
     to: usize,
     is_ended: bool,
-    /// True if bytes were read since this was last cleared.
+    /// True if bytes were read since this flag was last cleared.
     has_read: bool,
 }
 
@@ -117,7 +117,7 @@ impl Pair {
 struct Node {
     name: HostName,
     listener: TcpListener,
-    /// The clients that wait for the first answer of the name server.
+    /// The clients that are waiting for the first DNS answer for this node.
     waiting: Vec<TcpStream>,
     /// The last warning logged about this node, kept so that it is not repeated.
     last_warning: Option<String>,
@@ -140,7 +140,8 @@ pub(crate) struct Relay {
     addresses: Vec<SocketAddr>,
     pairs: Vec<Option<Pair>>,
     tls: Tls,
-    /// The check of new connections, each of which is tagged with its node's index.
+    /// The background check of which user has opened each new connection. Each connection is tagged with its node's
+    /// index.
     user_check: UserCheck<usize>,
 }
 
@@ -230,8 +231,8 @@ impl Relay {
         match node.name.update() {
             None => return,
             Some(Err(error)) => node.say(error.to_string()),
-            // A node that has moved does not close its old connections. So close those that are
-            // silent and lead to an outdated address. Their clients then reconnect.
+            // A node that has moved does not close its old connections. So close the connections that are silent and
+            // lead to an outdated address. Their clients then reconnect.
             Some(Ok(())) => {
                 for pair in &mut self.pairs {
                     pair.take_if(|pair| {

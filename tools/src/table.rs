@@ -17,7 +17,7 @@ use crate::choices::Format;
 pub(crate) enum Cell {
     Empty,
     Number(u128),
-    /// The first number minus the second. JSON has it as a string, because it may need 129 bits.
+    /// The first number minus the second. JSON shows it as a string, because it may need 129 bits.
     Difference(u128, u128),
     Word(&'static str),
     /// The name of each bit, and the bits that are set.
@@ -51,8 +51,8 @@ impl Cell {
         )
     }
 
-    /// Formats the cell for CSV. An apostrophe precedes a number that a spreadsheet would round, and a
-    /// text that it could mistake for a formula or another kind of value.
+    /// Formats the cell for CSV. The cell gets a leading apostrophe if a spreadsheet would round its number, or could
+    /// mistake its text for a formula or another kind of value.
     fn to_csv(&self) -> String {
         let text = self.to_string();
         if matches!(self, Self::Text(_)) && !text.is_empty() {
@@ -96,7 +96,7 @@ impl Serialize for Cell {
 #[derive(Debug)]
 pub(crate) struct Table {
     columns: Vec<&'static str>,
-    /// The number of leading columns that the text shows. JSON and CSV have all.
+    /// The number of leading columns that the text format shows. JSON and CSV show all columns.
     shown: usize,
     cells: Vec<Cell>,
 }
@@ -110,7 +110,7 @@ impl Table {
         }
     }
 
-    /// Leaves all but the first columns out of the text, so that it fits a terminal.
+    /// Limits the text format to the first `shown` columns, so that the table fits a terminal.
     pub(crate) const fn showing(mut self, shown: usize) -> Self {
         self.shown = shown;
         self
@@ -121,7 +121,7 @@ impl Table {
         self.cells.extend(row);
     }
 
-    /// Adds columns after the last one that text shows. `rows` must have an element for each row.
+    /// Inserts columns after the last column that the text format shows. `rows` must have an element for each row.
     pub(crate) fn add_columns<const N: usize>(
         &mut self,
         names: [&'static str; N],
@@ -174,10 +174,10 @@ impl Table {
         }
     }
 
-    /// Aligns the columns of numbers right, and the others left.
+    /// Formats the table as text. Columns of numbers are aligned right, and the others left.
     pub(crate) fn to_text(&self) -> String {
-        // Each cell is formatted once, into `cells`. For each cell, `sizes` has its end offset there and its
-        // display width.
+        // Each cell is formatted once, into `cells`. `sizes` has each cell's end offset in `cells`, and its display
+        // width.
         let (mut cells, mut sizes) = (String::new(), Vec::new());
         let mut layouts = vec![(0_usize, false); self.shown];
         let header = Vec::from_iter(

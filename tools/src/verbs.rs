@@ -48,8 +48,8 @@ use crate::choices::Format;
 use crate::failure::Failure;
 
 pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
-    // Forbid core dumps, because most commands can hold a private key or credentials. A node
-    // without TLS stays debuggable, until the engine forbids dumps on loading encryption keys.
+    // Forbid core dumps, because most commands can hold a private key or credentials. A node without TLS is exempt, but
+    // the engine forbids dumps itself if it loads encryption keys.
     if !matches!(verb, Verb::Start(arguments) if arguments.tls.is_none()) {
         engine::keys::forbid_core_dumps();
     }

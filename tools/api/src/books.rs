@@ -1,4 +1,5 @@
-//! Computes statements and past balances, by the time of booking or by value date. The commands use it too.
+//! Computes statements and past balances, by the time of booking or by value date. The command-line tool uses this
+//! module too.
 //!
 //! The history is stored in the order of booking. For a result by value date, the account's [`ValueDates`] bound
 //! the booking times of the relevant transfers, and only those periods are read.
@@ -41,7 +42,7 @@ const PAGE: usize = 2_000;
 /// The number of value dates that are read at once. Each comes with its transfer's attachment.
 const DATES_PAGE: usize = 500;
 
-/// Runs one of this module's functions on the calling thread. It fails if no answer arrives for this long.
+/// Runs one of this module's functions on the calling thread, and fails if no answer arrives within `time`.
 pub fn wait_for<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -64,8 +65,8 @@ pub fn wait_for<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Res
     runtime.map_err(LedgerClientError::Thread)?.block_on(timed)
 }
 
-/// Returns an account's attachment if it `is_needed`, and the time of its last change, or 1 if it has never had one.
-/// Pass that time to make a replacement conditional on there being no change in between.
+/// Returns an account's attachment if `is_needed`, and the time of the attachment's last change, or 1 if the account
+/// never had one. Pass that time with a replacement to make it a compare-and-swap.
 pub async fn attachment_of(
     client: &LedgerClient,
     account: &Account,
@@ -94,7 +95,7 @@ pub(crate) fn attachment_version(stored: &StoredDetails) -> u64 {
     stored.timestamp.max(1)
 }
 
-/// Returns the time of the last row that this ledger's group has lost, if an operator has accepted such a loss.
+/// Returns the time of the last history row that this ledger's group has lost, if an operator has accepted the loss.
 pub(crate) async fn last_loss(client: &LedgerClient, ledger: u32) -> Result<Option<u64>> {
     let key = DetailKey::new(Subject::LastLoss, 0, ledger);
     let found = client.details([key], |found| Some(found.timestamp));
@@ -125,7 +126,7 @@ pub async fn definitions(client: &LedgerClient) -> Result<Vec<LedgerDefinition>>
     definitions_within(client, |_| Ok(())).await
 }
 
-/// Acts as [`definitions`]. Before each read, it calls `reserve` with the memory that it will need.
+/// Acts as [`definitions`], but calls `reserve` before each read with the memory that the read will need.
 pub(crate) async fn definitions_within<E: From<LedgerClientError>>(
     client: &LedgerClient,
     reserve: impl Fn(usize) -> std::result::Result<(), E>,
@@ -159,7 +160,8 @@ pub(crate) async fn definitions_within<E: From<LedgerClientError>>(
     }
 }
 
-/// Returns the word for a transfer in a statement, and whether the transfer changes posted balances.
+/// Returns the label that a statement shows for this kind of transfer, and whether the transfer changes posted
+/// balances.
 #[must_use]
 pub fn kind_of(transfer: &Transfer) -> (&'static str, bool) {
     match transfer.flags() {
@@ -170,7 +172,8 @@ pub fn kind_of(transfer: &Transfer) -> (&'static str, bool) {
     }
 }
 
-/// Returns the details and the attachments of a statement's transfers. A post or a void without a description gets that of its hold.
+/// Returns the details and the attachments of a statement's transfers. A post or a void without a description gets the
+/// description of its hold.
 pub async fn describe(
     client: &LedgerClient,
     transfers: &[Transfer],
@@ -220,7 +223,7 @@ impl Posted {
         }
     }
 
-    /// Adds other sums, and saturates.
+    /// Adds other sums to these, with saturating arithmetic.
     pub const fn add(&mut self, other: Self) {
         self.debits = self.debits.saturating_add(other.debits);
         self.credits = self.credits.saturating_add(other.credits);
@@ -292,7 +295,8 @@ pub struct StatementCursor {
     /// The timestamp of the account's latest change at the time when the statement's first page was read. Later
     /// transfers are left out, so that the pages add up.
     pub(crate) until: u64,
-    /// The highest sort key of a line before this point: its effective time, and then its transfer's timestamp.
+    /// The highest sort key of the lines before this point. A key is a line's effective time, followed by its
+    /// transfer's timestamp.
     pub(crate) after: (u64, u64),
     /// The sums after all lines before this point.
     pub posted: Posted,
@@ -342,7 +346,7 @@ pub struct History {
     index: Option<(Arc<DateIndex>, Owner)>,
 }
 
-/// The lines that are nearest to a cursor among those that were seen so far.
+/// Collects the lines that are nearest to a cursor, out of all lines seen so far.
 struct Nearest {
     after: Key,
     count: usize,
@@ -379,7 +383,7 @@ impl Nearest {
         }
     }
 
-    /// Considers those lines of an indexed period that are nearest to the cursor, and were booked up to `until`.
+    /// Considers the lines of an indexed period that are nearest to the cursor. Lines booked after `until` are ignored.
     fn offer_run(&mut self, run: &date_index::Run, until: u64) {
         let ([before, after], count) = (run.around(self.after), self.count);
         let is_booked = |(key, _): &&(Key, u128)| key.1 <= until;
@@ -414,7 +418,7 @@ impl History {
             index: None,
         };
         history.until = history.booked_at(0).await?.1;
-        // The value dates are read second, so that they cover every transfer up to the end.
+        // The value dates are read after `until` is set, so that they cover every transfer booked up to that time.
         if by_value_date {
             let keys =
                 [Subject::Account, Subject::DistantDates, Subject::DateZones].map(|subject| {
@@ -448,8 +452,8 @@ impl History {
 
     /// Returns the posted sums at a time, or now if it is 0, and the time of the account's last change until then.
     ///
-    /// The row of that change may be lost. The sums then follow from the account's first transfer after the loss, and
-    /// the end of the loss stands for the time of the change.
+    /// The row that records this change may be lost. The sums are then derived from the account's first transfer after
+    /// the lost rows, and the time of the last lost row is returned as the time of the change.
     async fn booked_at(&self, time: u64) -> Result<(Posted, u64)> {
         let end = if time == 0 { u64::MAX } else { time };
         let Some(last_loss) = self.last_loss.filter(|loss| *loss <= end) else {
@@ -467,7 +471,7 @@ impl History {
         }
     }
 
-    /// Acts as [`Self::booked_at`], but needs the row of the last change.
+    /// Acts as [`Self::booked_at`], but works only if the row of the last change is not lost.
     async fn stored_sums(&self, time: u64) -> Result<(Posted, u64)> {
         let moment = Moment {
             account_id: self.account.id,
@@ -483,7 +487,8 @@ impl History {
         Ok((posted, found.changed.get()))
     }
 
-    /// Reads the next transfers that were booked in this period, and shortens the period to the remaining ones.
+    /// Reads the next transfers that were booked in this period, and shrinks the period to the part that is still
+    /// unread.
     async fn transfers(
         &self,
         period: &mut RangeInclusive<u64>,
@@ -508,8 +513,10 @@ impl History {
         Ok(page)
     }
 
-    /// Reads the next transfers that were booked in this period, each with its effective time. That is its value date
-    /// if it has one and the history is ordered by value date, and otherwise its booking time.
+    /// Reads the next transfers that were booked in this period, each with its effective time.
+    ///
+    /// The effective time is the value date if the history is ordered by value date and the transfer has one. Otherwise
+    /// it is the booking time.
     async fn read(
         &self,
         period: &mut RangeInclusive<u64>,
@@ -576,7 +583,7 @@ impl History {
         }
     }
 
-    /// Returns the part of `booked` that is to be read next, because it may have lines of the selection.
+    /// Returns the next part of the period `booked` that may contain lines of the selection.
     fn next_period(
         &self,
         selection: Selection,

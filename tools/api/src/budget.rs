@@ -7,8 +7,8 @@ use net::tls::name::{Holder, Label};
 
 use crate::problem::{BUSY, Problem};
 
-/// A limited resource. One party (certificate holder) gets at most half, so that it cannot starve
-/// the others. Without TLS callers cannot be told apart, and any of them may take all.
+/// A limited resource. One party (certificate holder) gets at most half, so that it cannot starve the others. Without
+/// TLS callers cannot be told apart, and any caller may take the whole budget.
 #[derive(Debug)]
 pub(crate) struct Budget {
     /// The error text for a request that is refused because the budget is used up.
@@ -17,20 +17,21 @@ pub(crate) struct Budget {
     taken: Mutex<Taken>,
 }
 
-/// The unit among which a budget is divided: one client, or all holders of other certificates together.
+/// A party among which a budget is divided. Each client is one party, and all other certificate holders together form
+/// one more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Client(Label),
     Others,
 }
 
-/// A place that a write must reach before it is answered, and for which it may therefore wait.
+/// A place that a write must reach before it is answered. The write may have to wait for that place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Destination {
     Group(u64),
     /// Another region, by its cluster's number.
     Region(u64),
-    /// More copies than a quorum, or a copy on a certain node, as the request's options demand.
+    /// The extra copies that the request's options demand: more than a quorum, or a copy on a certain node.
     Copies(u32, u32),
 }
 
@@ -43,7 +44,7 @@ struct Taken {
     by_destinations: BTreeMap<(Option<Party>, Destinations), usize>,
 }
 
-/// A part of a budget, which is returned when it is dropped.
+/// A reserved part of a budget. Dropping it returns that part to the budget.
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Arc<Budget>,
@@ -69,9 +70,11 @@ impl Budget {
         self.take_for(holder, amount, None)
     }
 
-    /// Reserves a share for a write. One party's writes to one set of destinations may together hold at most as
-    /// much as they leave free, both of the budget and of the party's half of it. Writes that wait thus leave room
-    /// for other destinations, and for other parties.
+    /// Reserves a share for a write.
+    ///
+    /// The writes of one party to one set of destinations may together hold no more than remains free, both in the
+    /// whole budget and in the party's half. Stalled writes therefore leave room for other destinations and other
+    /// parties.
     pub(crate) fn take_for(
         self: &Arc<Self>,
         holder: Option<Holder>,
@@ -164,7 +167,7 @@ fn give_back<K: Ord>(sums: &mut BTreeMap<K, usize>, key: Option<&K>, amount: usi
     }
 }
 
-/// The sum of all shares in the process, which the tests compare with the allocated memory.
+/// The sum of all shares in the process. Tests compare it with the memory that is really allocated.
 #[cfg(test)]
 pub(crate) static TAKEN_FROM_ALL: std::sync::atomic::AtomicUsize =
     std::sync::atomic::AtomicUsize::new(0);

@@ -18,10 +18,9 @@ use crate::tokens::{Tokens, UNKNOWN_KEY};
 pub(crate) struct Connection {
     pub(crate) certificate: Option<Mutex<Peer>>,
     pub(crate) tokens: Option<Arc<Tokens>>,
-    /// The reason why the connection's local user is refused, if the port has no credentials and does not admit
-    /// that user.
+    /// The reason for refusing the local user behind this connection. It is set only on a port without TLS and tokens.
     pub(crate) stranger: Option<Stranger>,
-    /// True if a port without credentials serves the requests that a proxy has forwarded.
+    /// True if the port serves requests that a proxy has forwarded, although it checks no credentials.
     pub(crate) trusts_proxies: bool,
     pub(crate) connections: Arc<Budget>,
     /// The connection's place in `connections`, which limits the open connections. It is taken only once the sender is
@@ -66,8 +65,10 @@ impl Caller {
         self.connection.certificate.is_some() || self.connection.tokens.is_some()
     }
 
-    /// Returns the holder of the token, or else of the certificate, and admits the connection. Fails if either
-    /// credential is revoked or expired by now, or if too many connections are open.
+    /// Returns the holder of the token or, without a token, of the certificate.
+    ///
+    /// It also admits the connection, which then counts against the connection limit. Fails if either credential is now
+    /// revoked or expired, or if too many connections are open.
     pub(crate) fn holder(&self) -> Result<Option<Holder>, Problem> {
         let connection = &*self.connection;
         if let Some(stranger) = connection.stranger {

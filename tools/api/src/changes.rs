@@ -28,17 +28,17 @@ use crate::stopping::Stop;
 
 /// The time between two polls of the groups while nothing changes.
 const POLL: Duration = Duration::from_millis(100);
-/// The time after which a silent stream sends a comment and its position, so that proxies keep it open, and a
-/// reader that reconnects does not scan the skipped events again.
+/// The interval at which an idle stream sends a comment and its position. This keeps proxies from closing the stream,
+/// and saves a reconnecting reader from scanning the filtered-out events again.
 const HEARTBEAT_NS: u64 = 15_000_000_000;
 /// The memory for the changes that a reader reads ahead.
 const AHEAD_BYTES: usize = 3 << 20;
-/// The memory of one change that is read ahead. The next constant applies to a change with its details.
+/// The memory for one change that is read ahead: without its details, and with them.
 const CHANGE_BYTES: [usize; 2] = [4 << 10, 16 << 10];
 /// Buffered events are handed to the connection once they reach this size.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The size at which a page ends even in the middle of a chain. A page reaches it only if cross-group chains
-/// overlap, so that the stream is never between chains.
+/// The size at which a page ends even in the middle of a chain. A page grows this large only if cross-group chains keep
+/// overlapping, so that there is no boundary between chains at which it could end.
 const PAGE_BYTES_MAX: usize = REPLY_BYTES_MAX / 3 * 2;
 /// The longest time that one page, or one chunk of a stream, spends skipping events that the filter does not select.
 const SEARCH_NS: u64 = 2_000_000_000;
@@ -51,7 +51,7 @@ pub(crate) async fn serve(
     parameters: Parameters,
     share: Share,
 ) -> Result<Response, Problem> {
-    // Some readers send an empty header until they have seen an id.
+    // Some readers send an empty `Last-Event-ID` header until they have seen an id.
     let resumed = header(request, "last-event-id").filter(|id| !id.is_empty());
     let after = resumed.or(parameters.after.as_deref());
     let begins_now = after == Some("now");
@@ -117,7 +117,7 @@ fn parse_cursor(text: &str) -> Result<Position, Problem> {
         .map_err(|fix| UNKNOWN_CURSOR.because(format!("{} is no cursor; {fix}", quoted(text))))
 }
 
-/// Returns how many changes a request reads ahead, and the memory that it needs for them and for the events in flight.
+/// Returns how many changes a request reads ahead, and the memory for those changes and for the events in flight.
 fn read_ahead(options: &Options, wants_events: bool) -> (usize, usize) {
     let each = CHANGE_BYTES[usize::from(options.details != 0)];
     let ahead = match wants_events || options.ledger != 0 || options.id != 0 {
@@ -153,7 +153,7 @@ fn problem(error: ChangesError) -> Problem {
     }
 }
 
-/// A stream with the filter and the presentation of its request.
+/// A stream of changes, with the filter and the output format that its request has chosen.
 struct Feed {
     stream: Stream,
     options: Options,
@@ -161,7 +161,7 @@ struct Feed {
     scales: Arc<Scales>,
     /// True if the last search for a selected event was interrupted before the end of the stream.
     is_behind: bool,
-    /// True if that search has skipped the last event of a chain, so that the stream was between chains there.
+    /// True if the last search skipped the final event of a chain, and so passed a boundary between chains.
     has_skipped_chain_end: bool,
 }
 
@@ -181,7 +181,7 @@ impl Feed {
             })
     }
 
-    /// Returns the next event that the filter selects, unless the search takes until `until`.
+    /// Returns the next event that the filter selects. The search gives up at the time `until`.
     fn next(
         &mut self,
         client: &mut Client,
@@ -200,8 +200,10 @@ impl Feed {
         Ok(None)
     }
 
-    /// Appends a change. If it has an amount whose ledger has no scale, it is wrapped in a change of the type
-    /// `unscaled`, so that it neither stops the stream nor is mistaken for a decimal.
+    /// Appends a change.
+    ///
+    /// If the change has an amount in a ledger without a scale (a number of decimal places), it is wrapped in a change
+    /// of the type `unscaled`. The amount then neither stops the stream nor is mistaken for a decimal.
     fn write(&self, out: &mut Vec<u8>, group: GroupId, event: &Event) -> Result<(), Problem> {
         if self.options.has_decimals() {
             let of_account = event.account().map(|account| account.ledger.get());
@@ -229,10 +231,10 @@ impl Feed {
     }
 }
 
-/// Returns the response with the next changes. If there is none, it waits while `may_wait` allows that.
+/// Returns a response with the next page of changes. If there are no changes, it waits as long as `may_wait` allows.
 ///
-/// A page that ends before the stream does leaves out its last chain if that is incomplete. If that chain is the
-/// page's only one, the page exceeds its limit instead.
+/// If more changes follow the page, an incomplete chain at the end of the page is left for the next page. If that chain
+/// is the only one on the page, the page exceeds its limit to complete the chain.
 fn page(
     client: &mut Client,
     mut feed: Feed,
@@ -242,7 +244,7 @@ fn page(
     let (limit, mut count, mut text) = (feed.options.limit.get(), 0, Vec::new());
     reply.push(b"{\"changes\":[")?;
     let mut until = SystemClock.now().plus(SEARCH_NS);
-    // The length of the reply when the stream was last between chains.
+    // `whole_bytes` is the length of the reply at the last boundary between chains.
     let (mut whole_bytes, mut is_at_end) = (None, false);
     while count < limit || whole_bytes.is_none() && reply.bytes() < PAGE_BYTES_MAX {
         let next = feed.next(client, until.0)?;
@@ -289,8 +291,8 @@ fn page(
     reply.finish()
 }
 
-/// Sends events until the reader has gone, the API stops or an error occurs. An error before the first chunk goes
-/// to `begun` and becomes the response, and a later one becomes the last event.
+/// Sends events until the reader has gone, the API stops or an error occurs. An error before the first chunk goes to
+/// `begun` and becomes the response, and a later error becomes the last event.
 fn follow(
     client: &mut Client,
     mut feed: Feed,

@@ -33,11 +33,12 @@ pub(crate) fn spawn(server: &Server, runtime: &Handle) -> io::Result<LedgerClien
 }
 
 async fn run(mut worker: AsyncFd<PolledWorker>, woken: Arc<Notify>) {
-    // Postponing one timer costs less than making a new one for each turn.
+    // Resetting one timer costs less than creating a new timer for each iteration.
     let (mut timer, mut is_readable) = (pin!(sleep(Duration::ZERO)), false);
     while let ControlFlow::Continue(timeout) = worker.get_mut().turn(is_readable) {
         let readable = poll_fn(|context| {
-            // The readiness is cleared before the turn takes the events, so that no later one is missed.
+            // Clear the readiness before the worker takes its events, so that an event that arrives later is not
+            // missed.
             let ready = worker.poll_read_ready_mut(context);
             ready.map(|ready| ready.map(|mut ready| ready.clear_ready()).is_ok())
         });

@@ -3,8 +3,9 @@
 //! A client combines its waiting calls into one batch, and sends its batches in order. Reads that may
 //! be slow therefore have clients of their own, so that they delay no other calls.
 //!
-//! The clients for plain writes run in the threads that serve the connections, and reach this node's
-//! cores through memory. The others have threads, because joining a large read would delay payments.
+//! The clients for plain writes run in the threads that serve the connections, and reach this node's cores through
+//! memory. The other clients have threads of their own, because assembling the reply of a large read would delay
+//! payments.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -46,14 +47,14 @@ pub(crate) enum Class {
     /// A lookup of transfers, which may have to wait for the object store.
     TransferLookup,
     Scan,
-    /// Any read of an auditor.
+    /// Any read that an auditor makes.
     Audit,
 }
 
 pub(crate) struct Clients {
     pub(crate) layout: Layout,
     pub(crate) clock: NodeClock,
-    /// True if the clients have a node's certificate, with which they may act for any caller.
+    /// True if the clients have a node's certificate, which lets them act for any caller.
     pub(crate) is_of_node: bool,
     front_ends: FrontEnds,
     tls: Option<Tls>,
@@ -207,7 +208,7 @@ impl Clients {
             .map_err(|error| IMPOSSIBLE.because(error.to_string()))?;
         let demand = Demand::Durable(durability);
         if self.front_ends.lacks_nodes_for(durability) {
-            // A node was removed, so the cluster must be asked again whether the demand is possible.
+            // A node was removed, so ask the cluster again whether it can still provide this durability.
             lock(&self.demanding).retain(|(_, other, _)| *other != demand);
         }
         if let Some(client) = find(&lock(&self.demanding), Class::Write, demand) {
@@ -229,10 +230,11 @@ impl Clients {
         Ok(client)
     }
 
-    /// Returns the groups and the other regions that keep these ledgers, and whether the events must go
-    /// through the gateway, which alone routes by the map of regions. They must if a ledger is in
-    /// another region. They also must if a chain has both a local ledger and one that the map lacks,
-    /// because the map may be outdated.
+    /// Returns the groups and the other regions that keep these ledgers, and whether the events must go through the
+    /// gateway.
+    ///
+    /// Only the gateway routes by the map of regions, so it is needed if a ledger is in another region. It is also
+    /// needed if a chain has both a local ledger and a ledger that is not in the map, because the map may be outdated.
     pub(crate) fn destinations(
         &self,
         ledgers: impl Iterator<Item = u32>,

@@ -33,7 +33,7 @@ pub(crate) struct Parameters {
     /// The key or the filter of the operation, if the route has one.
     pub(crate) record: Vec<u8>,
     pub(crate) after: Option<String>,
-    /// The name that the path or the header `Idempotency-Key` has in place of an id.
+    /// The name that the path or the header `Idempotency-Key` gives in place of a numeric id.
     pub(crate) name: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl Parameters {
     }
 }
 
-/// Parses a query, and the text that the path has in place of the route's variable.
+/// Parses a query, and the segment of the path that fills the route's variable.
 pub(crate) fn parameters(
     route: &Route,
     variable: &str,
@@ -120,7 +120,7 @@ fn time_of_parameter(field: &Field, text: &str) -> Result<TypedTime, Problem> {
     }
 }
 
-/// Parses and checks the value of a parameter that is no text.
+/// Parses and checks the value of a parameter that is not a text.
 fn number_of_parameter(field: &Field, text: &str) -> Result<u128, Problem> {
     let name = field.name;
     let refuse = || format!("{name} is {}; give {}", quoted(text), expected(field));
@@ -182,8 +182,8 @@ fn of_text(field: &Field, text: &str) -> Option<u128> {
     }
 }
 
-/// Parses a text that has only digits. It takes them in parts that fit into 64 bits, because checked arithmetic
-/// with 128 bits is slow.
+/// Parses a string of decimal digits. It works in chunks that fit into 64 bits, because checked 128-bit arithmetic is
+/// slow.
 fn decimal(text: &str) -> Option<u128> {
     let mut number = 0_u128;
     for digits in text.as_bytes().chunks(u64::MAX.ilog10() as usize) {
@@ -201,7 +201,7 @@ fn decimal(text: &str) -> Option<u128> {
 #[derive(Debug, Default)]
 pub(crate) struct Parsed {
     pub(crate) records: Vec<u8>,
-    /// The values that the records cannot hold as they are, each with the index of its element.
+    /// The values that cannot be stored directly in the records, each with the index of its element.
     pub(crate) extras: Vec<(usize, &'static Field, Json)>,
 }
 
@@ -256,8 +256,8 @@ pub(crate) fn document<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Prob
         .map_err(|error| MALFORMED.because(format!("the body: {:.500}", error.to_string())))
 }
 
-/// Refuses a string that is too long for any field. The parser would copy it several times, and quote it in its
-/// error with up to six bytes for each.
+/// Refuses a string that is too long for any field. The JSON parser would copy such a string several times, and quote
+/// it in an error message with up to six bytes for each input byte.
 fn check_strings(json: &[u8]) -> Result<(), Problem> {
     // A string that is too long spans a whole chunk without a quote. In an ordinary body each chunk has a quote
     // near its start, so the scan is short.
@@ -429,7 +429,7 @@ impl<I: Iterator<Item = &'static str> + Clone> Visitor<'_> for OneOf<I> {
     }
 }
 
-/// Parses the value of an optional field, for which many libraries write `null` if it is not set.
+/// Parses the value of an optional field. It accepts `null`, which many libraries write for a field that is not set.
 struct OrNull(Value);
 
 impl<'de> DeserializeSeed<'de> for OrNull {

@@ -22,7 +22,7 @@ pub(crate) fn to_value(of: &Record, bytes: &[u8]) -> Value {
     serde_json::from_slice(&text).expect("it was just written")
 }
 
-/// A JSON object that gets further members, either as a tree of values or while it is written.
+/// A JSON object to which members can be added. It is either a tree of values or a text that is being written.
 pub(crate) trait Object {
     fn text(&mut self, name: &str, text: &str);
 
@@ -127,7 +127,7 @@ pub(crate) fn add_stored(object: &mut impl Object, stored: &StoredDetails) {
     }
 }
 
-/// Adds the balances that a transfer has left to an object.
+/// Adds the account balances after a transfer to an object.
 pub(crate) fn add_balances(object: &mut impl Object, stored: &StoredDetails) {
     let sides = ["debit_balance", "credit_balance"].into_iter();
     for (name, balance) in sides.zip(stored.balances.iter().flatten()) {
@@ -157,7 +157,7 @@ pub(crate) async fn names(
         .collect())
 }
 
-/// Adds the details of a transfer to an object, with those of these names that its accounts have.
+/// Adds the details of a transfer to an object, and the names of its accounts if `names` has them.
 pub(crate) fn add_transfer(
     object: &mut impl Object,
     transfer: &Transfer,
@@ -169,7 +169,7 @@ pub(crate) fn add_transfer(
     add_names(object, transfer, names);
 }
 
-/// Adds those of these names that a transfer's accounts have.
+/// Adds the names of a transfer's accounts, if `names` has them.
 pub(crate) fn add_names(
     object: &mut impl Object,
     transfer: &Transfer,
@@ -185,7 +185,7 @@ fn accounts_of(transfer: &Transfer) -> [u128; 2] {
     [transfer.debit_account_id, transfer.credit_account_id].map(|id| id.get())
 }
 
-/// Returns the names of the accounts of transfers, which may have to be read from the object store.
+/// Returns the names of the accounts that these transfers use. The names may have to be read from the object store.
 pub(crate) async fn names_in(
     client: &LedgerClient,
     transfers: &[Transfer],
@@ -194,7 +194,7 @@ pub(crate) async fn names_in(
     names(client, ids).await
 }
 
-/// The data that the rows in one part of a reply get in addition to their own fields.
+/// The extra data for the rows in one part of a reply, beyond the rows' own fields.
 pub(crate) enum Additions {
     None,
     Transfers(
@@ -208,14 +208,14 @@ pub(crate) enum Additions {
     Ledgers(Vec<Option<u32>>),
 }
 
-/// Returns the first row of each entry.
+/// Returns the first row of each entry. An entry holds all rows that have the same id.
 fn firsts<T: FromBytes>(entries: &[&[u8]]) -> Vec<T> {
     let first = |rows: &&[u8]| T::read_from_prefix(rows).expect("an entry has a row").0;
     entries.iter().map(first).collect()
 }
 
 impl Additions {
-    /// Reads the details of entries of transfers or of accounts.
+    /// Reads the details for these entries of a reply, which are transfers or accounts.
     pub(crate) async fn details(
         client: &LedgerClient,
         of: &Record,
@@ -237,7 +237,7 @@ impl Additions {
         Ok(Self::Accounts(accounts.into_iter().zip(found).collect()))
     }
 
-    /// Reads the state of the only entry, which is a transfer.
+    /// Reads the hold state of the reply's only entry, which is a transfer.
     pub(crate) async fn state(
         client: &LedgerClient,
         entries: &[&[u8]],

@@ -1,6 +1,7 @@
 //! Writes the ledger's records as JSON, in which a field always has the same type.
 //!
-//! A record is written once, with its details and in the forms that its request has chosen.
+//! A record is written in one pass, with its details, and with amounts, times and ids in the forms that the request has
+//! chosen.
 
 use std::io::Write;
 
@@ -28,14 +29,14 @@ pub(crate) const DUPLICATES: &str = "duplicates";
 pub(crate) struct Writer<'a> {
     out: &'a mut Vec<u8>,
     forms: Option<Forms<'a>>,
-    /// The ledger of the amounts in a record that names none.
+    /// The ledger to assume for amounts in a record that has no ledger field.
     pub(crate) ledger: u32,
     /// The reason why an amount could not be written as a decimal.
     fault: Option<Problem>,
 }
 
 impl<'a> Writer<'a> {
-    /// Begins to write in these forms, or in the default ones.
+    /// Creates a writer that uses these forms for amounts, times and ids, or else the default forms.
     pub(crate) const fn new(out: &'a mut Vec<u8>, forms: Option<Forms<'a>>) -> Self {
         Self {
             out,
@@ -45,7 +46,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Fails if an amount had no scale, in which case the text must not be used.
+    /// Fails if an amount could not be written as a decimal because its ledger has no scale. The text must then not be
+    /// used.
     pub(crate) fn finish(self) -> Result<(), Problem> {
         self.fault.map_or(Ok(()), Err)
     }
@@ -174,8 +176,8 @@ impl<'a> Writer<'a> {
         self.joined(b"[]", rows, |out, row| out.record(of, row, |_| {}));
     }
 
-    /// Appends the first of these rows, to which `more` may add members. The others have the same id, and become its
-    /// member `duplicates`.
+    /// Appends the first of these rows, to which `more` may add members. The other rows have the same id, and are
+    /// listed in the first row's member `duplicates`.
     pub(crate) fn entry(&mut self, of: &Record, rows: &[u8], more: impl FnOnce(&mut Self)) {
         let (first, others) = rows.split_at(of.bytes);
         self.record(of, first, |out| {
@@ -339,8 +341,8 @@ pub(crate) fn results(
     });
 }
 
-/// Appends an event of the stream of changes as one JSON object. It gets these details in its account, transfer or
-/// attachment, and the cursor if one is given.
+/// Appends an event of the stream of changes as one JSON object. The details go into the event's account, transfer or
+/// attachment. The cursor is added if one is given.
 pub fn change_with(
     out: &mut Vec<u8>,
     group: GroupId,

@@ -16,7 +16,7 @@ use crate::problem::{IMPLAUSIBLE, Problem, quoted};
 use crate::records::{MOMENT, Record};
 use crate::{periods, plausible};
 
-/// Parses a time in an element of the type `of`. `origin` says where the body has it.
+/// Parses a time in an element of the type `of`. `origin` is the time's location in the body, for error messages.
 fn time(of: &Record, text: &str, origin: &str) -> Result<u64, Problem> {
     if of.name == MOMENT.name {
         return periods::end_of(text, origin);
@@ -94,7 +94,7 @@ pub(crate) fn details(of: &Record, parsed: &mut Parsed) -> Result<Vec<Given>, Pr
     Ok(all)
 }
 
-/// Returns the number of events that transfers or accounts with these details take at most.
+/// Returns an upper bound on the number of events needed to send transfers or accounts with these details.
 pub(crate) fn event_count(details: &[Details]) -> usize {
     details
         .iter()
@@ -102,7 +102,7 @@ pub(crate) fn event_count(details: &[Details]) -> usize {
         .sum()
 }
 
-/// Returns the ledger of each record. That of a post or a void is looked up if the request has left it out.
+/// Returns the ledger of each record. If the request omits the ledger of a post or a void, that ledger is looked up.
 pub(crate) async fn ledgers(
     client: &LedgerClient,
     of: &Record,
@@ -210,7 +210,7 @@ pub(crate) async fn amounts(
         let text = match (decimals.get(&index), field.get(record)) {
             (Some(text), _) => (*text).to_owned(),
             (None, 0 | u128::MAX) if ledgers[index] == 0 => continue,
-            // The scale is fetched now, because the reply may need it and must not fail after the event is booked.
+            // Fetch the ledger's scale now. The reply may need it, and must not fail after the event is booked.
             (None, 0 | u128::MAX) => {
                 scales.of(ledgers[index])?;
                 continue;

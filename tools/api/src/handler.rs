@@ -74,7 +74,7 @@ pub(crate) struct Handler {
     pub(crate) changes: Arc<Budget>,
 }
 
-/// A request whose route and parameters are valid, and which its sender may make.
+/// A request with a valid route and valid parameters, from a sender that has the right to make it.
 pub(crate) struct Admitted {
     pub(crate) route: &'static Route,
     pub(crate) parameters: Parameters,
@@ -145,8 +145,8 @@ impl Handler {
         if response.status() == BUSY.status {
             self.front_ends.count_busy();
         }
-        // The connection of a revoked token is closed, because it would otherwise keep counting against its
-        // holder's limit.
+        // The connection of a revoked token is closed, because it would otherwise keep counting against the holder's
+        // connection limit.
         let is_revoked = response.status() == UNAUTHORIZED.status;
         // A load balancer chooses a node for each connection, so the client must reconnect to reach a node that
         // works.
@@ -216,7 +216,7 @@ impl Handler {
         self.execute(caller, request, admitted, list).await
     }
 
-    /// Answers an admitted request, whose body had this list of events or keys.
+    /// Executes an admitted request with the list of events or keys from its body.
     async fn execute(
         self: Arc<Self>,
         caller: &Caller,
@@ -358,7 +358,7 @@ impl Handler {
         }
     }
 
-    /// Sends amendments of accounts, and blocks meanwhile.
+    /// Sends amendments of accounts, and blocks until they are answered.
     fn amend(
         &self,
         admitted: &Admitted,
@@ -488,7 +488,7 @@ impl Handler {
         Ok(response)
     }
 
-    /// Executes a read of one group, and blocks meanwhile.
+    /// Executes a read of one group, and blocks until it is answered.
     fn read_group(
         &self,
         admitted: &Admitted,
@@ -529,7 +529,7 @@ impl Handler {
 }
 
 impl Admitted {
-    /// Fails if some reads do not end before the request's deadline.
+    /// Awaits some reads, and fails if they do not finish before the request's deadline.
     async fn in_time<T>(
         &self,
         reads: impl Future<Output = Result<T, Problem>>,
@@ -731,8 +731,8 @@ fn check_rights(holder: Option<Holder>, route: &Route) -> Result<(), Problem> {
     }
 }
 
-/// Refuses the requests that a web page makes through its visitor's browser, which can reach the
-/// loopback and may have a certificate. Only the API's own page may read.
+/// Refuses the requests that a web page makes through its visitor's browser. That browser can reach the loopback and
+/// may have a certificate. The only exception is reads by the API's own page.
 pub(crate) fn refuse_web_pages(request: &Parts, needs_credential: bool) -> Result<(), Problem> {
     let is_of_a_page = header(request, "sec-fetch-site")
         .is_some_and(|site| site != "none" && (site != "same-origin" || request.method != "GET"));

@@ -117,7 +117,7 @@ impl Api {
     /// Serves the ledger of `server` on as many threads as the server has cores. `security` must be the server's. In a
     /// region, the server needs a gateway that this process may use without a certificate.
     ///
-    /// Without TLS, the API admits only the [local users](Security::local_users), and no request that a proxy has
+    /// Without TLS, the API admits only the [local users](Security::local_users), and refuses requests that a proxy has
     /// forwarded.
     ///
     /// # Errors
@@ -141,7 +141,7 @@ impl Api {
     }
 
     /// Acts as [`Self::start`], and also serves the requests that a proxy has forwarded. That proxy must authenticate
-    /// its clients, because whoever passes it may do everything.
+    /// its clients, because every request that it forwards has all rights.
     ///
     /// # Errors
     /// Fails like [`Self::start`].

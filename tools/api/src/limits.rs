@@ -4,26 +4,27 @@ use std::time::Duration;
 
 /// The most connections that are served at once. Each has one request at a time.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
-/// The most connections of one thread that are in their TLS handshake, lack a token or are being refused. A further one
-/// replaces the oldest, so that silent connections keep nobody out.
+/// The most connections per thread that are not admitted: those that are in their TLS handshake, lack a token or are
+/// being refused.
+///
+/// A further connection replaces the oldest of them, so that silent connections cannot lock out real clients.
 pub(crate) const ARRIVALS_MAX: usize = 256;
 /// The size limit of a request's first line and headers. The length of the longest cursor of the stream of changes
 /// is added to it.
 pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
-/// The size limit of a request's body, which fits `ROWS_MAX` events with all their fields.
+/// The size limit of a request's body. It has room for `ROWS_MAX` events with all their fields.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
 /// The most events or ids in a request, and the most rows in a reply.
 pub(crate) const ROWS_MAX: usize = 8189;
 /// The most rows that a connection's own thread writes as JSON. Encoding a longer reply on that thread
 /// would delay payments.
 pub(crate) const INLINE_ROWS_MAX: usize = 256;
-/// The most rows with details that a connection's own thread writes. Their attachments take up to a millisecond
-/// each.
+/// The most rows with details that a connection's own thread writes. Encoding an attachment takes up to a millisecond.
 pub(crate) const INLINE_DETAILED_ROWS_MAX: usize = 4;
 /// The most bytes of a body that a connection's own thread parses.
 pub(crate) const INLINE_BODY_BYTES_MAX: usize = 32 << 10;
-/// The most bytes of a transaction's body that a connection's own thread parses. It is lower because the attachment
-/// is repeated in each leg.
+/// The most bytes of a transaction's body that a connection's own thread parses. This limit is lower than for other
+/// bodies, because the attachment is repeated in each leg.
 pub(crate) const INLINE_RESOURCE_BYTES_MAX: usize = 2 << 10;
 /// Each thread that serves connections may start this many threads for blocking work. The limit exceeds the
 /// number of requests that the memory budgets admit.
@@ -36,7 +37,8 @@ pub(crate) const CHANGES_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 /// The memory limit for all local writes. The writes that wait for other regions or for extra
 /// copies have a separate budget of the same size.
 pub(crate) const WRITE_MEMORY_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
-/// The memory charged for a request besides its rows. It thus limits the number of requests.
+/// The fixed memory charged for each request, in addition to its rows. This charge limits the number of concurrent
+/// requests.
 pub(crate) const REQUEST_BYTES: usize = 32 << 10;
 /// The memory charged for an event or a result, which covers both its record and its JSON.
 pub(crate) const ROW_BYTES: usize = 1 << 10;
@@ -50,12 +52,12 @@ pub(crate) const DETAILED_ROW_BYTES: usize = 32 << 10;
 pub(crate) const PART_ROWS_MAX: usize = 200;
 /// The memory charged for reading an account's history by value date, besides the rows of the reply.
 pub(crate) const VALUE_DATES_BYTES: usize = 4 << 20;
-/// The size limit of a reply, which fits `ROWS_MAX` rows with the longest descriptions.
+/// The size limit of a reply. It has room for `ROWS_MAX` rows with the longest descriptions.
 pub(crate) const REPLY_BYTES_MAX: usize = 48 << 20;
 /// The size limit of a string in a body. The longest attachment fits even if each of its characters is escaped.
 pub(crate) const STRING_BYTES_MAX: usize = 32 << 10;
-/// The most requests for changes that run at once, and also the most for audits, limits, amendments and the rules. Each
-/// has a thread.
+/// The most concurrent requests for changes. The same limit applies separately to requests for audits, limits,
+/// amendments and the rules. Each such request has a thread.
 pub(crate) const GROUP_READS_MAX: usize = 64;
 
 /// The time in which a handshake or a body must arrive.
@@ -68,8 +70,8 @@ pub(crate) const fn memory_for(rows: usize) -> usize {
     REQUEST_BYTES + rows * ROW_BYTES
 }
 
-/// Returns the memory charged for parsing a body of this size. The parser makes up to three copies of its texts, and
-/// an element that needs a row has at least 16 bytes.
+/// Returns the memory charged for parsing a body of this size. The parser makes up to three copies of the body's
+/// strings, and produces at most one row for every 16 bytes.
 pub(crate) fn memory_to_parse(bytes: usize) -> usize {
     4 * bytes + ROWS_MAX.min(bytes / 16) * ROW_BYTES
 }

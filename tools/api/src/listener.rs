@@ -32,10 +32,10 @@ use crate::testing::Testing;
 use crate::timing::socket::TimedSocket;
 use crate::tokens::Tokens;
 
-/// The pause after a connection could not be accepted, for example for lack of descriptors.
+/// The pause after `accept` has failed, for example for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The time for which a port that is about to close completes the handshakes that have begun.
+/// The time that a closing port allows for the handshakes that have already begun.
 const HANDSHAKE_GRACE: Duration = Duration::from_millis(100);
 
 /// A socket filter in classic BPF that drops the segments with TCP's flag SYN.
@@ -61,7 +61,7 @@ pub(crate) struct Port {
     pub(crate) service: Service,
     pub(crate) tls: Option<Tls>,
     pub(crate) tokens: Option<Arc<Tokens>>,
-    /// The check of local users, which a port without TLS and tokens has.
+    /// Checks which local user has opened a connection. Only a port without TLS and tokens has this check.
     pub(crate) users: Option<UserChecker>,
     pub(crate) trusts_proxies: bool,
     pub(crate) connections: Arc<Budget>,
@@ -112,7 +112,7 @@ pub(crate) async fn receive(
         let Ok(stream) = TcpStream::from_std(stream) else {
             continue;
         };
-        // This is awaited here, so that a burst of connections waits in the kernel, and none replaces another.
+        // Await the check in this loop, so that a burst of connections queues in the kernel and none evicts another.
         let stranger = match &port.users {
             Some(users) => users.user_of(&stream).await.err(),
             None => None,
@@ -134,7 +134,7 @@ pub(crate) async fn receive(
 }
 
 impl Port {
-    /// Serves a connection until it ends, or until a newer one replaces it before it was admitted.
+    /// Serves a connection until it ends. A connection that is not admitted yet may be evicted by a newer one.
     async fn run(
         &self,
         stream: TcpStream,
@@ -179,7 +179,8 @@ impl Port {
         Some(())
     }
 
-    /// Completes the TLS handshake, if the port has TLS. Returns the client too if it has shown a certificate.
+    /// Completes the TLS handshake, if the port has TLS. Also returns the client's identity if the client has presented
+    /// a certificate.
     async fn secure(&self, stream: TimedSocket) -> Option<(Box<dyn Socket>, Option<Peer>)> {
         let accept = |tls: &Tls| Handshake::accept(tls.credentials(), b"http/1.1");
         let handshake = self.tls.as_ref().map(accept).transpose().ok()?;
@@ -244,7 +245,7 @@ impl Port {
                 .keep_alive(keeps_alive)
                 .serve_connection(TokioIo::new(socket), service_fn(answer))
         );
-        // An error means that the client has gone or speaks no HTTP, and concerns nobody else.
+        // An error means that the client has gone or does not speak HTTP. It affects no other client, so it is ignored.
         let has_ended = async {
             drop(connection.as_mut().await);
             true

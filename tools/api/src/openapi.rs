@@ -161,8 +161,7 @@ impl Schemas {
     fn body(&mut self, route: &Route) -> Option<Value> {
         match route.form {
             Form::Write(element, _) | Form::Lookup(element, _) => {
-                // The limit is not in the schema, because a longer list is refused as too large and not
-                // as malformed.
+                // The limit is not in the schema, because a longer list is refused as too large and not as malformed.
                 let description = format!(
                     "A list of more than {} elements gets 413.",
                     route.elements_max()

@@ -1,8 +1,8 @@
-//! The cursors with which a list goes on where its last page has ended.
+//! The cursors with which the next page of a list continues after the previous page.
 //!
-//! Rows of different groups can have the same timestamp, for example after an import. A cursor therefore has
-//! the timestamp of the page's last row, and the number of rows with that timestamp which were sent. The next
-//! page begins at that timestamp, and leaves those rows out.
+//! Rows of different groups can have the same timestamp, for example after an import. A cursor therefore holds the
+//! timestamp of the page's last row, and the number of rows already sent with that timestamp. The next page begins at
+//! that timestamp, and skips those rows.
 //!
 //! The gateway shortens a reply so that it does not end between two rows with the same timestamp. A
 //! short reply is thus not always the last: more rows may follow if the shortfall is less than the
@@ -23,7 +23,7 @@ const SENT_MAX: usize = ROWS_MAX / 2;
 #[derive(Clone, Copy)]
 pub(crate) struct Page {
     is_reversed: bool,
-    /// The most rows that the page may have, and the most that are requested from the ledger.
+    /// The most rows that the page may have. The next field is the most rows that are requested from the ledger.
     limit: usize,
     pub(crate) requested: usize,
     /// The page's first timestamp, and how many rows with that timestamp earlier pages have sent.
@@ -85,7 +85,7 @@ impl Page {
         }
     }
 
-    /// Returns the page that ends after this many of its rows.
+    /// Returns this page with a lower limit on its rows.
     pub(crate) const fn shortened(self, limit: usize) -> Self {
         Self { limit, ..self }
     }
@@ -103,7 +103,7 @@ impl Page {
     /// Returns the page's part of the rows that were found, and a cursor if further rows may follow.
     pub(crate) fn cut<'a>(&self, row: &Record, found: &'a [u8]) -> (&'a [u8], Option<String>) {
         let cursor = |time: u128, sent: usize| format!("{}{time:x}-{sent}", self.direction());
-        // Rows that are sums over time periods say in their field `next` where the next page begins.
+        // If the rows are sums over time periods, their field `next` says where the next page begins.
         if let Some(next) = row.column("next", found).last() {
             return (found, (next != 0).then(|| cursor(next, 0)));
         }

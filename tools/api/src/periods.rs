@@ -1,4 +1,4 @@
-//! Turns the dates and times of a query into the bounds of a period, with the parser that the commands use.
+//! Turns the dates and times of a query into the bounds of a period, with the same parser as the command-line tool.
 
 use tables::instants::{self, Bound, TimeZone, TypedTime};
 
@@ -8,14 +8,14 @@ use crate::records::BEFORE;
 const EARLIEST: &str = "timestamp_min";
 const LATEST: &str = "timestamp_max";
 
-/// The times of one query, by the names of their parameters. They are resolved only once its zone is known.
+/// The times in one query, by parameter name. They are resolved only once the query's time zone is known.
 #[derive(Default)]
 pub(crate) struct Times {
     typed: Vec<(&'static str, TypedTime)>,
     zone: Option<TimeZone>,
 }
 
-/// Parses a bound of a period. `origin` says where the request has it.
+/// Parses a bound of a period. `origin` is the bound's location in the request, for error messages.
 pub(crate) fn parse(text: &str, origin: &str) -> Result<TypedTime, Problem> {
     let refuse = |cause: &str| {
         let text = quoted(text);
@@ -30,14 +30,14 @@ pub(crate) fn parse(text: &str, origin: &str) -> Result<TypedTime, Problem> {
     instants::parse_bound(text).map_err(|_| refuse("is no month, date or time"))
 }
 
-/// Returns the last nanosecond of a time in a body.
+/// Parses a date or a time from a body, and returns the last nanosecond that it covers.
 pub(crate) fn end_of(text: &str, origin: &str) -> Result<u64, Problem> {
     resolve(&parse(text, origin)?, Bound::To, &TimeZone::UTC, origin)
 }
 
-/// Returns a bound as the ledger's filters take it, which is 0 if there is none.
+/// Returns a bound in the form that the ledger's filters take, in which 0 means no bound.
 fn resolve(typed: &TypedTime, bound: Bound, zone: &TimeZone, origin: &str) -> Result<u64, Problem> {
-    // The API has no times that depend on the present one.
+    // The API accepts no times relative to now, so the current time is not needed.
     match typed.bound(bound, zone, 0) {
         Ok(Some(0)) if bound != Bound::Since => Err(IMPLAUSIBLE.because(format!(
             "{origin}: the ledger has nothing before 1970; leave it out if there is no end"
@@ -51,7 +51,7 @@ fn resolve(typed: &TypedTime, bound: Bound, zone: &TimeZone, origin: &str) -> Re
 
 impl Times {
     pub(crate) fn set_zone(&mut self, text: &str) -> Result<(), Problem> {
-        // The zone of a node's machine would make the answer depend on the node.
+        // The local time zone is not allowed, because it would make the answer depend on the node.
         let zone = instants::parse_zone(text)
             .ok()
             .filter(|_| text.trim() != "local");

@@ -47,8 +47,8 @@ pub(crate) fn check_parameter(name: &str, value: u128) -> Result<(), Problem> {
 /// Checks that a whole filter can select something.
 pub(crate) fn check_filter(of: &Record, filter: &[u8]) -> Result<(), Problem> {
     let value = |name: &str| of.value(name, filter);
-    // Allow some slack: a client that pages without cursors starts one past its last row, which may
-    // be one past the end of its range.
+    // Allow some slack. A client that pages without cursors starts just after its last row, and that start may be one
+    // past the end of its range.
     let is_empty = |min, max, slack| {
         value(min)
             .zip(value(max))

@@ -1,7 +1,7 @@
 //! The forms of amounts, times and ids that a request may choose for its reply.
 //!
-//! Values are recognized by the names of their members. A record gets its forms while it is written, and the reply of
-//! a resource while it is a tree of values.
+//! Amounts, times and ids are recognized by the names of their JSON members. A record's values are converted while the
+//! record is written. The reply of a resource is converted as a tree of values, before it is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,8 +15,7 @@ use crate::handler::unsent;
 use crate::problem::{IMPLAUSIBLE, Problem, UNAVAILABLE};
 use crate::records::Options;
 
-/// The value that `amounts`, `times` or `id_form` has if the request chooses the form that is not the default:
-/// decimals, ISO 8601 or UUIDs.
+/// The value of `amounts`, `times` or `id_form` that selects the non-default form: decimals, ISO 8601 or UUIDs.
 const CHOSEN: u32 = 2;
 
 /// The type of a change whose amounts cannot be shown as decimals, and the name of the member that holds the
@@ -53,10 +52,11 @@ impl Quantity {
     }
 }
 
-/// The scales of the ledgers that requests have needed. A ledger of another region has the scale that it has there.
+/// A cache of ledgers' scales (numbers of decimal places). For a ledger of another region, it holds the scale that is
+/// defined in that region.
 #[derive(Default)]
 pub(crate) struct Scales {
-    /// A stored scale never changes.
+    /// Entries are never invalidated, because a stored scale never changes.
     known: Mutex<BTreeMap<u32, u8>>,
     /// The node's region and its cluster.
     region: Option<(Region, u64)>,
@@ -123,7 +123,7 @@ pub(crate) struct Forms<'a> {
 }
 
 impl Forms<'_> {
-    /// Returns the chosen form of the string in a member with this name, or `None` if it stays as it is.
+    /// Converts the string of a member with this name to the chosen form. Returns `None` if the string needs no change.
     pub(crate) fn apply(
         &self,
         name: &str,
@@ -186,7 +186,7 @@ impl Options {
         self.amounts == CHOSEN
     }
 
-    /// Returns whether the request wants its reply as the ledger's records give it.
+    /// Returns whether the request wants the plain records in its reply, with nothing added or converted.
     pub(crate) fn is_plain(&self) -> bool {
         self.details == 0 && ![self.amounts, self.times, self.id_form].contains(&CHOSEN.into())
     }
@@ -201,7 +201,7 @@ impl Options {
         })
     }
 
-    /// Gives the values in the reply of a resource their chosen forms.
+    /// Converts the values in a resource's reply to the forms that the request has chosen.
     pub(crate) async fn present(
         &self,
         client: &LedgerClient,

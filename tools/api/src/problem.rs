@@ -41,8 +41,8 @@ kinds! {
     OUTCOME_UNKNOWN GATEWAY_TIMEOUT "outcome-unknown" "The outcome of the write is unknown.";
 }
 
-/// The path prefix of an error's type URI, which the kind's name follows. The API answers a request for
-/// such a URI with the kind's title.
+/// The path prefix of an error's type URI. The name of the error's kind follows it. The API answers a request for such
+/// a URI with the kind's title.
 pub(crate) const TYPE_PREFIX: &str = "/problems/";
 pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
 

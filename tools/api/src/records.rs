@@ -32,7 +32,7 @@ pub(crate) enum FieldKind {
     Switch(u32),
     /// One of these names, of which the first stands for 1.
     Choice(&'static [&'static str]),
-    /// A text, padded with zeros. Such a field is no number, and occurs only in a request.
+    /// A text, padded with zeros. Such a field is not a number, and occurs only in requests.
     Text,
     /// A string of any length, or a JSON object. The record has no room for it, so the parser only passes it on.
     String,
@@ -105,7 +105,7 @@ impl Field {
         padded.unwrap_or_default().trim_end_matches('\0')
     }
 
-    /// Stores a text. One that does not fit is left out, and the ledger then refuses the event.
+    /// Stores a text. A text that does not fit is omitted, and the ledger then refuses the event.
     pub(crate) fn set_text(&self, record: &mut [u8], text: &str) {
         if text.len() <= self.bytes && !text.contains('\0') {
             record[self.offset..][..text.len()].copy_from_slice(text.as_bytes());
@@ -116,7 +116,7 @@ impl Field {
         record[self.offset..][..self.bytes].copy_from_slice(&value.to_le_bytes()[..self.bytes]);
     }
 
-    /// Adds the bits of a value to the field, which several switches may share.
+    /// Sets the bits of `value` in the field and keeps the other bits, because several switches may share one field.
     pub(crate) fn set(&self, record: &mut [u8], value: u128) {
         self.replace(record, self.get(record) | value);
     }
@@ -275,7 +275,7 @@ record!(NEW_LEG "NewLeg" Transfer {
     user_data_32 "A value for the application's own use.";
 });
 
-// The record has the layout of a transfer, which the parser of legs needs. A reversal does not use its timeout.
+// This record is laid out as a transfer, so that the parser of legs can read it. The unused `timeout` holds `leg`.
 record!(NEW_REVERSAL_LEG "NewReversalLeg" Transfer {
     timeout "The position of a leg in the reversed transaction, from 0." .named("leg") .required();
     amount "The amount to pay back, or `max` for all that is left of that leg." .being(FieldKind::Amount) .required();
@@ -288,7 +288,7 @@ record!(NEW_HOLD_CHANGE "NewHoldChange" Transfer {
     timeout "The seconds from now after which the hold expires, or 0 for never. Without it, the hold keeps its end.";
 });
 
-// The record has the layout of a transfer, which the parser of amounts needs. A capture takes its user data from
+// This record is laid out as a transfer, so that the parser of amounts can read it. A capture takes its user data from
 // its hold.
 record!(NEW_CAPTURE "NewCapture" Transfer {
     id "The idempotency key of this capture, which is a transaction." .required();
@@ -322,7 +322,7 @@ pub(crate) const NEW_CREDIT_LIMIT: Record = Record {
     ..CREDIT_LIMIT
 };
 
-/// The layout of `ledger::amendment::Amendment`, which hides some of its fields.
+/// A copy of the layout of `ledger::amendment::Amendment`, because that type hides some of its fields.
 #[repr(C)]
 struct NewAmendment {
     id: U128,
@@ -477,7 +477,7 @@ record!(MARK_FILTER "MarkFilter" MarkFilter {
     after "The `cursor` of the page before.";
 });
 
-/// The parameters of a request that are no part of the ledger's operation.
+/// The parameters of a request that are not part of the ledger's operation.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Options {

@@ -1,4 +1,4 @@
-//! The routes whose answers take several calls of the ledger.
+//! The *resources*: routes that need several calls of the ledger to answer one request.
 
 mod closing;
 mod reports;
@@ -121,7 +121,7 @@ pub(crate) struct Exchange {
     pub(crate) admitted: Admitted,
     pub(crate) reader: LedgerClient,
     pub(crate) writer: LedgerClient,
-    /// The memory for the request and its body, without that for the ledger's answers.
+    /// The memory for the request and its body. It excludes the memory for the ledger's answers.
     pub(crate) base_bytes: usize,
     pub(crate) share: Mutex<Share>,
 }
@@ -142,7 +142,8 @@ fn ledger_value(one: &LedgerDefinition) -> Value {
     json!({ "ledger": one.ledger, "name": one.name, "currency": one.currency, "scale": one.scale })
 }
 
-/// Waits for the status of a write that stores bytes under a key, and turns the refusals that all such writes share into errors.
+/// Waits for the status of a write that stores bytes under a key. Refusals that are common to all such writes become
+/// errors.
 pub(crate) async fn stored(sent: Pending<CreateResult>, ledger: u32) -> Result<PutStatus, Problem> {
     let results = sent.await.map_err(failed_write)?;
     accepted(results.first().and_then(CreateResult::put_status), ledger)
@@ -261,7 +262,7 @@ impl Exchange {
         text.finish()
     }
 
-    /// Returns the error for a path whose id belongs to nothing.
+    /// Returns the error for a path with an unknown id.
     pub(crate) fn unknown(&self, kind: &str) -> Problem {
         let parameters = &self.admitted.parameters;
         NOT_FOUND.because(format!(
@@ -362,7 +363,7 @@ impl Exchange {
                     "a name may have {name} bytes and a currency {currency}; shorten them"
                 ))
             })?;
-        // No step begins after the deadline, for the reason that `check_deadline` gives.
+        // The timeout keeps a step from beginning after the deadline. `check_deadline` explains why that matters.
         let steps = self.writer.redefine_ledger(&definition);
         let result = tokio::time::timeout_at(self.admitted.deadline, steps).await;
         let result = result.unwrap_or(Err(LedgerClientError::TimedOut));

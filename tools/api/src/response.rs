@@ -91,7 +91,8 @@ pub(crate) fn json(text: Vec<u8>, share: Share) -> Response {
     new(JSON, Body::Whole(Some(Bytes::from_owner(counted))))
 }
 
-/// The JSON of a reply whose size is not known in advance. Its memory is charged before it grows.
+/// The JSON of a reply whose size is not known in advance. Memory is reserved from the budget before each growth of the
+/// text.
 pub(crate) struct Reply {
     text: Vec<u8>,
     share: Share,
@@ -161,13 +162,13 @@ impl Reply {
         crate::details::write(&mut sink, value).or(sink.1)
     }
 
-    /// Returns the response with a text whose memory the share already covers.
+    /// Returns a response with this text. The reserved memory must already cover the text.
     pub(crate) fn finish_with(self, mut text: Vec<u8>) -> Response {
         text.push(b'\n');
         json(text, self.share)
     }
 
-    /// Returns the response, and releases all reserved memory except that of its text.
+    /// Returns the response, and releases all reserved memory except the memory for the response's text.
     pub(crate) fn finish(mut self) -> Result<Response, Problem> {
         self.push(b"\n")?;
         self.share.shrink_to(REQUEST_BYTES + self.text.capacity());
@@ -196,7 +197,7 @@ pub(crate) fn last_event(problem: &Problem) -> Bytes {
     .into()
 }
 
-/// Returns the response to a request with these headers that has failed.
+/// Returns the error response for a failed request. `request` holds the request's headers.
 pub(crate) fn refusal(problem: Problem, request: &HeaderMap) -> Response {
     // An `EventSource` connects again after a stream has ended, but never after a status other than 200.
     let is_of_reader = request

@@ -189,7 +189,7 @@ impl Route {
         }
     }
 
-    /// Returns the record of the parameters that are no part of the operation.
+    /// Returns the record of the parameters that are not part of the ledger's operation.
     pub(crate) fn options(&self) -> &'static Record {
         match self.form {
             Form::Write(..) if self.operation == AMEND_ACCOUNTS => &RULES_OPTIONS,
@@ -221,7 +221,7 @@ impl Route {
             .flat_map(|record| record.fields)
     }
 
-    /// Returns the record that the path and the query fill for the operation.
+    /// Returns the operation's record, whose fields come from the path and the query.
     pub(crate) const fn parameters(&self) -> Option<&'static Record> {
         match self.form {
             Form::Get(key, _) | Form::Query(key, _) | Form::Refusals(key) => Some(key),
@@ -263,8 +263,8 @@ impl Route {
         Some(self.path.split_once('{')?.1.split_once('}')?.0)
     }
 
-    /// Returns the text at the position of the variable if `path` is the route's. Without a
-    /// variable, that text is empty.
+    /// If `path` matches the route, returns the text at the position of the route's variable. That text is empty if the
+    /// route has no variable.
     pub(crate) fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
         let Some((before, rest)) = self.path.split_once('{') else {
             return (path == self.path).then_some("");

@@ -20,7 +20,7 @@ const PAGE_MIN: usize = 1_000;
 /// Returns the memory charged for a read about the rules.
 pub(crate) const fn memory(route: &Route) -> usize {
     memory_for(match route.form {
-        // The last page of a group may add 4,096 rows.
+        // The last reply from a group may add 4,096 rows beyond `PAGE_MIN`.
         Form::Marked => 6 * PAGE_MIN,
         // Each of up to 512 rules has a total, which takes two rows as a tree of JSON values.
         Form::Totals { .. } => 1_024,
@@ -29,7 +29,7 @@ pub(crate) const fn memory(route: &Route) -> usize {
     })
 }
 
-/// Answers a read about the rules, whose parameters have filled `record`. Returns its JSON.
+/// Answers a read about the rules, and returns the JSON. `record` holds the request's parameters.
 pub(crate) fn read(
     client: &mut Client,
     route: &Route,

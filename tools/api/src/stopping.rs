@@ -1,5 +1,5 @@
-//! Stops the API without cutting off a request in progress, for which a proxy would report an error of
-//! its own.
+//! Stops the API gracefully, without cutting off requests in progress. A proxy would report such a request with an
+//! error of its own.
 
 use std::future::poll_fn;
 use std::sync::{Mutex, PoisonError, mpsc};
@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// The time for which an idle connection stays open, because its next request may be on its way.
+/// The time for which an idle connection stays open after the stop has begun, because its next request may be on its
+/// way.
 pub(crate) const IDLE_GRACE: Duration = Duration::from_millis(250);
 /// The time after which the requests that still wait are answered with an error.
 pub(crate) const REQUEST_GRACE: Duration = Duration::from_secs(5);
@@ -60,8 +61,8 @@ impl Stop {
         tokio::time::sleep(grace).await;
     }
 
-    /// Acts as [`Self::after`] in the task of a connection. That task waits for the stop already, so its
-    /// requests need not register to be woken.
+    /// Acts as [`Self::after`], but registers no waker for the stop. Use it only in the task of a connection, which is
+    /// woken by the stop anyway.
     pub(crate) async fn after_in_connection(&self, grace: Duration) {
         let has_begun = |_: &mut Context<'_>| match self.has_begun() {
             true => Poll::Ready(()),

@@ -116,7 +116,7 @@ impl Current {
         })
     }
 
-    /// Returns the step of the clock that a parameter asks for.
+    /// Parses a parameter into the time by which the clock is to advance.
     fn step(&self, name: &str, value: &str) -> Result<Duration, Problem> {
         let malformed = || {
             MALFORMED.because(format!(
@@ -163,7 +163,7 @@ impl Testing {
         caller: Caller,
         request: hyper::Request<Incoming>,
     ) -> Response {
-        // Waiting for the lock on this thread is intended: no request begins during a reset or a step of the clock.
+        // Blocking on the lock is intended: no request may begin while the ledger is reset or its clock is advanced.
         let handler = self
             .current()
             .as_ref()

@@ -23,7 +23,8 @@ use crate::listener::{self, Port, Service};
 use crate::routes::{Form, ROUTES, Route};
 use crate::stopping::Stopper;
 
-/// The buffers of a connection and of a pooled client, whose numbers have limits of their own.
+/// The allowance for the buffers of a connection and of a pooled client. Connections and pooled clients are limited by
+/// count, not by the memory budget.
 const CONNECTION_BYTES: usize = 6 * HEAD_BYTES_MAX;
 const EVENTS: &str = "Accept: text/event-stream\r\n";
 
@@ -78,7 +79,8 @@ fn check_routes(rows: usize, body_bytes: usize) {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// Says what is wrong with a request. A valid one must return at least `rows` objects.
+/// Returns what is wrong with a request's reply or memory use, if anything. A valid request must return at least `rows`
+/// objects.
 fn fault(route: &Route, reply: &[u8], peaks: &meter::Peaks, rows: Option<usize>) -> Option<String> {
     let status = String::from_utf8_lossy(reply.get(9..12).unwrap_or_default());
     let objects = reply.iter().filter(|byte| **byte == b'{').count();
@@ -94,7 +96,7 @@ fn fault(route: &Route, reply: &[u8], peaks: &meter::Peaks, rows: Option<usize>)
     (peaks.uncharged > CONNECTION_BYTES || peaks.charged > half).then(|| format!("{peaks:?}"))
 }
 
-/// Serves the API on metered threads.
+/// Serves the API on threads whose allocations are counted.
 fn serve(ledger: &TestLedger) -> (SocketAddr, tokio::sync::oneshot::Sender<()>, Api) {
     let (server, (stopper, stop, work)) = (ledger.server(), Stopper::new());
     let mut api = Api {
@@ -136,7 +138,7 @@ fn serve(ledger: &TestLedger) -> (SocketAddr, tokio::sync::oneshot::Sender<()>, 
     (address, running, api)
 }
 
-/// Sends a request, and returns the response. It leaves a stream after `rows` events.
+/// Sends a request, and returns the response. If the response is a stream, it disconnects after `rows` events.
 fn exchange(address: SocketAddr, head: &str, body: &str, rows: usize) -> Vec<u8> {
     let mut socket = TcpStream::connect(address).expect("it listens");
     let length = body.len();

@@ -36,7 +36,7 @@ impl<'a> Timing<'a> {
 }
 
 impl Drop for Timing<'_> {
-    /// Skips a request without a route, and a read of the stream of changes, which waits on purpose.
+    /// Records the times. It skips requests without a route, and reads of the stream of changes, which wait on purpose.
     fn drop(&mut self) {
         let Some(route) = self.route else {
             return;

@@ -3,7 +3,8 @@
 //!
 //! - Only a request whose token has an unknown key waits for the identity provider.
 //! - While the token file cannot be used, every token is refused, because the file may revoke any of them.
-//! - A certificate or a set of keys that cannot be used changes nothing, and is reported until it is fixed.
+//! - If a new certificate or key set cannot be used, the old one stays in force, and the problem is reported until it
+//!   is fixed.
 //! - A token that the node has once read as revoked stays revoked, whatever the file says later.
 //! - A holder is refused while the file of any node of the cluster refuses it.
 
@@ -41,8 +42,8 @@ use self::refusals::PeerRefusals;
 use crate::problem::{Problem, UNAUTHORIZED, UNAVAILABLE};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// The number of failed reads in a row from which the token file counts as unusable. A file is incomplete for a moment
-/// while `cp` overwrites it.
+/// The number of consecutive failed reads after which the token file counts as unusable. One failure is tolerated,
+/// because the file is briefly incomplete while `cp` overwrites it.
 const FAILED_READS_MAX: u8 = 2;
 const VERIFIED_MAX: usize = 10_000;
 /// The longest time for which a request waits for new keys.
@@ -75,7 +76,7 @@ enum Transport {
     Proxy,
 }
 
-/// The inputs that are read again and again.
+/// The inputs that are reloaded periodically.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Input {
     File,
@@ -99,10 +100,10 @@ struct State {
     keys_as_of: Option<Instant>,
     /// The time before which the keys are not fetched again.
     paused_until: Option<Instant>,
-    /// The provider's tokens whose signatures the present keys have verified.
+    /// A cache of the provider's tokens whose signatures were verified with the current keys.
     verified: BTreeMap<Digest, Grant>,
     failures: BTreeMap<Input, String>,
-    /// The troubles that are in the log already.
+    /// The problems that have already been logged.
     logged: Vec<String>,
 }
 
@@ -169,7 +170,7 @@ fn failure(origin: impl fmt::Display, cause: impl fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{origin}: {cause}"))
 }
 
-/// Reads one of the files that the API follows.
+/// Reads one of the files that the API keeps reloading.
 fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let read = || {
         let about = path.metadata()?;
@@ -284,8 +285,8 @@ impl Tokens {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Loads the revoked tokens that this server and its peers know, and from now on stores all revocations in the
-    /// server's data folder.
+    /// Loads the token revocations that this server and its peers know of, and from now on stores all revocations in
+    /// the server's data folder.
     pub(crate) fn remember_revocations(&self, server: &Server) -> io::Result<()> {
         let folder = server.folder();
         let shared = self.shared.get_or_init(|| server.share_revoked_tokens());
@@ -396,7 +397,7 @@ impl Tokens {
         Ok(grant)
     }
 
-    /// Waits a little until the node has the keys that the provider has now, and returns whether it does.
+    /// Waits briefly until the node has fetched the provider's current keys, and returns whether it has them.
     pub(crate) async fn await_keys(&self) -> bool {
         let now = Instant::now();
         let has_them = || {

@@ -9,7 +9,8 @@
 //! - A *note* is a write-once value under a key, and group 0 stores all notes. The first note has a hash of the
 //!   request, so a repetition with other content is detected whatever ledgers it names. The second note has the reason
 //!   for a refusal, so every repetition gets the same reason.
-//! - If group 0 has the legs too, they are sent together with the first note, on the condition that it is stored.
+//! - If the legs are in group 0 too, they are sent together with the first note, and are booked only if that note is
+//!   stored.
 //! - After a refusal, the first leg's id is made unusable before the reason is stored, so that no concurrent copy of
 //!   the request can still be booked.
 //! - Every step can be repeated at any node, and nothing is held between two steps.
@@ -50,7 +51,7 @@ use crate::resources::Exchange;
 /// The most legs of a transaction. Even with the longest attachments they fit into one request.
 pub(crate) const LEGS_MAX: usize = 128;
 
-/// About as many bytes as a leg takes in a reply.
+/// The approximate size of a leg in a reply, in bytes.
 const CREATED_ROW_BYTES: usize = 384;
 
 /// The kinds of id that are derived from a transaction's id. These texts are part of the stored format.
@@ -77,8 +78,8 @@ fn leg_id(id: u128, first_ledger: u32, index: usize) -> u128 {
 /// The first note of a transaction, which records its request. A note is a write-once value in group 0.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct RequestNote {
-    /// A hash of the legs and their details, without the version conditions, which a client may update when it repeats
-    /// the request.
+    /// A hash of the legs and their details. It excludes the conditions on account versions, because a client may
+    /// update those conditions when it repeats the request.
     hash: u128,
     /// The ledger of each leg.
     ledgers: Vec<u32>,
@@ -87,15 +88,16 @@ struct RequestNote {
     name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reverses: Option<u128>,
-    /// For a reversal, the amount that it reverses of each leg of the original transaction. It is empty if it
-    /// reverses everything.
+    /// For a reversal, the amount to reverse from each leg of the original transaction. The list is empty for a full
+    /// reversal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     reversed: Vec<u128>,
     /// The hold that the transaction changes or captures. Such a transaction always lists two ledgers, although it
     /// may have only one leg.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold: Option<u128>,
-    /// The position, the accounts, the amount and the code of each leg in another region, which cannot be looked up here.
+    /// The position, the accounts, the amount and the code of each leg in another region. They are stored because this
+    /// region cannot look up such a leg.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     remote: Vec<(usize, u128, u128, u128, u16)>,
 }
@@ -130,12 +132,13 @@ struct Chain {
     note: RequestNote,
     legs: Vec<Transfer>,
     details: Vec<Details>,
-    /// For a partial reversal, the original transaction, whose remaining amounts it must claim before it is booked.
+    /// For a partial reversal, the original transaction. The reversal must claim its amounts from what remains of the
+    /// original before it is booked.
     original: Option<Original>,
-    /// True if the first leg ends a pending transfer that was open when it was read. Another request may change or
-    /// capture that hold first.
+    /// True if the first leg posts or voids a pending transfer that was open when this request read it. Another request
+    /// may change or capture that hold first.
     may_be_overtaken: bool,
-    /// The reason for which the API itself refuses the transaction, unless it is booked already.
+    /// The reason why the API itself will refuse the transaction, if the transaction is not already booked.
     obstacle: Option<&'static str>,
     /// The timestamps of the legs, once this very request has created them.
     created: OnceLock<Vec<u64>>,
@@ -192,7 +195,7 @@ impl Chain {
 /// A limit on the number of a body's members, which no valid body reaches.
 const MEMBERS_MAX: usize = 16;
 
-/// The first members of a body. Its legs are kept separately.
+/// The members of a body, up to `MEMBERS_MAX` of them. The body's legs are kept separately.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> serde::de::Visitor<'de> for Members<'de> {
@@ -205,8 +208,8 @@ impl<'de> serde::de::Visitor<'de> for Members<'de> {
     fn visit_map<A: serde::de::MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
         let members = std::iter::from_fn(|| map.next_entry().transpose());
         let members = members.take(MEMBERS_MAX).collect::<Result<_, _>>()?;
-        // Further members are skipped without being stored. With so many, a stored one must be unknown or repeated,
-        // which is reported later.
+        // Further members are skipped. In a body with so many members, one of the stored members must be unknown or
+        // repeated, and that error is reported later.
         while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
         Ok(Self(members))
     }
@@ -286,7 +289,7 @@ fn view(records: &mut [u8]) -> &mut [Transfer] {
 }
 
 impl Exchange {
-    /// Parses the request's body, whose id the header `Idempotency-Key` may give.
+    /// Parses the request's body. The transaction's id may come from the header `Idempotency-Key`.
     fn parse(&self, body: &[u8]) -> Result<(u128, Given, Parsed), Problem> {
         let parameters = &self.admitted.parameters;
         let key = parameters.options.id.get();
@@ -326,7 +329,7 @@ impl Exchange {
         Ok(text)
     }
 
-    /// Books the transaction in a body, and returns it with the reason if it is refused.
+    /// Books the transaction in a body. Returns the transaction and, if it is refused, the reason.
     async fn book_body(&self, body: &[u8]) -> Result<(Chain, Option<Refusal>), Problem> {
         let (id, head, legs) = self.parse(body)?;
         self.reserve(legs.records.len() / NEW_LEG.bytes * DETAILED_ROW_BYTES)?;
@@ -350,10 +353,12 @@ impl Exchange {
         }
     }
 
-    /// Prepares a repeated request again, with the name and the omitted ledgers taken from the stored transaction. A
-    /// genuine repetition can differ from the first request in both. It may give the id as a name where the first gave
-    /// a number, or the reverse. And the lookup of an omitted ledger may give another result once another group has a
-    /// hold with the same id. The legs in other regions are those of the first time too, because the map may have changed.
+    /// Prepares a repeated request again, with the name and the omitted ledgers taken from the stored transaction.
+    ///
+    /// A genuine repetition can differ from the first request in both. It may give the id as a name where the first
+    /// gave a number, or the reverse. Also, the lookup of an omitted ledger may give another result once another group
+    /// has a hold with the same id. The stored transaction also decides which legs are in other regions, because the
+    /// map of regions may have changed.
     async fn prepare_as_first_time(&self, body: &[u8]) -> Result<Chain, Problem> {
         let (id, mut head, mut legs) = self.parse(body)?;
         let RequestNote {
@@ -404,7 +409,8 @@ impl Exchange {
         Ok(chain)
     }
 
-    /// Fills in the accounts that posts and voids have left out, so that they can carry the conditions on those accounts.
+    /// Fills in the accounts that posts and voids have omitted, so that those legs can carry conditions on the
+    /// accounts' versions.
     async fn name_accounts_of_holds(&self, legs: &mut [Transfer]) -> Result<(), Problem> {
         for leg in legs
             .iter_mut()
@@ -455,7 +461,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// Says why the ledger that a leg has left out cannot be looked up.
+    /// Explains why a leg's omitted ledger cannot be looked up.
     async fn why_without_ledger(&self, leg: &Transfer) -> Result<&'static str, Problem> {
         if !leg.flags().has(TransferFlags::RESOLVING) {
             return Ok(
@@ -505,7 +511,7 @@ impl Exchange {
                 ));
             }
         }
-        // The first leg's attachment also has the transaction's name, so it counts for the hash too.
+        // The first leg's attachment also holds the transaction's name, so that attachment is hashed too.
         hashed.extend_from_slice(&details[0].attachment);
         // A repetition is recognized by its first leg. That leg must be in this region, because only local legs get the
         // attachment that names their transaction.
@@ -541,7 +547,7 @@ impl Exchange {
     }
 
     async fn book_for_reply(&self, chain: &Chain) -> Result<Option<Refusal>, Problem> {
-        // The reply must not fail for lack of a scale once the transaction is booked.
+        // Fetch the ledgers' scales now, so that the reply cannot fail for lack of one after the transaction is booked.
         if self.admitted.parameters.options.has_decimals() {
             self.handler
                 .scales

@@ -1,9 +1,10 @@
-//! Reads the trial balance of one group in pages, by the time of booking or by value date. The command uses it too.
+//! Reads the trial balance of one group in pages, by the time of booking or by value date. The command-line tool uses
+//! this module too.
 //!
-//! The ledger computes the trial balance by booking time. For the one by value date, each balance is corrected by
-//! the transfers whose booking time and value date lie on different sides of the date, exactly as in a statement.
-//! The accounts' [`ValueDates`] say in which periods those can be, and each such period is read once for all
-//! accounts.
+//! The ledger computes the trial balance by booking time. To get the trial balance by value date, this module corrects
+//! each balance as a statement does. The corrections come from the transfers that were booked on one side of the
+//! requested date and have their value date on the other. The accounts' [`ValueDates`] say which periods can contain
+//! such transfers, and each of those periods is read once for all accounts.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -29,7 +30,7 @@ use crate::books::{Posted, kind_of};
 const PAGE: u32 = 1_000;
 const MALFORMED: ClientError = ClientError::Refused(Status::Malformed);
 
-/// The error text for a group whose leader runs a version without the operation for a trial balance.
+/// The error text for a group whose leader runs a version that is too old to compute a trial balance.
 pub const OLD_LEADER: &str =
     "the group's leader runs an earlier version, which cannot compute this trial balance";
 
@@ -40,12 +41,12 @@ pub type Lines = BTreeMap<(u32, u16, u128), Posted>;
 /// A trial balance that is being read.
 #[derive(Debug)]
 pub struct Trial {
-    /// The request, with the position of the next page. By value date, that position is the timestamp of an
-    /// account.
+    /// The request, with the position of the next page. In a trial balance by value date, that position is the
+    /// timestamp of an account.
     pub read: TrialBalance,
-    /// The last value date that counts, unless the balances go by booking.
+    /// The last value date to include, or `None` for a trial balance by booking time.
     value_date: Option<u64>,
-    /// The booking times whose transfers are in `corrections`, as the start and the end of each period.
+    /// The periods of booking time whose transfers are already counted in `corrections`, as a map from start to end.
     scanned: BTreeMap<u64, u64>,
     /// The amounts to add to each account's booked sums, modulo 2^128.
     corrections: BTreeMap<(u32, u128), Posted>,
@@ -53,8 +54,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Begins a trial balance. By value date, only transfers that were booked up to the time in `read` count,
-    /// whatever their dates.
+    /// Begins a trial balance. Even a trial balance by value date ignores the transfers that were booked after the time
+    /// in `read`.
     #[must_use]
     pub const fn new(read: TrialBalance, value_date: Option<u64>) -> Self {
         Self {
@@ -71,7 +72,7 @@ impl Trial {
         self.scanned.len() + self.corrections.len()
     }
 
-    /// Adds the next page to the lines. There is none if `read.from` is `None`.
+    /// Adds the next page to the lines. No page is left if `read.from` is `None`.
     ///
     /// # Errors
     /// Fails if the group cannot be read.
@@ -156,7 +157,7 @@ impl Trial {
             })
         });
         let (found, cut) = (source.details(group, keys.collect())?, &self.read.cut);
-        // Legs that belong to this instant, but were posted after it, are missing from the booked balances.
+        // The booked balances lack the legs of chains that had committed by this instant but were posted after it.
         let mut periods = Vec::from_iter(
             cut.late
                 .iter()
@@ -171,7 +172,7 @@ impl Trial {
             let from = |start| dates.next_crossing(date, start..=cut.time);
             periods.extend(std::iter::successors(from(1), |one| from(one.end() + 1)));
         }
-        // After sorting, a period that an earlier one covers needs no request.
+        // After sorting, a period that lies within an earlier period needs no request.
         periods.sort_unstable_by_key(|period| (*period.start(), std::cmp::Reverse(*period.end())));
         Ok(periods)
     }
@@ -265,7 +266,7 @@ fn booked_page(
     Ok(())
 }
 
-/// Returns the posted sums that accounts had at a time. Those that did not exist yet are left out.
+/// Returns the posted sums that accounts had at a time. Accounts that did not exist yet are left out.
 fn balances_at(
     source: &mut impl Source,
     group: GroupId,

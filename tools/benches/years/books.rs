@@ -23,7 +23,7 @@ pub(crate) const CHAPTER: u64 = 1 << 16;
 
 const ACCOUNTS: u64 = 10_000;
 
-/// The account whose statement is checked. It pays in one of every `RARE_EVERY` transfers below the
+/// The account whose statement is checked. It is the payer of one in every `RARE_EVERY` transfers, up to the sequence
 /// number `RARE_UNTIL`.
 const RARE_ACCOUNT: u128 = 1;
 const RARE_EVERY: u64 = 9_973;
@@ -32,16 +32,16 @@ const RARE_UNTIL: u64 = 7 * CHAPTER;
 /// The first `HOLDS` transfers are pending, and stay open until a check posts them.
 pub(crate) const HOLDS: u64 = 5_000;
 
-/// The transfers in each batch of payments, which are offered at 50,000 a second.
+/// The number of transfers in a batch of payments. Payments are offered at 50,000 transfers a second.
 const BATCH: u64 = 50;
 const BATCHES_PER_S: f64 = 1_000.0;
 
 pub(crate) struct Books {
     pub(crate) session: Session,
     has_random_ids: bool,
-    /// The number of the next transfer.
+    /// The sequence number of the next transfer.
     pub(crate) next: u64,
-    /// The number of the next pending transfer to post.
+    /// The sequence number of the next pending transfer to post.
     posted: u64,
 }
 
@@ -118,7 +118,7 @@ impl Books {
         post.with_amount(u128::MAX)
     }
 
-    /// Sends transfers as fast as possible until there are `end`, and keeps calling `look` meanwhile.
+    /// Sends transfers as fast as possible until the ledger has `end` of them, and keeps calling `look` meanwhile.
     pub(crate) fn fill(&mut self, end: u64, mut look: impl FnMut()) -> Result<(), BenchError> {
         let go_on = || {
             look();
@@ -207,8 +207,9 @@ impl Books {
         Ok(statement)
     }
 
-    /// Verifies the ledger's answers about its first transfers and about a sample of `numbers`, and
-    /// that one of its first pending transfers can be posted. Returns the answers, which have the
+    /// Verifies the ledger's answers about its first transfers and about a sample of `numbers`.
+    ///
+    /// Also verifies that one of the first pending transfers can be posted. Returns the answers, which include the
     /// ledger's timestamps.
     pub(crate) fn prove(&mut self, numbers: Range<u64>) -> Result<Vec<Transfer>, BenchError> {
         let length = numbers.end - numbers.start;

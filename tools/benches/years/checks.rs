@@ -116,7 +116,7 @@ impl CheckRun<'_> {
         (self.say)(&format!("{:<8}{text}", if holds { "ok" } else { "MISSED" }));
     }
 
-    /// Reports a figure whose bound applies only to a full run.
+    /// Reports a figure, and fails the check unless `holds`. A quick run ignores the bound.
     pub(crate) fn expect(&mut self, holds: bool, text: &str) {
         match self.settings.is_quick {
             true => self.note(text),

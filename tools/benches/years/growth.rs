@@ -12,11 +12,11 @@ use bench::text::{bytes, duration, grouped, short};
 const SECOND: u64 = 1_000_000_000;
 const GB: u64 = 1_000_000_000;
 
-/// The number of restarts of which a full run takes the median.
+/// The number of restarts in a full run, which reports their median time.
 const RESTARTS: usize = 7;
 
-/// The flags of a node whose uploaded log soon expires from the object store, so that a long run
-/// fits on a small disk.
+/// The flags that make a node's uploaded log expire soon from the object store, so that a long run fits on a small
+/// disk.
 const FLAGS: &str = "--cold-disk=4GiB --snapshot-after=1GiB --log-keep=2GiB --cold-compression=lz4 \
     --cold-retention=expire:20s --cold-chores-every=10s --cold-grace=60s";
 

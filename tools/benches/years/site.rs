@@ -163,7 +163,7 @@ impl Site {
         Ok(self.clock.now() - began)
     }
 
-    /// Waits until the first node's disk no longer has this many of the oldest rows.
+    /// Waits until the first node has evicted this many of the oldest rows from its disk.
     pub(crate) fn until_evicted(&mut self, rows: u64) -> Result<(), BenchError> {
         let has_left = |site: &Self| site.number(0, "/history/rows_elsewhere") >= rows;
         self.until("old history leaving the disk", has_left)
@@ -241,9 +241,10 @@ impl Site {
     }
 }
 
-/// Returns whether `forget` deletes this file. It deletes most chapters. It also deletes the id tables
-/// of the volumes, which form a tree of indexes over the chapters, except for the first volume at each
-/// height.
+/// Returns whether `forget` deletes this file.
+///
+/// It deletes most chapters (files of past transfers), and the id tables of most volumes. Volumes form a tree of
+/// indexes over the chapters, and the first volume at each height is kept.
 const fn is_forgotten(file: u64) -> bool {
     let (height, kind, index) = (file >> 59 & 15, file >> 57 & 3, file & ((1 << 57) - 1));
     match height {

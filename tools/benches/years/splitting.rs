@@ -11,7 +11,7 @@ use bench::text::{bytes, duration};
 /// The number of transfers in the small group that serves as the baseline.
 const FEW: u64 = 1_000_000;
 
-/// The number of splits of which the median is taken.
+/// The number of splits. The check uses their median duration.
 const SPLITS: u32 = 5;
 
 pub(crate) fn split(run: &mut CheckRun<'_>) -> Result<(), BenchError> {

@@ -24,7 +24,7 @@ use crate::folder::{self, Folder};
 /// The footer key whose value shows whether the file's content is out of date.
 const VERSION: &str = "quorate.version";
 
-/// An account, its balances, and the time at which it had them.
+/// An account, its balances, and the time of those balances.
 struct Row(Account, BalanceAt, u64);
 
 impl crate::columns::Row for Row {}
@@ -67,9 +67,10 @@ fn paths(folder: &Folder, group: u64) -> [PathBuf; 2] {
         .map(|table| (folder.path).join(format!("{table}/group={group}/accounts.parquet")))
 }
 
-/// For each split of this group, copies the exported details of the moved accounts to the new group, unless that
-/// has files already. They may be the last copies of lost attachments, and the old group's next file will lack
-/// them.
+/// For each split of this group, copies the exported details of the moved accounts to the new group's folder, unless
+/// the new group already has files.
+///
+/// These details may be the last copies of lost attachments, and the old group's next file will lack them.
 pub(crate) fn hand_over_details(
     folder: &Folder,
     directory: &Directory,
@@ -88,9 +89,10 @@ pub(crate) fn hand_over_details(
     Ok(())
 }
 
-/// Writes the file again if it is out of date, and returns the number of its rows. An account that
-/// was created after `time` has no balances. `scope` has the version of the directory and the hash of the client's
-/// rights, which decide what accounts the source has.
+/// Writes the file again if it is out of date, and returns the number of its rows.
+///
+/// An account that was created after `time` has no balances. `scope` holds the version of the directory (the map from
+/// ledgers to groups) and the hash of the client's rights. Together they decide which accounts the source returns.
 pub(crate) fn update(
     folder: &Folder,
     source: &mut impl Source,
@@ -161,7 +163,7 @@ pub(crate) fn update(
     Ok(rows)
 }
 
-/// Returns the time of a group's last change of an attachment or of its last lost row, if there is one.
+/// Returns the time of a group's last attachment change or of its last lost row, if there is one.
 fn time_of(
     source: &mut impl Source,
     group: GroupId,

@@ -18,7 +18,7 @@ const DECIMAL_END: u128 = 10_u128.pow(38);
 pub(crate) enum ColumnKind {
     /// Sixteen bytes, big-endian, or null for 0.
     Id,
-    /// A decimal, which is null if it has 39 digits. A second column then has its sixteen bytes.
+    /// A decimal, or null if the amount has 39 digits. Such an amount goes into a second column, as sixteen bytes.
     Amount,
     /// A number of up to 16 bits.
     Short,
@@ -113,7 +113,7 @@ pub(crate) fn write<R: Row>(
     Ok(())
 }
 
-/// Writes a column of sixteen bytes, with nulls for the values that `is_kept` refuses.
+/// Writes a column of sixteen-byte values. A value becomes null if `is_kept` returns false for it.
 fn wide(
     group: &mut SerializedRowGroupWriter<'_, File>,
     values: impl Iterator<Item = u128> + Clone,

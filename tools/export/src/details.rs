@@ -1,7 +1,7 @@
 //! Exports attachments, value dates and the definitions of ledgers.
 //!
-//! They have tables of their own. As further columns they would give the old and the new files of one folder
-//! different schemas, which most readers refuse.
+//! These have tables of their own. Adding them as columns would give the old and the new files in one folder different
+//! schemas, which most Parquet readers refuse.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,7 +20,7 @@ use crate::columns::{Column, ColumnKind, Row};
 use crate::error::ExportError;
 use crate::folder::{self, Folder, Writer};
 
-/// The footer key for the time up to which a file of accounts' details has every change of an attachment.
+/// The footer key for the watermark of a file of account details: the file has every attachment change up to that time.
 const ATTACHED_AT: &str = "quorate.attached_at";
 
 struct Described {
@@ -68,7 +68,8 @@ const COLUMNS: &[Column<Described>] = &[
     ("transaction_id", ColumnKind::Id, |row| row.transaction),
 ];
 
-/// The file with the details of the rows in another file. It exists only if some row has any.
+/// The file that holds the details for the rows of an accounts or transfers file. It exists only if some row has
+/// details.
 pub(crate) struct DetailsFile<'a>(&'a Folder, Option<Writer<'a, Described>>);
 
 impl<'a> DetailsFile<'a> {
@@ -107,7 +108,7 @@ impl<'a> DetailsFile<'a> {
         }
     }
 
-    /// Adds those rows of an earlier file of accounts' details for whose id and ledger `is_wanted` is true.
+    /// Copies rows from an earlier file of account details. `is_wanted` selects them by id and ledger.
     pub(crate) fn copy_accounts(
         &mut self,
         earlier: &Path,
@@ -140,7 +141,7 @@ impl<'a> DetailsFile<'a> {
     }
 }
 
-/// Returns the time up to which a file of accounts' details has every change of an attachment.
+/// Returns the watermark of a file of account details: the file has every attachment change up to that time.
 pub(crate) fn attached_at(path: &Path) -> Result<Option<u64>, ExportError> {
     let time = folder::footer(path)?.values.remove(ATTACHED_AT);
     Ok(time.and_then(|time| time.parse().ok()))
@@ -159,8 +160,8 @@ const LEDGER_COLUMNS: &[Column<LedgerDefinition>] = &[
     ("scale", ColumnKind::Short, |row| row.scale.into()),
 ];
 
-/// The definitions of the ledgers, which group 0 stores, and each ledger's state in its own group, which has any
-/// corrected currency.
+/// The ledgers' definitions (name, currency and scale), which group 0 stores. It also has each ledger's state from the
+/// ledger's own group, because a corrected currency is stored there.
 #[derive(Debug, Default)]
 pub(crate) struct Ledgers {
     definitions: Vec<LedgerDefinition>,
@@ -168,7 +169,7 @@ pub(crate) struct Ledgers {
 }
 
 impl Ledgers {
-    /// Reads what a group knows of the ledgers, and writes their file if there are any.
+    /// Reads what a group knows of the ledgers, and writes the file of ledgers unless it would be empty.
     pub(crate) fn update(
         &mut self,
         folder: &Folder,

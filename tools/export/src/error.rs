@@ -27,7 +27,7 @@ pub enum ExportError {
     /// The newest file of a group is damaged, or was not written by an export.
     #[error("{0} is damaged or was not written by an export; remove it to export its rows again")]
     Foreign(PathBuf),
-    /// The client may now read earlier transfers of this ledger, which the folder lacks.
+    /// The client has gained the right to read this ledger, and the folder lacks the ledger's earlier transfers.
     #[error(
         "the folder lacks earlier transfers of ledger {0}, because it was exported without the right to read them"
     )]

@@ -48,7 +48,7 @@ impl Folder {
         })
     }
 
-    /// Begins a file, which has no name until it is finished. There is one at a time.
+    /// Begins a file under a temporary name. Only one file of each table can be unfinished at a time.
     pub(crate) fn begin<R>(
         &self,
         columns: &'static [Column<R>],
@@ -79,7 +79,7 @@ impl Folder {
     }
 }
 
-/// Lists the entries of a folder whose names have this beginning and this end, the last name first.
+/// Lists the entries of a folder whose names have this prefix and this suffix, in descending order of name.
 pub(crate) fn newest_first(
     dir: &Path,
     start: &str,

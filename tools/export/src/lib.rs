@@ -35,7 +35,7 @@ pub use crate::error::ExportError;
 use crate::folder::Folder;
 use crate::losses::Remains;
 
-/// A folder of exported files, which no other export can use meanwhile.
+/// A folder of exported files. It is locked against other exports while this value exists.
 #[derive(Debug)]
 pub struct Export(Folder, Mutex<details::Ledgers>);
 
@@ -47,7 +47,7 @@ pub struct Written {
     pub accounts: u64,
     /// The number of transfers and expiries that the folder did not have before.
     pub transfers: u64,
-    /// The number of the group's rows whose loss an operator has accepted, and which no export can read.
+    /// The number of the group's rows that are lost, with an operator's acceptance. No export can read them.
     pub rows_lost: u64,
 }
 
@@ -92,9 +92,10 @@ impl Export {
             .try_for_each(|file| std::fs::remove_file(&file).map_err(ExportError::at(&file)))
     }
 
-    /// Brings the files of one group up to date. If the group's part of a consistent `cut` across all groups is
-    /// given, the files get exactly its rows, so that all groups together have whole chains. `progress` is called
-    /// with each number of rows that were read.
+    /// Brings the files of one group up to date.
+    ///
+    /// `cut` is the group's part of a consistent cut across all groups. If it is given, the files get exactly the rows
+    /// in the cut, so that no chain is exported in part. `progress` is called after each read with the number of rows.
     ///
     /// # Errors
     /// Fails if the source cannot be read or lacks what was exported before, or if a file cannot be used. The
@@ -106,7 +107,7 @@ impl Export {
         cut: Option<&GroupCut>,
         progress: &dyn Fn(u64),
     ) -> Result<Written, ExportError> {
-        // From here on, a group that is split refuses a client's reads, so no file mixes the states before and after.
+        // From here on, reads fail if the group is split, so no file mixes the states before and after a split.
         let directory = source.reassignments(group)?;
         if let Some(directory) = &directory {
             accounts::hand_over_details(&self.0, directory, group)?;
@@ -131,7 +132,7 @@ impl Export {
             cut.filter(|cut| !cut.late.is_empty()),
             progress,
         )?;
-        // The rules may have changed meanwhile.
+        // The rules, and with them the client's rights, may have changed during the export.
         rights::check(&self.0, remains, group)?;
         let mut ledgers = self.1.lock().unwrap_or_else(PoisonError::into_inner);
         ledgers.update(&self.0, remains, group)?;

@@ -9,7 +9,7 @@ use ledger::lost_rows::LossReport;
 use ledger::period::Moment;
 use zerocopy::FromBytes;
 
-/// A source whose reads skip the rows whose loss an operator has accepted.
+/// Wraps a source so that reads skip lost rows, if an operator has accepted their loss.
 pub(crate) struct Remains<'a, S> {
     source: &'a mut S,
     pub(crate) rows_lost: u64,

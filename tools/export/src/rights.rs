@@ -1,8 +1,8 @@
 //! Makes sure that a folder has every transfer that its client may read, also after the client's rights have changed.
 //!
-//! An export goes on where the last one has ended, so it would skip the earlier transfers of a ledger that the client
-//! has gained since. The folder therefore records a hash of the rights. When that differs, the files are compared
-//! with the source, which takes as long as reading their rows once.
+//! An export continues where the last one ended. If the client has since gained the right to read another ledger, the
+//! export would miss that ledger's earlier transfers. The folder therefore records a hash of the rights. When the hash
+//! changes, the files are compared with the source, which takes as long as reading their rows once.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,8 +22,10 @@ use crate::error::ExportError;
 use crate::folder::Folder;
 use crate::transfers;
 
-/// Fails if a group's files lack a transfer that the source gives. Returns the hash of the client's rights, which is 0
-/// if it may read everything, or if the source is of a version that cannot tell.
+/// Fails if a group's files lack a transfer that the source gives.
+///
+/// Returns the hash of the client's rights, which is 0 if the client may read everything, or if the source's version is
+/// too old to report rights.
 pub(crate) fn check(
     folder: &Folder,
     source: &mut impl Source,

@@ -1,12 +1,12 @@
 //! Exports a group's transfers and expiries, in files of one day and at most a million rows.
 //!
-//! The newest file is written again with the new rows until it is full, so that an export which follows the ledger
-//! leaves no small files. That happens only while the source still gives the rows of that file. It does not after
-//! an accepted loss, or if the caller's rights have changed.
+//! The newest file is rewritten with the new rows until it is full, so that a continuous export leaves no small files.
+//! A rewrite requires that the source still returns the file's old rows. That is not the case after an accepted loss,
+//! or if the caller's rights have changed.
 //!
-//! An export ends at a consistent cut across all groups. A *late part* is a leg of a chain that belongs to the cut,
-//! but that its group posted after it. Late parts are not the next rows of the stream, so they have a file of their
-//! own. The next export empties that file, and writes them in their places.
+//! An export ends at a consistent cut across all groups. A *late part* is a leg whose chain belongs to the cut,
+//! although its group posted the leg after the cut. Late parts are out of order in the group's stream of changes, so
+//! they go into a separate file. The next export empties that file, and writes them at their regular positions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -84,7 +84,7 @@ const COLUMNS: &[Column<ChangeEvent>] = &[
 
 impl crate::columns::Row for ChangeEvent {}
 
-/// The end of a group's exported rows, which the newest file's footer gives.
+/// The position at which a group's exported rows end. It is read from the newest file's footer.
 #[derive(Clone, Copy, Debug, Default)]
 struct End {
     after: Option<Cursor>,
@@ -92,7 +92,7 @@ struct End {
     time: u64,
     rows: u64,
     rows_lost: u64,
-    /// The number of the file's first change, which is its name.
+    /// The number of the file's first change. The file is named after this number.
     first: Option<u64>,
 }
 
@@ -203,8 +203,8 @@ pub(crate) fn count_in_source(
 ) -> Result<BTreeMap<u32, u64>, ExportError> {
     let End { after, last, .. } = End::read(file)?;
     let [start, end] = [after, last].map(|cursor| cursor.map_or(0, Cursor::next));
-    // The cursors are not verified, because the changes at them may since have been lost, or hidden from this
-    // client.
+    // The cursors are not verified, because the changes that they point to may since have been lost, or hidden from
+    // this client.
     let (mut filter, mut counts) = (ChangesFilter::new_zeroed(), BTreeMap::new());
     (filter.number_min, filter.limit) = (start.into(), (PAGE as u32).into());
     filter.reserved[0] = ChangesFilter::WITHOUT_PLACEHOLDERS;
@@ -277,8 +277,8 @@ pub(crate) fn update(
     ))
 }
 
-/// Writes the legs that belong to this export's chains but were posted after its end. Returns the time of the last
-/// one, or 0.
+/// Writes the late parts: legs whose chains belong to this export, but that were posted after its cut. Returns the time
+/// of the last such leg, or 0.
 fn write_late_file(
     folder: &Folder,
     rows: &mut Rows<'_, impl Source>,
@@ -302,8 +302,8 @@ fn write_late_file(
     Ok(time)
 }
 
-/// Empties the newest file of legs that were posted late. If it were removed, a synchronised copy of the folder
-/// could keep it, and have its rows twice.
+/// Empties the newest file of legs that were posted late. The file is not deleted, because a synchronised copy of the
+/// folder might keep the deleted file, and would then have its rows twice.
 fn empty_late_file(folder: &Folder, group: GroupId) -> Result<(), ExportError> {
     let days = folder::newest_first(&dir_of(folder, group), "day=", "")?;
     let mut files = days.iter().map(|day| day.join(LATE_FILE));
@@ -319,15 +319,15 @@ fn empty_late_file(folder: &Folder, group: GroupId) -> Result<(), ExportError> {
     Ok(())
 }
 
-/// Returns the folder for a group's rows of this time, within that of a table.
+/// Returns the folder for a group's rows of this time, relative to the table's folder.
 fn day_of(group: GroupId, time: u64) -> PathBuf {
     let instant = Timestamp::from_nanosecond(time.into()).expect("it has 63 bits");
     let day = Offset::UTC.to_datetime(instant).date();
     format!("group={}/day={day}", group.0).into()
 }
 
-/// Writes the file with the next rows, and moves `end` behind it. Returns false, and writes nothing, if
-/// the rows do not begin with those of the file that is to be `replaced`.
+/// Writes a file with the next rows, and advances `end` past them. Returns false and writes nothing if the new rows do
+/// not begin with the rows of the `replaced` file.
 fn write_file(
     folder: &Folder,
     rows: &mut Rows<'_, impl Source>,

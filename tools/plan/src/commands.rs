@@ -19,8 +19,9 @@ pub(crate) fn slug(name: &str) -> String {
 }
 
 /// Returns the commands, with a site's name in capitals as the placeholder for its host.
-/// `pins_leader` means that the leader must be set, because the cluster would not choose the first
-/// site by itself.
+///
+/// `pins_leader` means that a command must set the leader, because the cluster would not choose the first site by
+/// itself.
 pub(crate) fn commands(
     world: &World,
     cluster: &Cluster,

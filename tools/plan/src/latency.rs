@@ -5,12 +5,13 @@
 
 use crate::world::World;
 
-/// The time of a durable write and of the nodes' own work, which every commit takes besides its round trip.
+/// The fixed cost of a commit on top of its round trip: a durable write and the nodes' own work.
 const WRITE_US: u64 = 2_000;
 /// The stand-in for an unknown round trip, which is long enough for the search to avoid it.
 const UNKNOWN_US: u64 = 100_000_000;
 
-/// The leader's site and the commit time of a cluster, which are all that a payment depends on.
+/// The site of a cluster's leader, and the cluster's commit time. A payment's latency depends on nothing else about a
+/// cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leader {
     pub(crate) site: usize,
@@ -39,7 +40,7 @@ impl Distances {
         self.0[from][to]
     }
 
-    /// Returns the time in which the leader at the first site has `quorum` copies on these sites.
+    /// Returns the time that the leader, at the first of these sites, needs to get `quorum` copies of an entry.
     fn commit(&self, sites: &[usize], quorum: usize) -> Option<u64> {
         let others = sites[1..]
             .iter()
@@ -57,7 +58,7 @@ impl Distances {
         }
     }
 
-    /// Returns the commit time under the best of these sites as leader.
+    /// Returns the lowest commit time that any of these sites achieves as leader.
     pub(crate) fn best_commit(&self, sites: &[usize], quorum: usize) -> Option<u64> {
         let led_by = |leader: usize| {
             let mut sites = sites.to_vec();
@@ -81,12 +82,12 @@ impl Distances {
 
     /// Returns the time until a payment to another region is answered.
     ///
-    /// The payer's region reserves, and then the payee's does. Without a decision cluster, the payer's
-    /// region then posts. With one, handing the payment over costs one more local commit. On the
-    /// ordinary route the decision cluster reserves at the same time as the payee's region, and decides
-    /// in a second round trip. On the shortcut, the payee's region sends its vote straight to the
-    /// decision cluster, which decides and answers the payer's region. The payer's region also waits
-    /// for the payee's own answer, which is later if the direct link is slower than the detour.
+    /// The payer's region reserves the amount, and then the payee's region does. Without a decision cluster, the
+    /// payer's region then posts the payment. With a decision cluster, handing the payment over costs one more local
+    /// commit, and there are two routes. On the ordinary route, the decision cluster reserves at the same time as the
+    /// payee's region, and decides in a second round trip. On the shortcut, the payee's region sends its vote straight
+    /// to the decision cluster, which decides and answers the payer's region. The payer's region also waits for the
+    /// payee's own answer, which arrives later if the direct link is slower than the detour.
     pub(crate) fn payment(&self, payer: Leader, payee: Leader, decider: Option<Leader>) -> u64 {
         let visit = |other: Leader| self.round_trip(payer.site, other.site) + other.commit_us;
         match decider {

@@ -1,4 +1,4 @@
-//! The topology optimiser, which finds the best sites for the replicas, leaders and deciders of a bank.
+//! The topology optimiser, which finds the best sites for a bank's replicas, leaders and decision clusters.
 //!
 //! It is an exact search in two stages, and performs no input or output.
 //!

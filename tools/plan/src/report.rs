@@ -17,7 +17,7 @@ pub struct Plan {
     pub abroad: Option<Abroad>,
     /// The predicted median for each pair of regions, and for each region's local payments.
     pub pairs: Vec<Pair>,
-    /// The pairs of sites whose round trip the plan uses, but has only estimated from their distance.
+    /// The pairs of sites for which the plan uses a round trip that was estimated from the distance, not measured.
     pub not_measured: Vec<[String; 2]>,
     /// The running decision clusters that the plan does not need.
     pub unused_deciders: Vec<String>,
@@ -34,9 +34,9 @@ pub struct Cluster {
     pub decides: bool,
     /// The kind of failure that the cluster must survive, such as the loss of a site.
     pub survive: Loss,
-    /// Its present placement, if it runs.
+    /// The cluster's present placement, if the cluster is running.
     pub now: Option<Placement>,
-    /// Its planned placement. That is the present one unless another is faster by a tenth.
+    /// The cluster's planned placement. It equals the present placement unless another is at least 10 % faster.
     pub planned: Placement,
     /// The reason why no placement survives the failure in `survive`. The planned placement is then
     /// simply the fastest.
@@ -70,7 +70,7 @@ pub struct Abroad {
     pub worst: Pair,
 }
 
-/// The predicted median of the payments from one region to another, or within one.
+/// The predicted median latency of payments from one region to another, or within one region.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -21,7 +21,8 @@ pub struct Cluster {
     pub permitted: Vec<usize>,
     /// The number of replicas that a region is to have, each at a site of its own.
     pub replicas: usize,
-    /// The name of the decision cluster that a running region prefers, or `None` if it decides itself.
+    /// The name of the decision cluster that a running region prefers, or `None` if the region decides its payments
+    /// itself.
     pub decider: Option<String>,
 }
 
@@ -38,7 +39,7 @@ pub struct Request {
     pub traffic: Vec<Vec<u64>>,
     /// The decision clusters that run now.
     pub running_deciders: Vec<Cluster>,
-    /// The number of decision clusters to plan. With 0 the payer's region decides.
+    /// The number of decision clusters to plan. With 0, the payer's region decides whether a payment commits.
     pub deciders: usize,
     /// The number of replicas of each decision cluster.
     pub decider_replicas: usize,
@@ -52,13 +53,13 @@ pub struct Request {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlanError {
-    /// A region may use fewer sites than it is to have replicas.
+    /// A region has fewer permitted sites than the number of replicas that it needs.
     #[error("region {0} may use {1} sites, and is to have {2} replicas at different ones")]
     TooFewSites(String, usize, usize),
     /// No placement of a decision cluster survives the required kind of failure.
     #[error("no {} of the known sites keep a majority after the loss of a {}", .0, .1.name())]
     NoDecider(usize, Loss),
-    /// The plan depends on a round trip that is neither measured nor follows from coordinates.
+    /// The plan needs a round trip that was not measured and cannot be estimated from coordinates.
     #[error(
         "the round trip between {0} and {1} is not measured, and one of them has no coordinates"
     )]

@@ -3,8 +3,8 @@
 
 use crate::latency::Distances;
 
-/// Returns the placement with this leader whose other sites are nearest to it, such that the loss of
-/// one failure domain leaves a majority. Without `domains` nothing has to be survived.
+/// Chooses the sites nearest to this leader, such that a majority survives the loss of any one failure domain. If
+/// `domains` is `None`, failures are ignored.
 ///
 /// The sets of sites with a limit for each domain form a matroid. Taking the nearest site that still fits
 /// therefore minimises the round trip to every member at once, and so the commit time too.
@@ -60,7 +60,7 @@ fn lower<'a>(one: &'a [u64], other: &'a [u64]) -> impl Iterator<Item = u64> + 'a
 
 struct Subsets<'a> {
     costs: &'a [Vec<u64>],
-    /// Each pair's lowest cost among the candidates from each index on.
+    /// For each index, the lowest cost of each pair of regions among the candidates from that index on.
     lowest_from: Vec<Vec<u64>>,
     count: usize,
     chosen: Vec<usize>,

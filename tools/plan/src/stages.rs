@@ -9,7 +9,7 @@ use crate::request::{Cluster, DECIDERS_MAX, PlanError, Request, WEIGHT_MAX};
 use crate::search::{around, best_subset};
 use crate::world::{Loss, TOGETHER_KM, World};
 
-/// A cluster with its planned sites, the leader's first.
+/// A cluster with its planned sites. The leader's site comes first.
 type PlannedCluster = (Cluster, Vec<usize>);
 
 /// Returns the best placement of a bank.
@@ -70,7 +70,7 @@ const fn is_close(present: u64, best: u64) -> bool {
     best > present - present / 10
 }
 
-/// Returns every payer with every payee, including itself.
+/// Returns all pairs of a paying and a receiving region, including each region with itself.
 fn pairs(regions: usize) -> impl Iterator<Item = (usize, usize)> {
     (0..regions).flat_map(move |payer| (0..regions).map(move |payee| (payer, payee)))
 }
@@ -148,7 +148,7 @@ impl Planner<'_> {
         given.map_or(1, |weight| (*weight).clamp(1, WEIGHT_MAX))
     }
 
-    /// Returns the weighted latency of each pair of regions under one decider.
+    /// Returns the weighted latency of each pair of regions if this decision cluster decides their payments.
     fn costs(&self, leaders: &[Leader], decider: Leader) -> Vec<u64> {
         let cost = |(payer, payee): (usize, usize)| {
             let latency = self
@@ -214,7 +214,8 @@ impl Planner<'_> {
         })
     }
 
-    /// Gives each placement the running decision cluster that has most of its sites, or a new name.
+    /// Names each placement after the running decision cluster that shares the most sites with it, or gives it a new
+    /// name.
     fn name_deciders(&self, placements: Vec<Vec<usize>>) -> Vec<PlannedCluster> {
         let mut free = self.request.running_deciders.clone();
         let mut names = BTreeSet::from_iter(
@@ -254,9 +255,9 @@ impl Planner<'_> {
         placements.into_iter().map(name).collect()
     }
 
-    /// Returns the latency of every pair of payer and payee, and a summary of the pairs in different
-    /// regions. Each pair uses the best of its payer's `deciders`, and a payer without any decides
-    /// itself.
+    /// Returns the latency of every pair of payer and payee, and a summary of the pairs in different regions.
+    ///
+    /// Each pair uses the best of its payer's `deciders`, and a payer without any decides its payments itself.
     fn predict(&self, leaders: &[Leader], deciders: &[Vec<Leader>]) -> (Vec<Pair>, Option<Abroad>) {
         let (mut pairs, mut sum, mut weights, regions) = (Vec::new(), 0, 0, &self.request.regions);
         for (payer, payee) in self::pairs(leaders.len()) {

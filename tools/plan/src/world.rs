@@ -22,12 +22,12 @@ pub struct Site {
     pub coordinates: Option<(f64, f64)>,
 }
 
-/// The largest part of the world that may fail at once.
+/// The largest failure that a cluster must survive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Loss {
-    /// Nothing has to be survived.
+    /// The cluster need not survive any failure.
     Nothing,
     /// One site fails, with all sites that can be reached from it in hops shorter than `TOGETHER_KM`.
     #[default]
@@ -39,7 +39,7 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// Returns the word for the loss.
+    /// Returns the name of this kind of failure.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl Loss {
     }
 }
 
-/// The sites, each known by its index, and the measured round trips.
+/// The sites, which are identified by their indexes, and the measured round trips between them.
 #[derive(Clone, Debug, Default)]
 pub struct World {
     pub(crate) sites: Vec<Site>,
@@ -59,8 +59,8 @@ pub struct World {
 }
 
 impl World {
-    /// Returns the index of the site with this name, ignoring case, and adds the site if it is new.
-    /// Facts that are given replace earlier ones.
+    /// Returns the index of the site with this name, ignoring case, and adds the site if it is new. Attributes that are
+    /// given, such as the country, replace the site's earlier ones.
     pub fn add(
         &mut self,
         name: &str,
@@ -107,7 +107,7 @@ impl World {
         self.measured_us.insert((from, to), micros);
     }
 
-    /// Returns the measured round trip, in the other direction if need be.
+    /// Returns the measured round trip. If only the opposite direction was measured, it returns that measurement.
     pub(crate) fn measured_us(&self, from: usize, to: usize) -> Option<u64> {
         let known = |ends| self.measured_us.get(&ends).copied();
         known((from, to))
@@ -115,7 +115,7 @@ impl World {
             .or((from == to).then_some(0))
     }
 
-    /// Returns the measured round trip, or else the one that the distance suggests.
+    /// Returns the measured round trip, or else an estimate from the distance.
     pub(crate) fn round_trip_us(&self, from: usize, to: usize) -> Option<u64> {
         self.measured_us(from, to).or_else(|| {
             let modelled = modelled_ns(self.sites[from].coordinates?, self.sites[to].coordinates?);
@@ -123,7 +123,7 @@ impl World {
         })
     }
 
-    /// Returns a number for each site, which is the same for sites that fail together.
+    /// Returns the number of each site's failure domain. Sites that fail together get the same number.
     pub(crate) fn failure_domains(&self, loss: Loss) -> Vec<usize> {
         let are_together = |one: &Site, other: &Site| {
             let coordinates = one.coordinates.zip(other.coordinates);

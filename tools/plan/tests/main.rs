@@ -1,5 +1,5 @@
-//! Tests the planner's searches against a plain enumeration, and tests when it keeps a placement,
-//! moves nodes or refuses a request.
+//! Tests the planner's searches against brute force, and tests when the planner keeps a placement, moves nodes or
+//! refuses a request.
 
 use plan::request::{Cluster, PlanError, Request};
 use plan::world::{Loss, World};
@@ -75,7 +75,7 @@ impl Tables {
         all
     }
 
-    /// Returns the lowest mean latency between regions over all choices of one or two deciders.
+    /// Returns the lowest mean latency of payments between regions, over all choices of one or two decision clusters.
     fn best_mean(&self, request: &Request, leaders: &[(usize, u64)]) -> Option<u64> {
         let deciders = self.placements(
             &request.decider_sites,

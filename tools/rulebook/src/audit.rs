@@ -1,8 +1,8 @@
 //! Verifies the audit trails of all groups, and says what their records mean.
 //!
-//! A *checkpoint* is a time and one hash over the newest record of each group up to that time. Whoever
-//! keeps it outside of the cluster can later prove that no record before that time has changed, even
-//! against somebody who has rewritten a group's whole hash chain.
+//! A *checkpoint* is a time, and a hash over each group's newest record up to that time. Anyone who keeps a checkpoint
+//! outside the cluster can later prove that no earlier record has changed, even if an attacker has rewritten a group's
+//! whole hash chain.
 
 use std::fmt;
 use std::str::FromStr;
@@ -73,10 +73,10 @@ pub struct Line {
     /// One of `version`, `switch`, `mark`, `unmark`, `mark_owner`, `unmark_owner`, `count`,
     /// `credit_limit`, `refusal`, `release`, `outgoing` and `restore`.
     pub kind: &'static str,
-    /// The caller that has caused the event. It is empty for a switch to another version of the rules,
-    /// and for a restore.
+    /// The caller that has caused the event. The field is empty for a switch to another version of the rules, and for a
+    /// restore.
     pub client: String,
-    /// The version of the rules under which the event was checked, or that the record is about.
+    /// The version of the rules that checked the event. If the record concerns a version itself, it is that version.
     pub version: u64,
     /// A description of the recorded event.
     pub text: String,
@@ -98,8 +98,7 @@ pub struct Log {
     pub cut_groups: Vec<u64>,
 }
 
-/// Returns a current timestamp such that all future audit records and transfers of all groups get a
-/// later one.
+/// Returns a timestamp for the present. All future audit records and transfers, in every group, get later timestamps.
 ///
 /// # Errors
 /// Fails if a group does not answer.
@@ -114,8 +113,8 @@ pub fn close_time(source: &mut impl Source, groups: u64) -> Result<u64, ReadErro
     })
 }
 
-/// Verifies all records of a cluster with this many groups, and returns the newest `most` of those after
-/// the checkpoint `since`.
+/// Verifies all audit records of a cluster with this many groups. Returns up to `most` of the newest records after the
+/// checkpoint `since`.
 ///
 /// # Errors
 /// Fails if a record was altered or removed, or if the checkpoint does not match.

@@ -26,7 +26,8 @@ pub fn marked_page(
     read().ok_or(ReadError::Malformed(group))
 }
 
-/// Returns all accounts or all owners that have a mark in a group, with the head of the last page.
+/// Returns all accounts or all owners that have a mark in a group, together with the header of the last page of the
+/// reply.
 ///
 /// # Errors
 /// Fails if the group does not answer.
@@ -47,8 +48,9 @@ pub fn marked(
     }
 }
 
-/// Returns how much an account or an owner has used of each total that is in force and can apply to it,
-/// in a cluster with this many groups. Returns `None` if there is no such account.
+/// Returns how much of each total (a running sum that a rule limits) an account or an owner has used.
+///
+/// It covers the totals in force that can apply to this customer. Returns `None` if there is no such account.
 ///
 /// # Errors
 /// Fails if a group does not answer.

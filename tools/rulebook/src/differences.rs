@@ -21,7 +21,7 @@ pub struct Difference {
     pub after: Option<String>,
 }
 
-/// Returns what differs between the newest version, if there is one, and the next.
+/// Returns the differences between the current version of the rules, if there is one, and a new version.
 #[must_use]
 pub fn between(old: Option<&Policy>, new: &Policy) -> Vec<Difference> {
     let (mut before, mut found) = (BTreeMap::from_iter(statements(old)), Vec::new());
@@ -103,8 +103,8 @@ pub fn warnings(old: Option<&Policy>, new: &Policy, has_tls: Option<bool>) -> Ve
     warnings
 }
 
-/// Warns of the totals (running sums per customer) that begin at zero, that lose their sums, or whose
-/// sums were counted under different conditions.
+/// Warns of totals (running sums per customer) that will start at zero, that will lose their sums, or that keep sums
+/// which were counted under different conditions.
 fn of_totals(old: &Policy, new: &Policy) -> Vec<String> {
     let has_total = |rule: &&Rule| rule.total.is_some();
     let begun = new.rules.iter().filter(has_total).filter_map(|rule| {
@@ -131,7 +131,8 @@ fn of_totals(old: &Policy, new: &Policy) -> Vec<String> {
     begun.chain(dropped).collect()
 }
 
-/// Warns of the reported sums that begin at zero, although their rules may be meant to replace others.
+/// Warns of reporting rules whose sums will start at zero, although the author may have meant them to continue earlier
+/// rules.
 fn of_reports(old: &Policy, new: &Policy) -> Vec<String> {
     let renamed = crate::report::renamed(old, new);
     let has_dropped = crate::report::only_in(old, new).len() > renamed.len();
@@ -187,7 +188,7 @@ fn of_list_in_a_name(kind: &str, name: &str) -> Option<String> {
         .then(|| format!("{name:?} is the name of one {kind}. For several, write {parts:?}."))
 }
 
-/// Warns of the rules that hold transfers for review, if those transfers may no longer need a release.
+/// Warns if transfers that a rule holds for review could be completed without a release under the new version.
 fn of_holds(old: &Policy, new: &Policy) -> impl Iterator<Item = String> {
     let holds = |rule: &&Rule| !rule.released_by.is_empty();
     let is_ended = move |earlier: &&Rule| {

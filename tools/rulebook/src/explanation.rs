@@ -28,7 +28,7 @@ pub struct Explanation {
     pub id: String,
     /// The kind of the event, such as `transfer` or `outgoing transfer`.
     pub event: &'static str,
-    /// The client that has sent it.
+    /// The client that sent the event.
     pub client: String,
     /// The time of the refusal, in nanoseconds since the Unix epoch.
     pub timestamp: String,
@@ -36,25 +36,25 @@ pub struct Explanation {
     pub status: &'static str,
     /// The event's ledger.
     pub ledger: u32,
-    /// The account that it would have debited or changed, or the payer of an outgoing transfer.
+    /// The account that the event would have debited or changed, or the payer of an outgoing transfer.
     pub debit_account_id: String,
-    /// The account that it would have credited, or 0.
+    /// The account that the event would have credited, or 0.
     pub credit_account_id: String,
-    /// The amount that it would have moved.
+    /// The amount that the event would have moved.
     pub amount: String,
     /// The version of the rules under which the event was checked.
     pub version: String,
-    /// The approvers of that version.
+    /// The approvers of that version of the rules.
     pub approved_by: Vec<String>,
-    /// The name of the rule, unless a right was missing.
+    /// The name of the rule that refused the event, or `None` if the client lacked a right.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
-    /// A description of the rule as that version defined it.
+    /// A description of the rule, as it was defined when the event was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_text: Option<String>,
     /// The requirement that the event did not meet, with its figures.
     pub cause: String,
-    /// The figures, if a total was exceeded.
+    /// The figures of the total (a limited running sum), if the event would have exceeded one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<Figures>,
     #[serde(skip)]
@@ -161,7 +161,7 @@ pub(crate) fn cause(cause: Cause, rule: Option<&Rule>, facts: &Facts, time: u64)
     }
 }
 
-/// Returns the names of a refusal's kind of event and of its status.
+/// Returns the name of the refused event's kind, and the name of its status.
 fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
     let of_transfer =
         CreateTransferStatus::from_number(refusal.status).map(CreateTransferStatus::name);
@@ -193,8 +193,8 @@ fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
 pub(crate) struct Versions(BTreeMap<u64, (Policy, Vec<String>)>);
 
 impl Versions {
-    /// Reads the policy and the approvers of a record's version. If that version's record is lost, the policy may still be
-    /// in memory, but the approvers are unknown.
+    /// Reads the policy and the approvers of the version of the rules that an audit record names. If the record of that
+    /// version is lost, the policy may still be in memory, but the approvers are unknown.
     fn read(
         source: &mut impl Source,
         record: &Recorded,
@@ -262,8 +262,8 @@ impl Versions {
 /// groups. If one event was refused repeatedly, as the creation of an account can be, only its first
 /// refusal is explained.
 ///
-/// A refusal that left the transfer's id usable is not indexed by that id. If the lookup finds
-/// nothing, the newest 10,000 audit records of each group are therefore scanned.
+/// A refusal that did not use up the transfer's id is not indexed by that id. So if the lookup finds nothing, the
+/// newest 10,000 audit records of each group are scanned.
 ///
 /// # Errors
 /// Fails if a group does not answer, or if nothing is found and a group has lost old rows.

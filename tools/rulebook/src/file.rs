@@ -31,7 +31,7 @@ pub struct FileError {
 /// A file of rules that has been read.
 #[derive(Clone, Debug)]
 pub struct File {
-    /// The file and its policy, without signatures.
+    /// The file's text and its compiled policy, without signatures.
     pub version: Version,
     /// The line on which each rule begins.
     lines: Vec<usize>,
@@ -229,7 +229,7 @@ impl Reader<'_> {
         Ok(residency)
     }
 
-    /// Reads a list of sites' names, or a table that gives each its networks.
+    /// Reads a list of site names, or a table that maps each site to its networks.
     fn sites(&self, value: &Value<'_>) -> Result<Vec<Site>, FileError> {
         let Some(table) = value.get_ref().as_table().filter(|table| !table.is_empty()) else {
             return Ok(Vec::from_iter(

@@ -1,7 +1,7 @@
 //! The text forms of approvers' keys, and of the signatures that are stored next to a file of rules.
 //!
-//! A private key is PKCS #8 in PEM, as `openssl genpkey -algorithm ed25519` writes it too. A file of
-//! signatures has one line for each: the public key and the signature together in base64.
+//! A private key is PKCS #8 in PEM, as `openssl genpkey -algorithm ed25519` writes it too. A file of signatures has one
+//! line per signature, which holds the public key and the signature together in base64.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -14,12 +14,12 @@ const SCHEME: &str = "ed25519:";
 const BEGIN: &str = "-----BEGIN PRIVATE KEY-----";
 const END: &str = "-----END PRIVATE KEY-----";
 
-/// The encoding of an Ed25519 key up to its seed (RFC 8410, section 7).
+/// The bytes that precede the seed in the PKCS #8 encoding of an Ed25519 key (RFC 8410, section 7).
 const PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20,
 ];
 
-/// Formats a public key as a file of rules has it.
+/// Formats a public key in the notation of a rules file.
 #[must_use]
 pub fn public_text(key: &[u8; 32]) -> String {
     format!("{SCHEME}{}", blake3::Hash::from_bytes(*key))
@@ -76,7 +76,7 @@ pub fn parse_signatures(bytes: &[u8]) -> Result<Vec<Signature>, usize> {
         .lines()
         .zip(1_usize..)
     {
-        // Where several files were joined into one, each may have brought its byte order mark.
+        // If several files were concatenated, each may have begun with a byte order mark.
         let text = text.trim().trim_start_matches('\u{feff}');
         if !text.is_empty() {
             let bytes = BASE64_STANDARD.decode(text).map_err(|_| line)?;

@@ -1,8 +1,8 @@
 //! Finds out what the nodes have already counted in the totals of a policy.
 //!
-//! A total (a rule's running sum per customer) inherits its sums from earlier versions of the
-//! rules. It therefore includes the transfers that those versions matched, and the amounts that an
-//! officer added by hand under them.
+//! A total (a rule's running sum per customer) inherits its sums from earlier versions of the rules. It therefore
+//! includes the transfers that those versions matched, and the amounts that an officer added manually while they were
+//! in force.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use zerocopy::FromBytes;
 use crate::past::Happening;
 use crate::stored::{self, Accepted, ReadError};
 
-/// A version that a group has accepted.
+/// A version of the rules that a group has accepted.
 struct Edition {
     judge: Judge,
     hash: Hash,
@@ -24,7 +24,7 @@ struct Edition {
     tables: Vec<usize>,
 }
 
-/// An addition that an officer has made to a total.
+/// An amount that an officer has manually added to a total (a rule's running sum per customer).
 struct Count {
     value: u128,
     time: u64,
@@ -37,18 +37,17 @@ struct Count {
 #[derive(Default)]
 pub(crate) struct Lineage {
     editions: BTreeMap<u64, Edition>,
-    /// The numbers of the version in force and of the newest.
+    /// The numbers of the version in force and of the newest version.
     current: [u64; 2],
     tables_made: usize,
-    /// The number of the table of sums that each rule of the policy has or would get.
+    /// For each rule of the tried policy, the number of the table of sums that the rule has or would get.
     tables: Vec<usize>,
     /// The manual additions to totals, by their ids.
     counts: BTreeMap<u128, Count>,
 }
 
 impl Lineage {
-    /// Reads a group's audit trail, and adds to `marks` the account labels that its versions of the
-    /// rules name.
+    /// Reads a group's audit trail. It adds to `marks` every account label that the group's versions of the rules name.
     pub(crate) fn read(
         source: &mut impl Source,
         group: u64,
@@ -118,7 +117,7 @@ impl Lineage {
         policy.rules.iter().map(table).collect()
     }
 
-    /// Returns the index of the rule in a version that shares its sums with this rule of the policy.
+    /// Finds the rule in `edition` that shares its sums with this rule of the tried policy, and returns its index.
     fn same_rule(&self, edition: &Edition, rule: usize) -> Option<usize> {
         let own = self.tables.get(rule)?;
         edition.tables.iter().position(|table| table == own)
@@ -162,7 +161,7 @@ impl Lineage {
         let earlier = numbered
             .clone()
             .take_while(|id| self.counts.contains_key(id));
-        // At format level 5 these ids are derived from the version's hash, and not from a counter.
+        // While the cluster's format level is 5, these ids are derived from the version's hash, and not from a counter.
         let of_versions = (self.editions.values()).map(|one| count_id(&one.hash, customer, name));
         let is_in_sum = |count: &&Count| {
             let mut editions = count

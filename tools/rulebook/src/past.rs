@@ -18,9 +18,9 @@ use crate::stored::{self, ReadError, Recorded};
 /// One step in the life of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransferStep {
-    /// It was made, as a single-phase or pending transfer, or posted in another region.
+    /// The transfer was made, as a single-phase or pending transfer, or it was posted in another region.
     Made,
-    /// It has posted the pending transfer with this id.
+    /// The transfer posted the pending transfer with this id.
     Posted(u128),
     /// The pending transfer with this id was voided, or has expired.
     Ended(u128),
@@ -29,7 +29,7 @@ pub(crate) enum TransferStep {
 /// A past transfer, with the marks (labels such as `frozen`) that its accounts had then.
 pub(crate) struct Happening {
     pub(crate) time: u64,
-    /// The number of the version that was in force, or 0.
+    /// The number of the version of the rules that was in force, or 0 if there were no rules.
     pub(crate) version: u64,
     pub(crate) step: TransferStep,
     pub(crate) facts: Facts,
@@ -193,8 +193,8 @@ impl Happening {
 /// Passes the transfers of a group within these times to `each`, in order of time. A mark's index
 /// in `marks` is its bit in an account's marks.
 ///
-/// If the group has lost audit records, only the times after the loss can be replayed, and only by a caller who does not
-/// depend on the marks (`needs_marks`). A transfer has the version [`UNKNOWN_VERSION`] if the switch to it is lost.
+/// If the group has lost audit records, only the times after the loss can be replayed, and only if `needs_marks` is
+/// false. If the record that put a version in force is lost, the transfers under that version get [`UNKNOWN_VERSION`].
 pub(crate) fn replay(
     source: &mut impl Source,
     group: u64,

@@ -1,7 +1,7 @@
 //! Lists the transfers and sums of one day that must be reported under rules with the key `report`.
 //!
-//! Only money that has moved counts: single-phase transfers, posts, and outgoing transfers that were
-//! posted. Each is judged by the version that was in force at its time.
+//! Only money that has moved counts: single-phase transfers, posts, and outgoing transfers that were posted. Each
+//! transfer is judged by the version of the rules that was in force at its time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,7 +20,7 @@ use crate::words;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Day {
-    /// The times of the single transfers that are listed.
+    /// The time range in which individual transfers are listed.
     pub times: Range<u64>,
     /// Noon in UTC on the day's date. Each rule reports the sum of the period that contains local
     /// noon of this date, in the rule's own time zone.
@@ -34,7 +34,7 @@ impl Day {
         Self { times, noon }
     }
 
-    /// Returns the time from which no transfer changes what a policy reports for the day.
+    /// Returns the time after which further transfers cannot change a policy's report for the day.
     #[must_use]
     pub fn end(&self, policy: &Policy) -> u64 {
         let ends = policy.rules.iter().map(|rule| match &rule.report {
@@ -71,15 +71,15 @@ fn reported_total(rule: &Rule) -> Option<&Total> {
     }
 }
 
-/// Returns the rules of `policy` that report sums, and whose names `other` lacks.
+/// Returns the rules that report sums in `policy`, and that have no rule of the same name in `other`.
 pub(crate) fn only_in<'a>(policy: &'a Policy, other: &Policy) -> Vec<&'a Rule> {
     let is_alone = |rule: &&Rule| other.rules.iter().all(|one| one.name != rule.name);
     let summing = (policy.rules.iter()).filter(|rule| reported_total(rule).is_some());
     summing.filter(is_alone).collect()
 }
 
-/// Returns the rules that report sums and have only been renamed, each as it was and as it is. Such a rule sums the same
-/// transfers in the same way, although its threshold may differ.
+/// Returns the rules that report sums and were merely renamed, as pairs of the old and the new rule. Both rules of a
+/// pair sum the same transfers in the same way, although their thresholds may differ.
 pub(crate) fn renamed<'a>(old: &'a Policy, new: &'a Policy) -> Vec<(&'a Rule, &'a Rule)> {
     let meaning = |rule: &'a Rule| {
         let sum = reported_total(rule).map(|total| total.sum);
@@ -95,7 +95,7 @@ pub(crate) fn renamed<'a>(old: &'a Policy, new: &'a Policy) -> Vec<(&'a Rule, &'
 
 /// One customer's sum under one rule.
 struct Sum {
-    /// The sum of all its transfers.
+    /// The report item, which holds the sum of all the customer's transfers.
     item: Item,
     /// The time of the latest transfer. The item's account, ledger and rule name come from that transfer.
     latest: u64,
@@ -121,8 +121,8 @@ impl Sum {
         }
     }
 
-    /// Returns the sum if it is above its threshold. For a rolling sum, that is the highest exact sum
-    /// of any window that ends with one of the day's transfers.
+    /// Returns the sum if it is above its threshold. A rolling sum is computed exactly for each window that ends with
+    /// one of the day's transfers, and the highest result counts.
     fn reported(mut self, day: &Day) -> Option<Item> {
         if let Some((length, mut transfers)) = self.rolling {
             transfers.sort_unstable();
@@ -155,7 +155,7 @@ pub struct Item {
     pub id: u128,
     /// The debit account of the transfer, or the customer's account in the last transfer of the sum.
     pub account: u128,
-    /// The ledger of that transfer.
+    /// The ledger of the transfer, or of the last transfer in the sum.
     pub ledger: u32,
     /// The amount of the transfer, or the sum.
     pub value: u128,
@@ -171,13 +171,13 @@ struct Judges {
     by_version: BTreeMap<u64, Judge>,
     /// The names of the marks in all versions.
     marks: Vec<String>,
-    /// The versions that report nothing, and 0, which stands for the time without rules.
+    /// The versions that report nothing. The set includes 0, which stands for the time before there were rules.
     silent: BTreeSet<u64>,
     /// For each rule of each version, a number that identifies the rule across versions, even if it is renamed.
     identities: BTreeMap<u64, Vec<usize>>,
 }
 
-/// Numbers the rules of all versions so that a rule keeps its number. See [`Judges::identities`].
+/// Numbers the rules of all versions so that a rule has the same number in every version. See [`Judges::identities`].
 fn identities(policies: &BTreeMap<u64, Policy>) -> BTreeMap<u64, Vec<usize>> {
     let (mut all, mut by_name, mut count) = (BTreeMap::new(), BTreeMap::<&str, usize>::new(), 0);
     let mut previous = None;
@@ -239,7 +239,8 @@ impl Judges {
         times
     }
 
-    /// Passes the transfers that can count towards a day's report to `each`, with the evaluators of their versions.
+    /// Calls `each` for every transfer that can count towards a day's report, together with the evaluator of the rules
+    /// that were in force for that transfer.
     fn replay(
         &self,
         source: &mut impl Source,

@@ -22,7 +22,7 @@ pub enum ReadError {
     /// A request has failed, and can be repeated.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// A group's audit record at this position does not have the hash that the next record stores.
+    /// A group's audit record at this position does not match the hash that the next record stores for it.
     #[error("in group {0}, the record at position {1} has been altered or removed")]
     Tampered(u64, u64),
     /// The audit trail is a valid hash chain, but does not match the checkpoint.
@@ -31,12 +31,12 @@ pub enum ReadError {
     /// A group has given an answer that this release of the program cannot read.
     #[error("the answer of group {0} is malformed; use the version that the nodes run")]
     Malformed(u64),
-    /// The answer needs an audit record that is among the rows whose loss this group has accepted.
+    /// The answer needs a lost audit record of this group. An operator has accepted the loss.
     #[error("the audit records that this needs may be among the old rows which group {0} has lost")]
     Lost(u64),
 }
 
-/// A version that a group has accepted.
+/// A version of the rules that a group has accepted.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Accepted {
@@ -62,8 +62,8 @@ impl Accepted {
     }
 }
 
-/// Returns the state of a group's rules, and its oldest version that has at least this number. The
-/// number 0 requests no version.
+/// Returns the state of a group's rules, and the oldest version whose number is at least the given one. With the number
+/// 0, no version is returned.
 ///
 /// # Errors
 /// Fails if the group does not answer.
@@ -96,7 +96,7 @@ pub fn newest(source: &mut impl Source) -> Result<(RulesState, Option<Accepted>)
     Ok((state, version(source, 0, state.newest.get())?.1))
 }
 
-/// Returns what the region's rules demand of a copy of its data.
+/// Returns the requirements that the region's rules place on any copy of the region's data.
 ///
 /// # Errors
 /// Fails if group 0 does not answer.
@@ -111,7 +111,7 @@ pub fn copy_demands(source: &mut impl Source) -> Result<CopyDemands, ReadError> 
 pub struct Active {
     /// The numbers of the versions, and the hash of the newest.
     pub state: RulesState,
-    /// The policy in force and then the one not yet in force, each only if there is one.
+    /// The policy in force, followed by the policy that is not yet in force. Either may be absent.
     pub policies: Vec<Policy>,
 }
 
@@ -148,11 +148,11 @@ pub fn active(source: &mut impl Source) -> Result<Active, ReadError> {
 pub struct Recorded {
     /// The group that has made the record.
     pub group: u64,
-    /// The number of the record's first row plus 1, which orders it among the group's changes.
+    /// The number of the record's first row plus 1. It gives the record's position among the group's changes.
     pub position: u64,
     /// The time of the record, in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// The version of the rules under which the event was checked, or that the record is about.
+    /// The version of the rules that checked the event. If the record concerns a version itself, it is that version.
     pub version: u64,
     /// The record's hash.
     pub hash: Hash,
@@ -173,8 +173,7 @@ impl Recorded {
     }
 }
 
-/// Passes each record of a group's audit trail to `each`, from the newest to the oldest, and verifies
-/// that each has the hash that its successor stores.
+/// Passes each record of a group's audit trail to `each`, newest first, and verifies the hash chain on the way.
 ///
 /// # Errors
 /// Returns `Tampered` at the first record whose hash differs, and `Lost` at the first that is lost.
@@ -186,7 +185,7 @@ pub fn trail(
     newest_records(source, group, u64::MAX, each)
 }
 
-/// Acts as [`trail`], but ends after the reply that has brought the number of records to `most`.
+/// Acts as [`trail`], but stops at the end of a reply once it has read at least `most` records.
 pub(crate) fn newest_records(
     source: &mut impl Source,
     group: u64,
@@ -219,7 +218,7 @@ pub(crate) fn newest_records(
     Ok(())
 }
 
-/// Returns the time of the last row whose loss a group has accepted.
+/// Returns the time of a group's last lost row, if an operator has accepted a loss in that group.
 pub(crate) fn last_loss(source: &mut impl Source, group: u64) -> Result<Option<u64>, ReadError> {
     let key = DetailKey::new(Subject::LastLoss, 0, 0);
     Ok(source
@@ -228,13 +227,13 @@ pub(crate) fn last_loss(source: &mut impl Source, group: u64) -> Result<Option<u
         .map(|loss| loss.timestamp))
 }
 
-/// Returns whether the record of this version is among the rows whose loss group 0 has accepted.
+/// Returns whether this version's record is lost, and an operator has accepted a loss in group 0.
 pub fn is_version_lost(source: &mut impl Source, number: u64) -> bool {
     matches!(last_loss(source, 0), Ok(Some(_)))
         && matches!(version(source, 0, number), Err(ReadError::Lost(_)))
 }
 
-/// Returns whether a read of the audit trail has ended at a lost record. That is no failure for a caller who needs
+/// Returns whether a read of the audit trail stopped at a lost record. That is not a failure for a caller that needs
 /// only the newer records.
 pub(crate) fn is_cut(read: Result<(), ReadError>) -> Result<bool, ReadError> {
     match read {
@@ -243,8 +242,8 @@ pub(crate) fn is_cut(read: Result<(), ReadError>) -> Result<bool, ReadError> {
     }
 }
 
-/// Returns the policies of all versions. After an accepted loss, it returns those that group 0 has in memory or
-/// in the records that follow the loss.
+/// Returns the policies of all versions. If records were lost, it returns only the policies that group 0 has in memory
+/// or in the records after the loss.
 pub(crate) fn policies(source: &mut impl Source) -> Result<BTreeMap<u64, Policy>, ReadError> {
     let (mut all, mut next) = (BTreeMap::new(), 1);
     let mut keep = |policy: &Policy| all.insert(policy.version, policy.clone());

@@ -1,8 +1,8 @@
 //! Turns the subjects of identity providers, such as `auth0|17` or a mail address, into the names of holders.
 //!
-//! A holder's name is short and has few characters, because each log entry and each certificate carries it. A subject
-//! that is such a name stays as it is. Any other gets a *derived name*: its beginning, two hyphens, and 96 bits of its
-//! hash.
+//! A holder is the user or service that a token or certificate identifies. Its name is short and uses a small alphabet,
+//! because each log entry and each certificate carries the name. A subject that is already a valid name stays as it is.
+//! Any other subject gets a *derived name*: its beginning, two hyphens, and 96 bits of its hash.
 //!
 //! - Two subjects never get the same name. So a subject that looks like a derived name gets a derived name too.
 
@@ -26,8 +26,8 @@ pub fn holder(role: &str, subject: &str) -> Option<Holder> {
     }
 }
 
-/// Returns the holder for a name that somebody has written in a file, which is a holder's name or a subject. A
-/// character other than visible ASCII counts as a mistake.
+/// Returns the holder for a name in a file, which may be a holder's name or a token's subject. Any character other than
+/// visible ASCII counts as a mistake.
 #[must_use]
 pub fn written(role: &str, name: &str) -> Option<Holder> {
     match format!("{role}/{name}").parse::<Holder>() {

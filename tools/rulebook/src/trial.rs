@@ -1,8 +1,9 @@
-//! Says what a policy would have refused in the past, with the nodes' own rule evaluator.
+//! A *trial* finds out which past transfers a policy would have refused. It uses the same rule evaluator as the nodes.
 //!
 //! - A stored transfer does not name its client. Rights, conditions on clients and the clients under
 //!   `released_by` are therefore not tried.
-//! - A refusal would have changed later balances. Later transfers are tried as they have happened.
+//! - A refusal would have changed later balances, but the trial ignores that: it takes later transfers as they really
+//!   happened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -29,7 +30,7 @@ const UNKNOWN: Caller = Caller::new("unknown").expect("it is a name");
 pub struct Refused {
     /// The id of the transfer.
     pub id: u128,
-    /// Its time, in nanoseconds since the Unix epoch.
+    /// The time of the transfer, in nanoseconds since the Unix epoch.
     pub time_ns: u64,
     /// The name of the rule.
     pub rule: String,
@@ -42,8 +43,8 @@ pub struct Refused {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Used {
-    /// The id under which to add the amount to the total. Every trial returns the same id until it
-    /// has been used, so the amount cannot be added twice.
+    /// The id under which to add the amount to the total. Every trial returns the same id until the id has been used,
+    /// so the amount cannot be added twice.
     pub id: u128,
     /// The name of the rule.
     pub rule: String,
@@ -61,7 +62,7 @@ pub struct Used {
 pub struct Trial {
     /// The number of transfers and posts that were tried.
     pub tried: u64,
-    /// The number of those that each rule would have refused, in the order of the rules.
+    /// For each rule, the number of transfers that it would have refused.
     pub refusals: Vec<u64>,
     /// The first of the refused transfers.
     pub refused: Vec<Refused>,
@@ -71,10 +72,10 @@ pub struct Trial {
     pub unknown: BTreeSet<usize>,
 }
 
-/// A sum: the index of the rule, the customer and the number of the period.
+/// The key of a sum: the index of the rule, the customer and the number of the period.
 type Key = (usize, u128, u32);
 
-/// A customer's sum as it would have been under the tried policy, and the part of the actual sum
+/// Two figures for one customer: the sum as it would have been under the tried policy, and the part of the actual sum
 /// that the nodes have not counted.
 #[derive(Clone, Copy, Default)]
 struct Sums {
@@ -96,7 +97,8 @@ pub struct Trying {
 
 struct Pending {
     facts: Facts,
-    /// The sums that include this transfer. The flag is true if the nodes' own sum lacks it.
+    /// The keys of the sums that include this transfer. The flag is true if the nodes have not counted the transfer in
+    /// that sum.
     keys: Vec<(Key, bool)>,
     was_allowed: bool,
 }
@@ -142,7 +144,7 @@ impl Trying {
         }
     }
 
-    /// Returns the periods that make up the sum with this key, which are several for a rolling total.
+    /// Returns the periods that make up the sum with this key. Only a rolling total has more than one.
     fn summed(&self, key: Key) -> impl Iterator<Item = &Sums> {
         let (rule, customer, period) = key;
         let first = (period + 1).saturating_sub(self.total(rule).sum.calendar.periods_summed());

@@ -36,7 +36,7 @@ pub fn moment(nanos: u64) -> String {
         .to_string()
 }
 
-/// Joins words as in `a, b and c`, with this word before the last.
+/// Joins words as in `a, b and c`, with the given conjunction before the last word.
 pub fn joined(words: impl IntoIterator<Item = impl ToString>, last: &str) -> String {
     let words = Vec::from_iter(words.into_iter().map(|word| word.to_string()));
     match words.split_last() {
@@ -260,8 +260,8 @@ fn site(site: &Site) -> String {
     }
 }
 
-/// Returns each part of a policy with the sentences that say what it means. Without a policy, it
-/// returns those that hold in a cluster that has no rules.
+/// Returns each part of a policy with the sentences that explain it. Without a policy, it describes a cluster that has
+/// no rules.
 #[must_use]
 pub(crate) fn statements(policy: Option<&Policy>) -> Vec<(String, String)> {
     let none = Policy::default();

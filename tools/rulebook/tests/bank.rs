@@ -43,7 +43,7 @@ pub(crate) struct Bank {
 }
 
 impl Bank {
-    /// Opens the customers' accounts 1 to 8, of which each two have one owner, and the bank's account 9.
+    /// Opens the customers' accounts 1 to 8, with two accounts per owner, and the bank's account 9.
     pub(crate) fn open(ledger: u32) -> Self {
         let limits = Limits {
             accounts_max: 100,

@@ -42,7 +42,7 @@ fn a_client_can_be_named_by_the_subject_of_its_token() {
     }
 }
 
-/// Checks the error for the example of India with one mistake.
+/// Puts one mistake into the example rules for India, and checks the resulting error.
 fn check_mistake(right: &str, wrong: &str, expected: &str) {
     let line = 1 + INDIA[..INDIA.find(right).expect(right)]
         .matches('\n')

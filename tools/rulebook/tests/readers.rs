@@ -274,7 +274,7 @@ fn a_list_of_counts_has_nothing_that_a_total_has_already() {
         [CREATED; 2]
     );
     assert_eq!(count(&mut bank, &yearly(2, "[1]", offset)), 0);
-    // The time zone takes the place of the offset, and the sums are kept.
+    // The new version names a time zone in place of the fixed offset. The sums must be kept.
     let zone = "begins = '01-01T00:00', time_zone = 'Europe/Berlin'";
     assert_eq!(count(&mut bank, &yearly(3, "[1, 2]", zone)), 4_020);
     assert_eq!(
@@ -347,7 +347,7 @@ fn a_value_that_empty_forbids_is_in_no_record() {
     assert!(trail.len() > 1_000 && !trail.windows(8).any(|bytes| bytes == CARD.to_le_bytes()));
 }
 
-/// A cluster in which the record with this position was removed, or has one of its bytes changed.
+/// Wraps a cluster so that the audit record at this position is missing, or has one byte changed.
 struct Tampered<'a>(&'a mut Bank, u64, Option<usize>);
 
 impl Source for Tampered<'_> {

@@ -165,7 +165,7 @@ fn percentile(sorted: &[u64], percent: usize) -> Option<u64> {
 fn queue(folder: &Path, name: &str) -> Option<String> {
     let device = fs::metadata(folder).ok()?.dev();
     let device = format!("/sys/dev/block/{}:{}", major(device), minor(device));
-    // A partition has no queue folder. It uses that of the whole disk, one level up.
+    // A partition has no queue folder. Use the queue folder of the whole disk, one level up.
     kernel::read(format!("{device}/queue/{name}"))
         .or_else(|| kernel::read(format!("{device}/../queue/{name}")))
 }

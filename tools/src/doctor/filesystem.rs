@@ -116,7 +116,7 @@ fn judge_space(bytes: u64, files: u64) -> Check {
             .fix(fix)
             .code(&disk::DISK_FULL)
     } else if (1..FREE_FILES_WISHED).contains(&files) {
-        // A count of 0 is no shortage: file systems without a limit on inodes report it.
+        // A count of 0 does not mean a shortage, because file systems without a limit on inodes report 0.
         Check::warn(NAME, seen)
             .because("the file system is running out of inodes")
             .fix(fix)

@@ -25,7 +25,7 @@ const CAP_SYS_RESOURCE: u32 = 24;
 
 #[derive(Debug)]
 pub(super) struct LockedMemory {
-    /// The hard limit on locked memory, up to which a node raises its own. `None` means unlimited.
+    /// The hard limit on locked memory, or `None` if it is unlimited. A node raises its soft limit to this value.
     limit: Option<u64>,
     privileged: bool,
     cores: u32,

@@ -50,7 +50,7 @@ impl Plan {
             .collect()
     }
 
-    /// Returns the request that gives the change to the groups whose numbers are less than `below`.
+    /// Returns the request that applies the change to the groups whose numbers are less than `below`.
     pub(super) fn body(&self, below: u64) -> Vec<u8> {
         match self {
             Self::Everywhere(target) => order_body(below, target),
@@ -60,9 +60,11 @@ impl Plan {
 }
 
 impl Survey<'_> {
-    /// Returns the change that leads to this target configuration with this many copies of each group,
-    /// or the reason why there is none. The change gets the next serial number if it differs from the
-    /// current one. If `rebalances` is true, groups may also move just to even out the nodes' shares.
+    /// Returns the change that leads to this target configuration, with this many copies of each group, or the reason
+    /// why that is impossible.
+    ///
+    /// The change gets the next serial number if it differs from the current change. If `rebalances` is true, groups
+    /// may also move just to even out the nodes' shares.
     pub(crate) fn plan(
         &self,
         mut target: Target,
@@ -101,7 +103,7 @@ impl Survey<'_> {
         Ok(Plan::Assigned(assignment))
     }
 
-    /// Returns the voters of each group's current target, with its preferred leader first.
+    /// Returns the voters in each group's current target configuration, with the group's preferred leader first.
     pub(crate) fn wanted_voters(&self) -> Result<Vec<Vec<NodeId>>, String> {
         let groups = self.groups();
         if groups > GROUPS_MAX as u64 {
@@ -124,9 +126,10 @@ impl Survey<'_> {
         (0..groups).map(of_group).collect()
     }
 
-    /// Fails if a group would get a new replica while the site of another of its replicas is unknown,
-    /// because both might be at one site. A node knows a peer's site only if the peer has been up since
-    /// the node started.
+    /// Fails if a group would get a new replica while the site of one of its other replicas is unknown.
+    ///
+    /// The two replicas might then be at the same site. A node knows a peer's site only if the peer has been up at some
+    /// time since the node started.
     fn check_sites_are_known(
         &self,
         candidates: &[Candidate<'_>],
@@ -149,7 +152,7 @@ impl Survey<'_> {
         Ok(())
     }
 
-    /// Asks each node that the target adds for its site.
+    /// Queries the site of each node that the target configuration adds.
     fn sites_of_newcomers(&self, target: &Target) -> Result<BTreeMap<u32, String>, String> {
         let present = self.target().voters;
         let site_of = |node: &NodeId| {
@@ -173,7 +176,7 @@ impl Survey<'_> {
             .collect()
     }
 
-    /// Returns the most recently removed nodes, ending with those that the target leaves out.
+    /// Returns the most recently removed nodes. The nodes that the target configuration removes come last.
     fn removed_by(&self, target: &Target) -> Vec<NodeId> {
         let earlier = &self.newest.removed;
         let listed = self.newest.nodes.nodes.iter().map(|node| &node.id);

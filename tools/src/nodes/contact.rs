@@ -34,7 +34,7 @@ pub(crate) struct Contact {
 /// The details for contacting a cluster, read from a node's settings file and data folder.
 struct Settings {
     cluster: u64,
-    /// The node's own addresses, followed by those that the other nodes had when it was formatted.
+    /// The node's own addresses, followed by the other nodes' addresses as of the time when this node was formatted.
     addresses: Vec<Place>,
     tls: Option<PathBuf>,
 }
@@ -103,8 +103,8 @@ impl Settings {
     }
 }
 
-/// Returns the first of the addresses at which a node answers. The others may belong to former
-/// members, and the node that answers names the present ones.
+/// Returns the first of the addresses at which a node answers. The other addresses may belong to former members, and
+/// the node that answers lists the current members anyway.
 fn first_to_answer(
     mut addresses: Vec<Place>,
     cluster: u64,
@@ -123,8 +123,8 @@ fn first_to_answer(
     Err(unanswered(silent))
 }
 
-/// Returns the number of the cluster at these addresses. A node names its cluster when it refuses a
-/// client of another one.
+/// Returns the number of the cluster at these addresses. A node reveals that number when it refuses a client that asks
+/// for a different cluster.
 fn cluster_at(addresses: &[Place]) -> Result<u64, Failure> {
     const GUESS: u64 = 0;
     let answers = in_parallel(addresses, |host| {

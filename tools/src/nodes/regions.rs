@@ -11,7 +11,7 @@ use crate::certificates;
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 
-/// The values of such a flag, each with the name of its region.
+/// The values of a flag like `--region` or `--tls`, each with the name of its region.
 pub(crate) type Named<'a> = &'a [(String, String)];
 
 pub(crate) fn parse_named(text: &str) -> Result<(String, String), String> {

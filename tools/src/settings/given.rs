@@ -117,8 +117,8 @@ impl Settings {
                 })?);
             }
         }
-        // If the file's existence cannot be checked, assume that it exists, so that reading it reports
-        // the error.
+        // If the file's existence cannot be checked, assume that it exists, so that the attempt to read it reports the
+        // error.
         let is_usual = settings.get("data_dir").is_none()
             && Path::new(USUAL_FILE).try_exists().unwrap_or(true);
         settings.file = settings
@@ -158,7 +158,7 @@ impl Settings {
         self.given.iter().filter_map(|setting| setting.word.clone())
     }
 
-    /// Adds to an error the origin of each setting that it mentions by key, flag or value.
+    /// Adds to an error the origin of each setting whose key, flag or value appears in the error's text.
     pub(crate) fn blame(&self, failure: Failure) -> Failure {
         let text = failure.evidence();
         let words = || {
@@ -306,9 +306,8 @@ fn read(file: &Path, table: &[Definition]) -> Result<Vec<Setting>, Failure> {
     Ok(settings)
 }
 
-/// Makes the path of a key provider relative to the folder of the settings file. A program without
-/// a folder is still searched in `PATH`. A path that exists only in the working directory stays as
-/// it is.
+/// Makes the path of a key provider relative to the folder of the settings file. A bare program name is still looked up
+/// in `PATH`. A path that exists only in the working directory stays as it is.
 fn provider_beside(file: &Path, provider: &str) -> OsString {
     let stays = |path: &str| {
         path.is_empty() || Path::new(path).exists() && !file.with_file_name(path).exists()

@@ -1,5 +1,5 @@
-//! Finds the log format of a node whose settings were refused, so that whatever collects its log
-//! can read the refusal too.
+//! Finds the log format of a node whose settings are invalid, so that the error is logged in the format that the node's
+//! log collector expects.
 
 use std::env;
 use std::ffi::OsString;
@@ -10,8 +10,8 @@ use admin::settings_file;
 
 use super::given::USUAL_FILE;
 
-/// Returns the format that a refused command line of `quorate start` requests, as far as the line,
-/// the environment and the settings file can be read. Other commands log text.
+/// Returns the log format that an invalid `quorate start` command requests, as far as its command line, the environment
+/// and the settings file can be read. Other commands log text.
 pub(crate) fn of_refused(line: impl Iterator<Item = OsString>) -> Format {
     let line: Vec<OsString> = line.collect();
     if !line.iter().any(|word| word == "start") {

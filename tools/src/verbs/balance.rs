@@ -128,8 +128,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     // Skip the query for time 0. No account existed then, and the nodes would read 0 as "now".
     if times.at != Some(0) {
         for part in Vec::from_iter(&accounts).chunks(MOMENTS_MAX) {
-            // Only the time of the last change may need old history. If that is lost or
-            // unreachable, ask for the balances alone.
+            // Only the time of the last change can require reading old history. If that history is lost or unreachable,
+            // ask for the balances alone.
             let time = times.at.unwrap_or(0);
             let found = (!lacks_old_rows).then(|| ledger.balances(part, time, false));
             balances.extend(match found {
@@ -159,7 +159,7 @@ pub(super) fn find(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Account>, Failur
     Ok(find_all(ledger, ids)?.iter().map(|same| same[0]).collect())
 }
 
-/// Acts as [`find`], but returns for each id the accounts of all groups that have it.
+/// Acts as [`find`], but if several groups have an account with the same id, it returns all those accounts.
 pub(super) fn find_all(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Vec<Account>>, Failure> {
     let found = lookup::<Account>(ledger, BTreeSet::from_iter(ids.iter().copied()))?;
     let all = found.values().flatten();

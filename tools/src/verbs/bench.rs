@@ -262,13 +262,13 @@ fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answ
     Ok(verified(text, run.report.passed()))
 }
 
-/// Returns the answer of a benchmark, whose exit code says whether its verification has passed.
+/// Returns the output of a benchmark, with an exit code that says whether its verification passed.
 const fn verified(text: String, has_passed: bool) -> Answer {
     let exit = if has_passed { Exit::Done } else { Exit::Failed };
     Answer { text, exit }
 }
 
-/// Returns the answer of a benchmark whose report formats itself.
+/// Returns the output of a benchmark whose report implements `Display`.
 fn reported<R: serde::Serialize + std::fmt::Display>(
     output: Output,
     report: &R,
@@ -288,7 +288,7 @@ fn store(address: Option<String>) -> Result<Option<Location>, Failure> {
 
 /// Translates the error of a run, and reports an interruption by a signal as such.
 fn failure(error: &BenchError, is_stopped: &AtomicBool) -> Failure {
-    // A signal from a terminal also reaches the replicas, so their exit may be noticed first.
+    // A signal from a terminal also reaches the replicas, so the run may first fail because a replica has exited.
     if is_stopped.load(Ordering::Relaxed) {
         let cause = "it was stopped; its replicas have ended and its folder is removed";
         return Failure::new(&internal::RUN_INTERRUPTED, cause, "quorate bench");

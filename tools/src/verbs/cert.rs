@@ -399,8 +399,8 @@ fn list(dir: &Path) -> Result<Vec<Row>, Failure> {
     rows.collect()
 }
 
-/// Returns whether a folder is a holder's, or may be one that cannot be examined. Such a folder
-/// must not be skipped, because `cert list` would then succeed without having checked it.
+/// Returns whether a folder holds a certificate, or might hold one but cannot be examined. Such a folder must not be
+/// skipped, because `cert list` would then succeed without having checked it.
 fn may_hold_certificate(dir: &Path) -> bool {
     let is_absent = |path: PathBuf| {
         let kind = path.symlink_metadata().err().map(|error| error.kind());
@@ -410,8 +410,8 @@ fn may_hold_certificate(dir: &Path) -> bool {
     is_holder && !dir.ends_with(AUTHORITY)
 }
 
-/// Returns why a process could not use this folder. A folder whose key was moved to its holder is
-/// skipped here, so only its certificate's dates get checked.
+/// Returns why a process could not use this folder. A folder without a key is skipped, because the key may have been
+/// moved to its holder. Only the dates of its certificate then get checked.
 fn problem_of(dir: &Path) -> Option<String> {
     let has_key = ["key.pem", "tls.key"]
         .iter()

@@ -1,8 +1,9 @@
-//! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any position. When group
-//! 0 is split, it switches to the module `all`, which prints the changes of several groups.
+//! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any position.
+//!
+//! When group 0 is split, the command switches to the module `all`, which prints the changes of several groups.
 //!
 //! A ledger that was restored from a backup reuses the numbers of its lost changes. To detect this, every request
-//! starts one change early and checks that this change is still the one that was printed.
+//! starts one change early, and checks that this change still equals the last change that was printed.
 
 mod all;
 
@@ -46,10 +47,10 @@ const IDLE: Duration = Duration::from_millis(200);
 /// The pause of `--follow` after a read that has failed.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The first character of a cursor over group 0 and the groups that were split off it. No other cursor begins with
-/// it.
+/// The first character of a cursor that covers group 0 and the groups that were split off it. No other kind of cursor
+/// begins with this character.
 const FAMILY_PREFIX: char = 'f';
-/// The most bytes that are read from standard input, which is more than the longest cursor of any cluster.
+/// The most bytes that are read from standard input. This exceeds the longest cursor of any cluster.
 const CURSOR_BYTES_MAX: u64 = 128 << 20;
 
 /// Flags of `quorate changes`.
@@ -107,7 +108,7 @@ enum After {
 
 fn parse_after(text: &str) -> Result<After, &'static str> {
     let mut input = String::new();
-    // A cursor of thousands of groups is longer than the kernel allows for an argument.
+    // A cursor may come from standard input, because with thousands of groups it is too long for an argument.
     let text = match text {
         "-" => {
             let read = io::stdin()
@@ -217,7 +218,7 @@ fn print_group(
             (anchor, cursor) = (Some(checked), Some(Cursor::of(last, &checked)));
         }
         if feed.split_at.is_some() {
-            // The page has only served to find the cursor of the change before `--first`.
+            // This page was read only to find the cursor of the change before `--first`.
             continue;
         }
         lines.clear();
@@ -241,8 +242,10 @@ fn print_group(
     Ok(())
 }
 
-/// Refuses to begin at the number `first` if the change before it is later than the first split of group 0. From then
-/// on several groups have a change with each number, so one number cannot say what the reader has seen.
+/// Refuses to begin at the number `first` if the preceding change is later than the first split of group 0.
+///
+/// After that split, several groups use the same change numbers, so a single number cannot say what the reader has
+/// seen.
 fn check_number(first: u64, previous: Option<&Change>, split_at: u64) -> Result<(), Failure> {
     if previous.is_some_and(|one| one.number < first && one.event.timestamp <= split_at) {
         return Ok(());
@@ -257,10 +260,10 @@ fn check_number(first: u64, previous: Option<&Change>, split_at: u64) -> Result<
 struct Feed<'a> {
     client: Client,
     group: GroupId,
-    /// The version of the directory (the map from ledgers to groups) in which the group's ledgers last
-    /// changed, once it is known.
+    /// The version of the directory (the map from ledgers to groups) at which this group's set of ledgers last changed.
+    /// It is `None` until that is known.
     version: Option<u32>,
-    /// True if the ledger has gone to a group that numbers its changes independently.
+    /// True if the ledger was reassigned to a group that numbers its changes independently.
     was_assigned: bool,
     /// The time at which group 0 was first split, if the reader has named no ledger.
     split_at: Option<u64>,
@@ -347,7 +350,7 @@ impl Feed<'_> {
         })
     }
 
-    /// Returns the error for a ledger that lacks this change, with the number of changes it has.
+    /// Returns the error for a ledger that does not have this change. The error states how many changes the ledger has.
     fn ends_before(&mut self, number: u64) -> Failure {
         let (mut count, mut most) = (0, number);
         while count < most {

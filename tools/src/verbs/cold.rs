@@ -156,10 +156,10 @@ struct StoreReport {
     #[serde(skip)]
     is_verified: bool,
     segments: Vec<SegmentLine>,
-    /// The problems of the groups' manifests; only `verify` looks for them.
+    /// Missing or damaged objects of the groups' manifests. Only `verify` looks for them.
     manifests: Vec<Damage>,
-    /// The number of objects that no manifest references, left by interrupted uploads or by merges.
-    /// A group's leader deletes them after a grace period.
+    /// The number of objects that no manifest references. Interrupted uploads and merges leave such objects, and a
+    /// group's leader deletes them after a grace period.
     unnamed_objects: u64,
     /// The stored snapshots, and the times that can be restored; `fetch` does not look for them.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -219,8 +219,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Opens the store at an address, which the given flag has named, with the keys of `--cold-keys`
-    /// or else those of `--keys`.
+    /// Opens the store at the address that the given flag has named. It uses the keys of `--cold-keys`, or else the
+    /// keys of `--keys`.
     pub(super) fn with_keys(
         address: &str,
         flag: &str,
@@ -361,8 +361,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the segments in a group's manifest, as far as it can be read, and adds the
-    /// manifest's problems to the report.
+    /// Returns the segments listed in the readable part of a group's manifest, and adds the manifest's problems to the
+    /// report.
     fn named(&mut self, group: u64, report: &mut StoreReport) -> Result<Vec<Stored>, Failure> {
         let mut damaged = |object: String, damage: String| {
             report.manifests.push(Damage {
@@ -397,8 +397,8 @@ impl Session {
             let damage = format!("no such object, and edits up to {newest} are there");
             damaged(name::edit(group, missing), damage);
         }
-        // A group's first segment also has no manifest during its upload, so only segments older
-        // than the grace period count.
+        // While a group's first segment is being uploaded, the group has no manifest yet. So only segments older than
+        // the grace period count.
         let day_ago = (SystemClock.wall() / 1_000_000_000).saturating_sub(GRACE);
         let is_segment = |object: &&Listed| object.name.starts_with(&name::segments_of(group));
         let old = all
@@ -473,7 +473,7 @@ impl Session {
         Ok(report)
     }
 
-    /// Returns whether a segment has left its manifest, because it was redacted, was merged or has expired.
+    /// Returns whether a segment is no longer in its manifest, because it was redacted, was merged or has expired.
     fn is_dropped(&mut self, Stored { segment, .. }: &Stored) -> bool {
         let manifest = self.manifest(segment.group, segment.first..=segment.last);
         manifest.is_ok_and(|manifest| !manifest.names(segment))
@@ -529,7 +529,7 @@ impl Session {
         Ok(Answer::looked(report.text(output), true))
     }
 
-    /// Fails if a segment's file was made by another cluster than the one that the store belongs to.
+    /// Fails if a segment's file was made by a cluster other than the one that owns the store.
     fn check_cluster(&mut self, file: &[u8], stored: &Stored) -> Result<(), Failure> {
         let identity = self.run(async |store| backup::identity::read(store).await);
         let identity = identity.or_else(|error| {

@@ -1,9 +1,9 @@
-//! Remembers the effective times of transfers that statements by value date have read.
+//! A cache of transfers' effective times (value date, or else booking time) for statements ordered by value date.
 //!
-//! The ledger knows only bounds on an account's value dates. After a backdated import with unordered dates, any of
-//! its transfers may therefore belong on any page, and each page would have to read them all. So a page stores what
-//! it has read here, as a sorted *run*, and later pages look up only their own lines. The history never changes, so
-//! nothing here becomes outdated.
+//! The ledger knows only bounds on an account's value dates. After a backdated import with unordered dates, any
+//! transfer of the account may belong on any page, so each page would have to read them all. To avoid that, a page
+//! caches what it has read as a sorted *run*, and later pages look up only their own lines. The history never changes,
+//! so the cache needs no invalidation.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -15,14 +15,15 @@ use engine::{Caller, Transfer};
 /// runs.
 const ENTRIES_MAX: usize = 2 << 20;
 const RUNS_MAX: usize = 1_024;
-/// The size range of a run. A smaller run is not worth storing, and a larger one is cut off, which bounds a
-/// request's memory.
+/// The size range of a run. A smaller run is not worth storing. A larger run is truncated, to bound the memory of a
+/// request.
 const RUN_ENTRIES: RangeInclusive<usize> = 64..=16_000;
 
 /// The sort key of a line: its effective time, and then its transfer's timestamp.
 pub(super) type Key = (u64, u64);
 
-/// An account with its ledger, and the reader. Readers share nothing, because their rights may differ.
+/// The key of the cache: an account, its ledger and the reader. Readers share no entries, because their rights may
+/// differ.
 pub(super) type Owner = (u128, u32, Option<Caller>);
 
 /// All transfers of an account that were booked in one period.
@@ -42,7 +43,7 @@ impl Run {
     }
 }
 
-/// The runs of all accounts, of which the oldest is dropped first.
+/// The cached runs of all accounts. The oldest run is evicted first.
 #[derive(Debug, Default)]
 pub(crate) struct DateIndex(Mutex<VecDeque<Arc<Run>>>);
 
@@ -51,7 +52,7 @@ impl DateIndex {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a run that has the transfers of this booking time.
+    /// Returns a run whose period contains this booking time.
     pub(super) fn find(&self, owner: &Owner, booked: u64) -> Option<Arc<Run>> {
         let has_it = |run: &&Arc<Run>| run.owner == *owner && run.booked.contains(&booked);
         self.runs().iter().find(has_it).cloned()
@@ -61,7 +62,8 @@ impl DateIndex {
         self.runs().retain(|run| run.owner != *owner);
     }
 
-    /// Adds the transfers of a period to the `open` run, or begins another if they do not adjoin it.
+    /// Adds the transfers of a period to the `open` run. Begins a new run if the period is not adjacent to the open
+    /// run.
     pub(super) fn extend(
         &self,
         open: &mut Option<Run>,
@@ -69,7 +71,7 @@ impl DateIndex {
         booked: RangeInclusive<u64>,
         transfers: &[(u64, Transfer)],
     ) {
-        // An empty reply may also mean that the reader has just lost its right.
+        // An empty reply may also mean that the reader has just lost the right to read the account.
         if transfers.is_empty() {
             return;
         }

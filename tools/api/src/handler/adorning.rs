@@ -38,10 +38,10 @@ use crate::{decode, extras, plausible};
 #[derive(Default)]
 pub(super) struct List {
     pub(super) records: Vec<u8>,
-    /// The details of each record, or nothing if none has any.
+    /// The details of each record. The list is empty if no record has details.
     pub(super) details: Vec<Details>,
-    /// The memory that is reserved for the records and their details, until the request has reserved that of its
-    /// execution.
+    /// The memory reserved for the records and their details. It is held until the request has reserved the memory for
+    /// its execution.
     pub(super) share: Option<Share>,
 }
 
@@ -51,7 +51,7 @@ fn too_many_pieces() -> Problem {
     ))
 }
 
-/// Sends a write, whose events have these details unless the list is empty.
+/// Sends a write with the details of its events. The list of details is empty if no event has any.
 pub(super) fn send(
     client: &LedgerClient,
     operation: u8,
@@ -81,8 +81,8 @@ pub(super) fn send(
     })
 }
 
-/// Returns whether one of these results may come from a post or a void that named an outdated pending transfer,
-/// because its hold was changed or partly captured since.
+/// Returns whether one of these results may come from a post or a void of an outdated pending transfer. Changing or
+/// partly capturing a hold replaces its pending transfer with a new one.
 pub(super) fn has_outdated(results: &[u8]) -> bool {
     let results = <[CreateResult]>::ref_from_bytes(results).unwrap_or_default();
     results.iter().any(may_be_outdated)
@@ -95,7 +95,7 @@ pub(super) fn is_hold(of: &Record, rows: &[u8]) -> bool {
             .is_ok_and(|(first, _)| first.flags().has(TransferFlags::PENDING))
 }
 
-/// Replaces the posted sums in the reply to `get_balance` by those by value date.
+/// Replaces the posted sums in the reply to `get_balance`, which go by booking time, with the sums by value date.
 pub(super) async fn by_value_date(
     client: &LedgerClient,
     admitted: &Admitted,
@@ -216,7 +216,8 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// Reads what these entries of a reply need besides their rows. `account` is the account that the request names.
+/// Reads the extra data, such as details, for these entries of a reply. `account` is the account that the request
+/// names.
 async fn additions(
     client: &LedgerClient,
     options: &Options,
@@ -238,7 +239,7 @@ async fn additions(
     }
 }
 
-/// Runs `work`, on a thread of its own if it is so long that it would delay payments.
+/// Runs `work`. Long work gets a thread of its own, so that it does not delay payments.
 async fn run<T: Send + 'static>(
     is_long: bool,
     work: impl Future<Output = Result<T, Problem>> + Send + 'static,
@@ -256,7 +257,7 @@ async fn run<T: Send + 'static>(
 }
 
 impl Handler {
-    /// Parses a list, and returns its records with their details, if any has some.
+    /// Parses a list, and returns its records with any details that they have.
     pub(super) async fn parse(
         self: &Arc<Self>,
         admitted: &Admitted,
@@ -327,8 +328,8 @@ impl Handler {
         Ok((parsed, details))
     }
 
-    /// Resends the chains whose posts or voids named a hold that has since been continued by a newer pending
-    /// transfer, and replaces their results.
+    /// Resends each chain that tried to post or void a pending transfer which a newer one has replaced, and updates the
+    /// chain's results.
     pub(super) async fn follow_holds(
         &self,
         admitted: &Admitted,
@@ -347,7 +348,7 @@ impl Handler {
         (admitted.in_time(followed).await).map_err(|problem| outcome_unknown(&problem.detail))
     }
 
-    /// Returns the reply of a read with these rows, with their details and in the chosen forms.
+    /// Builds the reply to a read from these rows. It adds their details, and writes values in the requested forms.
     pub(super) async fn adorn_rows(
         &self,
         admitted: &Admitted,
@@ -403,7 +404,7 @@ impl Handler {
         .await
     }
 
-    /// Returns the reply of a write in the chosen forms, with the balances that its transfers have left.
+    /// Builds the reply to a write, with values in the requested forms and with the balances after each transfer.
     pub(super) async fn adorn_results(
         &self,
         admitted: &Admitted,

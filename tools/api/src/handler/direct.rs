@@ -1,4 +1,5 @@
-//! Lets the commands call the API's resources in their own process, so that both run the same code.
+//! Lets the command-line tool call the API's resources in its own process, so that the tool and the API run the same
+//! code.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::routes::{Form, ROUTES};
 use crate::stopping::Stopper;
 use crate::{decode, details};
 
-/// The resources of the API without a port. They act with the rights of one ledger client, and reach no other region.
+/// The API's resources, called directly and not through a port. They act with the rights of one ledger client, and
+/// cannot reach other regions.
 pub struct Direct {
     handler: Arc<Handler>,
     client: LedgerClient,
@@ -53,8 +55,9 @@ impl Direct {
         }
     }
 
-    /// Calls the resource whose operation has this name, with the variable of its path, and blocks meanwhile. In the
-    /// body and in the reply, `metadata` is a string that holds JSON. A body of `null` stands for none.
+    /// Calls the resource with this operation name and this value of its path variable, and blocks until it answers.
+    ///
+    /// In the body and in the reply, `metadata` is a string that holds JSON. A body of `null` stands for none.
     ///
     /// # Errors
     /// Fails where the API would answer with an error.

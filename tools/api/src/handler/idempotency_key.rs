@@ -10,7 +10,7 @@ use crate::problem::{MALFORMED, Problem};
 use crate::resources::Resource;
 use crate::routes::{Form, Route};
 
-/// Stores the value of `Idempotency-Key` in the parameter in which other routes have the id from their path.
+/// Stores the value of `Idempotency-Key` in the id parameter, which other routes fill from their path.
 pub(super) fn take(request: &Parts, route: &Route, into: &mut Parameters) -> Result<(), Problem> {
     let mut keys = (request.headers.iter()).filter(|(name, _)| name.as_str() == "idempotency-key");
     let Some((_, key)) = keys.next().filter(|_| route.writes()) else {
@@ -22,7 +22,7 @@ pub(super) fn take(request: &Parts, route: &Route, into: &mut Parameters) -> Res
              request already make it safe to repeat",
         ));
     }
-    // The draft of the standard puts the key in quotes, and most senders do not.
+    // The draft standard requires quotes around the key, but most senders omit them.
     let key = str::from_utf8(key.as_bytes()).unwrap_or_default().trim();
     let unquoted = key
         .strip_prefix('"')

@@ -8,8 +8,8 @@ use super::{failed_write, outcome_unknown};
 use crate::problem::Problem;
 use crate::response::Reply;
 
-/// A write that a ledger client has taken. It cannot be cancelled, so if its request ends first, a
-/// task keeps its memory reserved.
+/// A write that was handed to a ledger client. It cannot be cancelled, so if the HTTP request ends first, a background
+/// task keeps the write's memory reserved.
 pub(super) struct SentWrite {
     /// The pending results, and the reply that holds the write's reserved memory.
     unanswered: Option<(Pending<u8>, Reply)>,
@@ -36,7 +36,7 @@ impl SentWrite {
 
 impl Drop for SentWrite {
     fn drop(&mut self) {
-        // A runtime is missing only while the API ends, and then no reservation matters.
+        // A runtime is missing only while the API shuts down, when reservations no longer matter.
         if let Some((mut pending, reply)) = self.unanswered.take()
             && let Ok(runtime) = Handle::try_current()
         {

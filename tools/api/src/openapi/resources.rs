@@ -1,4 +1,4 @@
-//! The schemas of details, and of the resources that are no single record of the ledger.
+//! The OpenAPI schemas of details, and of the resources that do not correspond to a single record of the ledger.
 
 use engine::{HoldState, LedgerDefinition};
 use serde_json::{Map, Value, json};
@@ -228,7 +228,7 @@ impl Schemas {
         }
     }
 
-    /// Returns the members with these names, which spaces separate.
+    /// Returns the members with these space-separated names.
     fn members(&mut self, names: &str) -> Map<String, Value> {
         names
             .split_whitespace()

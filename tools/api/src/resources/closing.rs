@@ -10,8 +10,7 @@ use crate::books;
 use crate::handler::{failed_write, outcome_unknown};
 use crate::problem::{BUSY, CONFLICT, FORBIDDEN, IMPLAUSIBLE, Problem};
 
-/// The number of attempts to close a period while open chains may still book into it, and the interval between
-/// them.
+/// How often, and at what interval, closing a period is retried while open chains may still book transfers into it.
 const TRIES: usize = 25;
 const PAUSE: Duration = Duration::from_millis(20);
 

@@ -10,7 +10,8 @@ use crate::details;
 use crate::limits::{DETAILED_ROW_BYTES, ROW_BYTES, TREE_ROW_BYTES, VALUE_DATES_BYTES};
 use crate::problem::{IMPLAUSIBLE, Problem, UNKNOWN_CURSOR, quoted};
 
-/// A request for extremes reads the statement in at most this many steps of this many lines.
+/// A request for a balance's extremes reads the statement in steps. These constants limit the steps, and the lines in
+/// each step.
 const STEPS_MAX: usize = 10;
 const STEP_LINES: usize = 10_000;
 
@@ -20,10 +21,11 @@ struct Reading {
     history: History,
     selection: Selection,
     cursor: StatementCursor,
-    /// The sums at the point where the request has begun.
+    /// The posted sums at the position where this request began to read.
     start: Posted,
     has_more: bool,
-    /// The prefix of the cursor. A cursor carries the running balance, so it must not be used for another statement.
+    /// The prefix that ties a cursor to this statement. A cursor carries the running balance, so it must not be used
+    /// for another statement.
     owner: String,
 }
 
@@ -35,7 +37,7 @@ impl Reading {
         Ok(lines)
     }
 
-    /// Returns the reply with these lines, which represent everything that this request has read.
+    /// Builds the reply from these lines, which must cover everything that this request has read.
     fn reply(self, lines: Value) -> Value {
         let (opening, closing) = match self.selection.is_reversed {
             true => (self.cursor.posted, self.start),
@@ -64,8 +66,8 @@ struct Period {
     closing: Posted,
 }
 
-/// Sorts lines into periods of equal length, and doubles that length whenever there are too many. The length therefore
-/// suits the lines, and need not be known in advance.
+/// Sorts lines into periods of equal length, and doubles that length whenever there are too many periods. The length
+/// thus adapts to the data, and need not be known in advance.
 struct Periods {
     all: Vec<Period>,
     most: usize,
@@ -97,7 +99,7 @@ impl Periods {
 }
 
 impl Period {
-    /// Merges the following lines into this period, if they fall into the same period of this length.
+    /// Merges `next` into this period if both fall into the same period of the length that `shift` gives.
     fn absorb(&mut self, next: &Self, shift: u32, is_reversed: bool) -> bool {
         if self.first.unbounded_shr(shift) != next.first.unbounded_shr(shift) {
             return false;

@@ -1,7 +1,8 @@
 //! Serializes the changes of one account's attachment, or of one hold, within this node.
 //!
-//! A change reads its subject, writes it on the condition that it is unchanged, and otherwise begins again. Without
-//! a queue, n concurrent changes would take about n² / 2 writes. The result is correct either way.
+//! A change reads the current value, writes the new value with a compare-and-swap, and retries on a conflict. Without a
+//! queue, n concurrent changes would take about n² / 2 writes. The queue only saves work, and is not needed for
+//! correctness.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,11 +10,11 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The time after which a change goes ahead without its turn. The change before it may be waiting for the object store
-/// or for a site, and must not stop those that need neither.
+/// The time after which a change stops waiting for its turn and proceeds. The change ahead of it may be waiting for the
+/// object store or for a site, and must not block changes that need neither.
 pub(crate) const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The queues of the accounts whose attachments are being changed, each with the number of its changes.
+/// One queue for each account whose attachment is being changed, with the number of changes in that queue.
 #[derive(Default)]
 pub(crate) struct Turns(Mutex<BTreeMap<u128, (Arc<Semaphore>, usize)>>);
 

@@ -22,7 +22,7 @@ pub(super) const REFUSED: u128 = PAYER - 1;
 pub(super) const HOLD: u128 = PAYER + ROWS_MAX as u128;
 pub(super) const MARK: &str = "frozen";
 
-/// Creates this many accounts, payments and holds, and a dozen ledgers for each.
+/// Creates `rows` accounts, `rows` payments and `rows` holds, and defines 12 times as many ledgers.
 pub(super) fn fill(server: &Server, rows: usize) {
     let client = server.client().expect("a client");
     put_rules(server);
@@ -58,8 +58,10 @@ pub(super) fn fill(server: &Server, rows: usize) {
     sent.and_then(|sent| sent.wait()).expect("it answers");
 }
 
-/// Returns an attachment of the greatest size for the first eighth of the rows. Some of them grow sixfold when they
-/// are escaped as JSON. Others are names, which are repeated in the rows of transfers.
+/// Returns an attachment of the greatest size for the first eighth of the rows.
+///
+/// Some of these attachments grow sixfold when they are escaped as JSON. Others hold account names, which are repeated
+/// in the rows of transfers.
 fn attachment(at: usize, rows: usize) -> Vec<u8> {
     let text = || "x".repeat(ATTACHMENT_BYTES_MAX - 20);
     match 128 * at / rows {
@@ -103,7 +105,8 @@ fn define_ledgers(client: &LedgerClient, count: u32) {
     }
 }
 
-/// Puts as many rules as a file may have. One names the mark, one refuses the code 9, and the others are totals.
+/// Installs the maximum number of rules. One rule uses the mark, one refuses transfers with the code 9, and the others
+/// limit totals.
 fn put_rules(server: &Server) {
     let key = |seed| keys::parse_private(keys::private_text(&[seed; 32]).as_bytes());
     let approvers = [1, 2, 3].map(|seed| key(seed).expect("it is a key"));

@@ -30,7 +30,7 @@ pub(super) struct Peaks {
     pub(super) charged: usize,
 }
 
-/// Runs a request, and waits until the API has returned all shares.
+/// Runs a request, and waits until the API has released all memory that it reserved.
 pub(super) fn measure<T>(request: impl FnOnce() -> T) -> (T, Peaks) {
     let before = LIVE.load(SeqCst);
     UNCHARGED_MAX.store(0, SeqCst);

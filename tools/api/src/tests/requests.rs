@@ -1,4 +1,4 @@
-//! Generates the largest requests of a route from its row in the table.
+//! Generates the largest requests for a route from the route's entry in the table of routes.
 
 use ledger::instruction::operation::{AMEND_ACCOUNTS, SET_CREDIT_LIMITS};
 use serde_json::{Value, json};
@@ -11,8 +11,8 @@ use crate::transactions::LEGS_MAX;
 
 const TRANSACTION: u128 = 3 * PAYER;
 
-/// Returns the route's path with three queries: for the plain reply, for the other forms of its values, and with
-/// all switches on.
+/// Returns the route's path with three different queries. They ask for the plain reply, for the non-default forms of
+/// values, and for every optional addition.
 pub(super) fn targets(route: &Route, rows: usize) -> Vec<String> {
     let value = match (route.variable().unwrap_or_default(), &route.form) {
         (_, Form::Refusals(_)) => REFUSED.to_string(),
@@ -62,7 +62,7 @@ fn parameters(route: &Route) -> impl Iterator<Item = &'static Field> {
     route.option_fields().chain(of_record)
 }
 
-/// Returns the number of objects that the route's largest reply has at least, in a ledger that is filled with `rows` rows.
+/// Returns a lower bound on the number of objects in the route's largest reply, for a ledger filled with `rows` rows.
 pub(super) fn objects(route: &Route, rows: usize) -> usize {
     let limit = parameters(route).find(|field| field.name == "limit");
     let most = match route.form {
@@ -70,7 +70,7 @@ pub(super) fn objects(route: &Route, rows: usize) -> usize {
         Form::Marked => 4_096,
         Form::Totals { is_of_owner: true } => 500,
         Form::Resource(Resource::TrialBalance | Resource::Ledgers) => 4_000,
-        // In this ledger, more plain transfers precede the transactions than one request reads.
+        // In this ledger, the transactions come after more plain transfers than one request scans.
         Form::Resource(Resource::Transactions) => 1,
         _ if route.path.starts_with("/v1/transactions") => LEGS_MAX,
         Form::Totals { .. } => 0,
@@ -83,7 +83,8 @@ pub(super) fn objects(route: &Route, rows: usize) -> usize {
     most.min(rows - 1)
 }
 
-/// Returns the largest body of up to `rows` rows that the route accepts. A new form or resource does not compile until it has one.
+/// Returns the largest body of up to `rows` rows that the route accepts. The match is exhaustive, so that every new
+/// form or resource must be given a body.
 pub(super) fn valid_body(route: &Route, rows: usize) -> String {
     let list = |record, count| Value::from_iter((0..count).map(|at| element(route, record, at)));
     let metadata = json!({ "list": vec![json!({}); 1_300] });
@@ -157,7 +158,8 @@ fn element(route: &Route, record: &Record, at: usize) -> Value {
         .collect()
 }
 
-/// Returns bodies of at most this size that cost a parser much. Every route with a body gets all of them.
+/// Returns bodies of at most this size that are expensive to parse. Every route that takes a body is tested with all of
+/// them.
 pub(super) fn costly_bodies(rows: usize, bytes: usize) -> Vec<String> {
     let filled = |before: &str, part: &str, after: &str| {
         [

@@ -1,4 +1,4 @@
-//! A connection's socket, which notes when the bytes that it reads had arrived in the kernel.
+//! A connection's socket, which records when each read's bytes arrived in the kernel.
 #![expect(
     unsafe_code,
     reason = "zeroing the buffer would cost more than the read"
@@ -54,7 +54,7 @@ impl AsyncRead for TimedSocket {
                 // SAFETY: `receive` writes only initialised bytes.
                 let space = unsafe { buffer.unfilled_mut() };
                 let count = *received.insert(socket.arrival.receive(&socket.stream, space)?);
-                // A short read has drained the socket, and saying so saves a read that would fail.
+                // A short read means that the socket is drained. Telling the runtime so saves a read that would fail.
                 match (1..space.len()).contains(&count) {
                     true => Err(ErrorKind::WouldBlock.into()),
                     false => Ok(()),

@@ -18,8 +18,8 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::{failure, read_text};
 
-/// The names that certbot, Kubernetes and `quorate cert` give to a chain and its key. Certbot's come first, because
-/// it also writes a `cert.pem`, without the chain.
+/// The file names that certbot, Kubernetes and `quorate cert` use for a certificate chain and its key. Certbot's names
+/// come first, because certbot also writes a `cert.pem` that lacks the chain.
 const NAMES: [[&str; 2]; 3] = [
     ["fullchain.pem", "privkey.pem"],
     ["tls.crt", "tls.key"],
@@ -31,7 +31,7 @@ const WARNING_SECONDS_MAX: u64 = 30 * 86_400;
 
 pub(super) struct Certificate {
     pub(super) resolver: Arc<dyn ResolvesServerCert>,
-    /// The first and the last second in which it is valid.
+    /// The first and the last second in which the certificate is valid.
     period: [u64; 2],
 }
 
@@ -121,7 +121,7 @@ pub(super) fn config(
     };
     let mut config = builder.with_cert_resolver(own);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // A configuration serves one connection, so no session could be resumed.
+    // Each connection gets its own configuration, so no session could be resumed, and tickets are useless.
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     Arc::new(config)

@@ -52,7 +52,7 @@ fn strings(claim: &Value) -> impl Iterator<Item = &str> {
     listed.filter_map(Value::as_str).chain(claim.as_str())
 }
 
-/// Returns the strings of a claim that is a list, or a string with spaces.
+/// Returns the strings of a claim that is a list, or one space-separated string.
 fn words(claim: &Value) -> Vec<&str> {
     match claim.as_str() {
         Some(text) => text.split(' ').collect(),
@@ -60,8 +60,8 @@ fn words(claim: &Value) -> Vec<&str> {
     }
 }
 
-/// Returns whether the claims are those of an access token of Amazon Cognito. Its scopes have the form `SERVER/NAME`,
-/// and it has no audience unless its client has asked for one.
+/// Returns whether the claims are those of an access token of Amazon Cognito. Such a token has scopes of the form
+/// `SERVER/NAME`, and has an audience only if the client asked for one.
 fn is_of_cognito(claims: &Value) -> bool {
     claims["token_use"] == "access"
 }

@@ -1,4 +1,5 @@
-//! Reads and edits the file that names the identity provider, and lists the hashes of the cluster's own tokens.
+//! Reads and edits the token file. That file names the identity provider and lists the hashes of the cluster's own
+//! tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,7 +17,7 @@ use super::provider::Provider;
 pub const BYTES_MAX: u64 = 1 << 20;
 /// The roles that a token can have.
 pub const ROLES: [&str; 3] = ["client", "auditor", "operator"];
-/// The start of the cluster's own tokens, by which scanners can find a leaked one.
+/// The prefix of the cluster's own tokens, which lets secret scanners find a leaked token.
 pub(super) const PREFIX: &str = "quorate_";
 /// The word that replaces the hash of a revoked token in the file.
 const REVOKED: &str = "revoked";
@@ -73,7 +74,8 @@ pub(super) fn digest(token: &str) -> Digest {
         .expect("SHA-256 has 32 bytes")
 }
 
-/// Puts the number of a line before a cause. It does not quote the line, where somebody may have pasted a token.
+/// Prefixes an error message with its line number. The line itself is not quoted, because somebody may have pasted a
+/// token there.
 fn at(text: &str, span: Range<usize>, cause: &str) -> String {
     let line = 1 + text
         .bytes()

@@ -25,8 +25,10 @@ impl Pauses {
         usual: LONGEST,
     };
 
-    /// Returns the pauses after `count` failures in a row. `asked` is the pause that the provider has asked for. A node
-    /// backs off only if it has keys, because otherwise it serves nobody.
+    /// Returns the pauses after `count` failures in a row.
+    ///
+    /// `asked` is the pause that the provider has asked for. A node without keys does not back off, because it cannot
+    /// accept any of the provider's tokens until a fetch succeeds.
     pub(super) fn after_failures(count: u32, has_keys: bool, asked: Option<Duration>) -> Self {
         let least = asked.unwrap_or_default().clamp(SHORTEST, LONGEST);
         let backoff = Duration::from_secs(2_u64.saturating_pow(count)).min(BACKOFF_MAX);

@@ -42,7 +42,8 @@ pub(crate) struct KeySet {
     keys: Vec<PublicKey>,
 }
 
-/// Reads `SSL_CERT_FILE`, which the TLS library would skip silently if it is missing or has another encoding.
+/// Reads the file in `SSL_CERT_FILE`. The TLS library would silently ignore that file if it is missing or wrongly
+/// encoded.
 fn private_authorities() -> io::Result<Vec<reqwest::Certificate>> {
     let Some(path) = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) else {
         return Ok(Vec::new());
@@ -174,7 +175,7 @@ impl Provider {
 }
 
 impl KeySet {
-    /// Says why all tokens are refused, if the set is empty.
+    /// Returns a message that explains why all tokens are refused, if the key set is empty.
     pub(super) fn trouble(&self) -> Option<String> {
         let source = &self.provider.keys;
         (self.keys.is_empty()).then(|| {

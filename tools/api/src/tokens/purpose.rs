@@ -10,7 +10,7 @@ const STATED: [(&str, &str); 2] = [("typ", "bearer"), ("token_use", "access")];
 /// The claims that OpenID Connect defines only for an ID token.
 const OF_ID_TOKENS: [&str; 4] = ["nonce", "at_hash", "c_hash", "s_hash"];
 
-/// Fails unless a token with this `typ` in its header and these claims is an access token for any bearer.
+/// Fails unless the token is a bearer access token, judging by the `typ` in its header and by its claims.
 pub(super) fn check(media_type: Option<&str>, claims: &Value) -> Result<(), String> {
     let other = |sign: String| {
         Err(format!(

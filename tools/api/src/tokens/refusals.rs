@@ -1,4 +1,4 @@
-//! The holders that the token files of a node's peers refuse.
+//! Tracks the token holders that are locked out by the token files of other nodes.
 //!
 //! The node keeps each peer's last list in its data folder, so a holder stays locked out while that peer is down.
 
@@ -43,8 +43,8 @@ impl PeerRefusals {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends the node's own list of refused holders to its peers, and adopts their lists. Those apply even if they
-    /// cannot be saved.
+    /// Sends the node's own list of refused holders to its peers, and adopts their lists. The peers' lists take effect
+    /// even if they cannot be saved.
     pub(super) fn exchange(&self, own: BTreeSet<String>) -> Result<(), EngineError> {
         let mut refusals = self.shared.exchange_refusals(own);
         refusals.retain(|_, names| !names.is_empty());

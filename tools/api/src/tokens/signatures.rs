@@ -132,7 +132,7 @@ impl PublicKey {
 
 impl<'a> Signed<'a> {
     /// Returns `None` unless the text has the form of a signed token. A token with critical extensions is refused too,
-    /// because none is understood.
+    /// because this parser supports no extensions.
     pub(super) fn parse(token: &'a str) -> Option<Self> {
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
         let (message, signature) = token.rsplit_once('.')?;
@@ -160,7 +160,7 @@ impl<'a> Signed<'a> {
     }
 }
 
-/// PyJWT has made the keys and tokens of `vectors.json`.
+/// The keys and tokens in `vectors.json` were generated with PyJWT.
 #[test]
 fn each_algorithm_verifies_under_each_of_its_names_and_no_changed_token_does() {
     let vectors: Value = serde_json::from_str(include_str!("vectors.json")).expect("it is JSON");

@@ -1,6 +1,6 @@
-//! Remembers the ledgers of the accounts that recent transactions have debited, because a leg may leave its ledger out.
+//! A cache of the ledgers of accounts that recent transactions have debited. It serves legs that omit their ledger.
 //!
-//! An account never changes its ledger. The lookup that this saves would go to every group.
+//! An account never changes its ledger. Without the cache, each lookup would go to every group.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -15,7 +15,7 @@ const ACCOUNTS_MAX: usize = 1 << 16;
 pub(crate) struct AccountLedgers(Mutex<BTreeMap<u128, (u32, Option<Caller>)>>);
 
 impl AccountLedgers {
-    /// Returns the ledgers of those of these accounts that exist. The client must act for the caller.
+    /// Returns the ledger of each of these accounts that exists. The client must act for the caller.
     pub(super) async fn look_up(
         &self,
         client: &LedgerClient,

@@ -1,8 +1,8 @@
 //! Shows a hold with its [successors](super::successors), changes it, and captures it in parts.
 //!
-//! A change or a capture is a transaction, whose stored hash covers the request and not the legs. If another
-//! request ends the pending transfer first, the legs fail without using up an id, and are built again for the
-//! pending transfer that has replaced it.
+//! A change or a capture is a transaction. Its stored hash covers the request and not the legs, so the legs can be
+//! rebuilt. If another request ends the pending transfer first, the legs fail without using up an id, and are rebuilt
+//! for the new pending transfer.
 
 use engine::{HoldState, Transfer, TransferFlags};
 use ledger::detail_lookup::DetailKey;
@@ -39,7 +39,7 @@ struct Hold {
     /// The pending transfer that currently represents the hold, with its state.
     newest: Transfer,
     state: HoldState,
-    /// The posts and the voids that have ended its pending transfers.
+    /// The posts and the voids that have ended the hold's pending transfers.
     endings: Vec<Transfer>,
 }
 
@@ -119,8 +119,8 @@ impl Hold {
         [ending].into_iter().chain(successor).collect()
     }
 
-    /// Returns the attachment of the new pending transfer that continues a hold. It copies as much of the hold's
-    /// attachment as fits.
+    /// Returns the attachment for a hold's new pending transfer. As much of the hold's attachment as fits is copied
+    /// into it.
     fn attachment_in(&self, transaction: u128) -> Vec<u8> {
         let ids = Attachment {
             transaction_id: Some(transaction.to_string()),
@@ -206,7 +206,7 @@ impl Exchange {
 
     pub(crate) async fn change_hold(&self, body: &[u8]) -> Result<Value, Problem> {
         let parsed = parse(&NEW_HOLD_CHANGE, body)?;
-        // The record cannot tell a 0 from a field that is left out.
+        // The record cannot distinguish a 0 from an omitted field, so look at the body's members.
         let members = decode::document::<Members<'_>>(body)?.0;
         let [has_amount, has_timeout] = ["amount", "timeout"]
             .map(|name| (members.iter()).any(|one| one.0 == name && one.1.get() != "null"));

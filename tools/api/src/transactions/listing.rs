@@ -1,7 +1,7 @@
 //! Lists the booked transactions, by going through the transfers that match a filter.
 //!
-//! A transaction is listed at the first of its legs that the filter selects, so the pages have it once, in both
-//! directions and without any state in the cursor.
+//! A transaction is listed at its first leg that matches the filter. It therefore appears exactly once, in either
+//! direction of paging, and the cursor needs no extra state.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -26,12 +26,12 @@ use crate::resources::Exchange;
 /// A request reads the transfers in at most this many steps of at most this many rows.
 const STEPS_MAX: usize = 16;
 const STEP_ROWS_MAX: usize = 500;
-/// The memory that is charged for a step, whose rows may all have the longest attachments.
+/// The memory that is charged for one step. It assumes that every row has an attachment of the maximum size.
 const STEP_BYTES: usize = STEP_ROWS_MAX * (16 << 10);
 /// A page ends once its transactions have this many legs.
 const LEGS_MAX: usize = 512;
 
-/// The transactions that a request has read, and the ids of those that it lists.
+/// The transactions that a request has read, and the ids of the transactions that it will return.
 #[derive(Default)]
 struct Listing {
     read: BTreeMap<u128, Value>,
@@ -129,7 +129,7 @@ impl Exchange {
         Ok((page.with_splits(client.splits_max()), found))
     }
 
-    /// Lists a transaction if this is the first of its legs that the request selects.
+    /// Adds a transaction to the list if this transfer is the transaction's first leg that matches the filter.
     async fn consider(
         &self,
         id: u128,

@@ -19,8 +19,8 @@ use crate::limits::memory_for;
 use crate::problem::{CONFLICT, FORBIDDEN, Problem, UNAVAILABLE};
 use crate::resources::{Exchange, stored};
 
-/// How many times, and at what interval, a request polls for the reason of a refusal that a concurrent copy of the same
-/// request is about to store.
+/// How many times, and at what interval, a request polls for the reason of a refusal. A concurrent copy of the same
+/// request may be about to store that reason.
 const LOOKS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -50,14 +50,16 @@ impl Refusal {
     }
 }
 
-/// The results of legs that were sent together with the record of their request, if the ledger has executed them.
+/// The results of legs that were sent together with the note that records their request. It is `None` unless the ledger
+/// has executed those legs.
 type Early = Option<Vec<CreateResult>>;
 
 impl Exchange {
     /// Sends the legs. Returns `None` if they are booked, now or earlier.
     ///
-    /// If a later leg is stored and the first is not, this region has lost its part of a booked transaction. That is no
-    /// refusal, because money has moved. A race with another copy of the request can look the same once, so it is sent twice.
+    /// If a later leg is stored and the first is not, this region has lost its part of a booked transaction. That is
+    /// not a refusal, because money has moved. A race with another copy of the request can briefly look the same, so in
+    /// that case the legs are sent a second time.
     async fn send(
         &self,
         client: &LedgerClient,
@@ -124,8 +126,10 @@ impl Exchange {
         }))
     }
 
-    /// Sends the note that records the request. If group 0 has all legs, it may send them at once too, so that both
-    /// share a durable write. The ledger then books the legs only if it has stored that very note.
+    /// Sends the note that records the request.
+    ///
+    /// If all legs are in group 0, they may be sent together with the note, so that both share one durable write. The
+    /// ledger then books the legs only if it has stored that very note.
     fn announce(
         &self,
         chain: &Chain,
@@ -216,7 +220,7 @@ impl Exchange {
     ) -> Result<Option<Refusal>, Problem> {
         if is_repeated {
             match self.refusal(chain.id).await? {
-                // A refusal that was stored at level 6 can have this reason.
+                // A refusal that was stored while the cluster's format level was 6 can have this reason.
                 Some(refusal) if refusal.is_of_stored_leg() => return Err(CONFLICT.because(TAKEN)),
                 Some(refusal) => return Ok(Some(refusal)),
                 None => {}
@@ -305,8 +309,8 @@ impl Exchange {
         }
     }
 
-    /// Writes a note (a write-once value) of this kind for an id. The caller needs the same right as for the
-    /// transfer `about`.
+    /// Writes a note (a write-once value) of this kind for an id. The caller needs the same right that the transfer
+    /// `about` would require.
     pub(super) async fn write_note(
         &self,
         purpose: &str,

@@ -31,7 +31,7 @@ pub(super) fn lost() -> Problem {
     )
 }
 
-/// Returns a transaction that is booked or refused as JSON, with its legs in this region.
+/// Returns the JSON of a booked or refused transaction, with its legs in this region.
 fn to_value(
     id: u128,
     note: &RequestNote,
@@ -74,7 +74,7 @@ fn to_value(
     shown
 }
 
-/// Returns the legs that this request has just created with these details, each also as JSON.
+/// Returns the legs that this request has just created, each together with its JSON, which includes these details.
 pub(super) fn as_created(legs: Vec<Transfer>, details: &[Details]) -> Vec<(Transfer, Value)> {
     let with_value = |(leg, own): (Transfer, &Details)| {
         let mut stored = StoredDetails::default();
@@ -87,8 +87,9 @@ pub(super) fn as_created(legs: Vec<Transfer>, details: &[Details]) -> Vec<(Trans
     legs.into_iter().zip(details).map(with_value).collect()
 }
 
-/// Writes a new transaction with the members that [`to_value`] gives it. `first` has the details of its first leg. A
-/// tree of values would cost a quarter as much as the rest of the request.
+/// Writes the JSON of a new transaction directly, with the same members as [`to_value`].
+///
+/// `first` has the details of the first leg. Building a tree of values would add a quarter to the cost of the request.
 pub(super) fn write_created(out: &mut Writer<'_>, id: u128, legs: &[Transfer], first: &Details) {
     let mut attachment = Attachment::decode(&first.attachment);
     attachment.transaction_id = None;
@@ -131,7 +132,8 @@ pub(super) async fn request_note(
 }
 
 impl Exchange {
-    /// Returns a transaction that is booked or refused as JSON. A booked one also gets its legs in other regions.
+    /// Returns the JSON of a booked or refused transaction. For a booked transaction, it includes the legs in other
+    /// regions.
     pub(super) fn shown(
         &self,
         id: u128,
@@ -176,8 +178,10 @@ impl Exchange {
             .remove(0))
     }
 
-    /// Returns whether a refusal proves that no leg is booked in another region. In a restored region, that is unknown
-    /// until the reconciliation. Fails if a reconciliation has found such a leg.
+    /// Returns whether a refusal proves that no leg is booked in another region.
+    ///
+    /// After a restore, that is unknown until the region has been reconciled with the others. Fails if a reconciliation
+    /// has found such a leg.
     pub(super) async fn is_refusal_certain(
         &self,
         id: u128,
@@ -230,8 +234,8 @@ impl Exchange {
         self.with_details(id, found).await
     }
 
-    /// Returns those of these transfers that are legs of the transaction and that the client may read, each also as
-    /// JSON with its details.
+    /// Keeps the transfers that are legs of the transaction and that the client may read. Returns each together with
+    /// its JSON, which includes its details.
     pub(super) async fn with_details(
         &self,
         id: u128,
@@ -292,11 +296,12 @@ impl Exchange {
         Ok(began.is_none_or(|began| began <= last_loss + CLOCK_SKEW_NS))
     }
 
-    /// Returns the booked legs of a transaction whose other legs the client may not read, or `None` if there are
+    /// Returns the readable booked legs of a transaction that the client may read only in part, or `None` if there are
     /// none.
     ///
-    /// The transaction's note is protected by the rights of the first leg's ledger, so the API reads it with its
-    /// own rights. It uses the note only to derive the ids of the legs, and reads those with the client's rights.
+    /// Reading the transaction's note requires the right to read the first leg's ledger, so the API reads the note with
+    /// its own rights. It uses the note only to derive the ids of the legs, and reads the legs with the client's
+    /// rights.
     async fn readable_part(&self, id: u128) -> Result<Option<Value>, Problem> {
         if !self.handler.clients.is_of_node {
             return Ok(None);
@@ -342,7 +347,7 @@ impl Exchange {
             let part = self.readable_part(id).await?;
             return part.ok_or_else(|| self.unknown("transaction"));
         };
-        // The legs in other regions are read from the note, for which the client needs the right to read the first
+        // The legs in other regions come from the note. To read the note, the client needs the right to read the first
         // leg's ledger.
         let keys = note
             .local_ledgers()

@@ -1,4 +1,4 @@
-//! Keeps the legs and the details of a refused transaction, which the ledger stores nowhere else.
+//! Stores the legs and the details of a refused transaction, because the ledger itself keeps no record of them.
 //!
 //! Each leg is stored in a note (a write-once value) of its own, which only readers of the leg's ledger may see. A
 //! booked transaction writes none of these notes.
@@ -24,7 +24,8 @@ use crate::resources::Exchange;
 const LEG_NOTE: &str = "quorate transaction refused leg";
 const ATTACHMENT_NOTE: &str = "quorate transaction refused attachment";
 
-/// Returns the legs of a refused transaction, each also as JSON. The first has the transaction's details.
+/// Returns the legs of a refused transaction, each together with its JSON. The first leg carries the transaction's
+/// details.
 pub(super) fn described(
     legs: &[Transfer],
     attachment: &[u8],
@@ -44,7 +45,7 @@ pub(super) fn described(
 }
 
 impl Exchange {
-    /// Stores the legs of a refused transaction, except those in ledgers in which the client may not pay.
+    /// Stores the legs of a refused transaction. It skips a leg if the client has no right to pay in that leg's ledger.
     pub(super) async fn keep_legs(&self, chain: &Chain) -> Result<(), Problem> {
         let (mut events, first, details) = (Events::default(), &chain.legs[0], &chain.details[0]);
         events.note(
@@ -86,7 +87,7 @@ impl Exchange {
             let (leg, date) = Transfer::read_from_prefix(&bytes).ok()?;
             Some((leg, u64::from_le_bytes(date.try_into().ok()?)))
         };
-        // The list ends before a missing leg, so that each keeps its position.
+        // The list is cut off at the first missing leg, so that every leg in it keeps its position.
         let (legs, dates): (Vec<_>, Vec<_>) =
             found.into_iter().map_while(|one| parse(one?)).unzip();
         let mut all = described(&legs, &attachment, dates.first().copied().unwrap_or(0));

@@ -8,8 +8,8 @@
 //!                       or any number of claims, each of which names a reversal with a key of its own
 //! ```
 //!
-//! A claim holds its amounts unless its reversal is refused. It is written after that reversal's first note and before
-//! its legs are sent, so nothing is booked without one.
+//! A *claim* reserves its amounts unless its reversal is refused. It is written after the note that records the
+//! reversal's request, and before the reversal's legs are sent. So no partial reversal is booked without a claim.
 
 use engine::Transfer;
 use ledger::detail_lookup::DetailKey;
@@ -29,12 +29,13 @@ use crate::problem::{CONFLICT, IMPLAUSIBLE, Problem};
 use crate::records::{NEW_LEG, NEW_REVERSAL_LEG};
 use crate::resources::Exchange;
 
-/// The kind of id that slots have. This text is part of the stored format.
+/// The label from which the ids of slots are derived. This text is part of the stored format.
 const REVERSAL: &str = "quorate transaction reversal";
 
-/// The number of attempts that are searched for a booked reversal if the notes of refused ones may be lost.
+/// The number of attempts to search for a booked reversal when the notes of refused attempts may be lost.
 const LOST_ATTEMPTS_MAX: usize = 256;
-/// The most claims on one transaction, and the memory that is charged for each.
+/// The most claims (records of partial reversals) on one transaction. The next constant is the memory charged for each
+/// claim.
 const CLAIMS_MAX: usize = 1_000;
 const CLAIM_BYTES: usize = 8 << 10;
 
@@ -42,8 +43,8 @@ const CLAIM_BYTES: usize = 8 << 10;
 const EXCEEDS: &str = "exceeds_reversible_amount";
 const TOO_MANY: &str = "too_many_reversals";
 
-/// Returns the id of a slot of the transaction with this first leg. It depends on the leg's timestamp, so that a client
-/// which may not read the leg cannot take that id in advance.
+/// Returns the id of one of a transaction's slots. The id depends on the timestamp of the first leg, so that a client
+/// without the right to read that leg cannot predict the id and take it in advance.
 fn slot_id(first_leg: &Transfer, slot: usize) -> u128 {
     let timestamp = first_leg.timestamp.get() as usize;
     derived(
@@ -128,14 +129,14 @@ struct Claim {
 
 /// The state of a transaction's reversals, as read from its slots.
 struct Slots {
-    /// The number of refused attempts to reverse the whole, which is also the number of the next attempt.
+    /// The number of refused attempts to reverse the whole transaction. It is also the index of the next attempt.
     refused: usize,
-    /// True if that attempt is booked.
+    /// True if the attempt after the refused ones is booked.
     is_booked: bool,
-    /// True if rows that were written after the transaction are lost, so that a reversal may be missing.
+    /// True if rows newer than the transaction are lost, in which case a reversal may be missing.
     may_lack_some: bool,
-    /// The number of slots that are taken after the refused attempts. The next field has those of their claims that
-    /// were not refused.
+    /// The number of occupied slots after those of the refused attempts. The next field has the claims in these slots,
+    /// except for refused claims.
     taken: usize,
     claims: Vec<Claim>,
 }
@@ -180,7 +181,7 @@ impl Exchange {
             .notes_from::<Refusal>(REFUSAL_NOTE, first_leg, 0)
             .await?
             .len();
-        // Ledger 0 stands for all groups, of which group 0 has the notes.
+        // Ledger 0 stands for all groups. That includes group 0, which stores the notes.
         let may_lack_notes = crate::books::last_loss(&self.reader, 0).await?.is_some();
         let attempts = refused..refused + if may_lack_notes { LOST_ATTEMPTS_MAX } else { 1 };
         // The reversal's first leg is the opposite of the last leg. A client of another ledger may have used the same id.
@@ -223,7 +224,7 @@ impl Exchange {
         })
     }
 
-    /// Adds to a booked transaction what has become of its reversals.
+    /// Adds the state of a booked transaction's reversals to its JSON.
     pub(super) async fn add_reversals(
         &self,
         original: &Original,
@@ -264,7 +265,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// Reads the transaction of the request's path, unless it cannot be reversed. Also returns its first leg as JSON.
+    /// Reads the transaction that the request's path names, and fails if it cannot be reversed. Also returns its first
+    /// leg as JSON.
     async fn original(&self) -> Result<(Original, Value), Problem> {
         let id = self.admitted.parameters.options.id.get();
         let note = self.request_note(id).await?;
@@ -328,7 +330,7 @@ impl Exchange {
         Err(CONFLICT.because(obstacle))
     }
 
-    /// Books the opposite of a part of a transaction, as a transaction with the key and the details in the body.
+    /// Reverses part of a transaction. The reversal is a new transaction, whose key and details come from the body.
     pub(crate) async fn create_reversal(&self, body: &[u8]) -> Result<Value, Problem> {
         let (id, mut head, parts) = parse_with(body, None, &NEW_REVERSAL_LEG)?;
         let (original, first) = self.original().await?;
@@ -341,14 +343,15 @@ impl Exchange {
             self.book_and_show(&chain).await
         };
         match attempt().await {
-            // A concurrent copy of the request may have computed other remaining amounts. The amounts in its stored
-            // note count.
+            // A concurrent copy of the request may have computed other remaining amounts. Retry with the amounts in its
+            // note.
             Err(problem) if *problem.kind == CONFLICT => attempt().await,
             outcome => outcome,
         }
     }
 
-    /// Returns the amount that a request names for each leg. The largest amount stands for all that is left.
+    /// Returns the amount that a request names for each leg. The maximum value stands for the whole remaining amount of
+    /// the leg.
     async fn asked(&self, original: &Original, mut parts: Parsed) -> Result<Vec<u128>, Problem> {
         let count = original.legs.len();
         if parts.records.is_empty() {
@@ -434,7 +437,7 @@ impl Exchange {
         Ok(chain)
     }
 
-    /// Claims the amounts of a reversal, or returns the refusal if they are not left.
+    /// Claims the amounts of a reversal, or returns a refusal if too little is left to reverse.
     pub(super) async fn claim(
         &self,
         chain: &Chain,
@@ -477,7 +480,7 @@ impl Exchange {
     }
 }
 
-/// Returns the description of a reversal that has none of its own.
+/// Returns the default description for a reversal.
 fn description_of(first_leg: &Value) -> String {
     match first_leg["description"].as_str() {
         Some(text) => format!("Reversal: {text:.500}"),

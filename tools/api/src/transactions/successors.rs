@@ -7,7 +7,8 @@
 //! hold --ended_by--> first leg --derived id--> successor --ended_by--> first leg --derived id--> ...
 //! ```
 //!
-//! The ledger lets only one transfer end a pending one, so a hold has one line of successors, whatever requests race.
+//! The ledger lets only one transfer end a pending one, so a hold's successors form a single sequence, even if requests
+//! race.
 
 use std::collections::BTreeSet;
 
@@ -28,15 +29,16 @@ type Result<T> = std::result::Result<T, LedgerClientError>;
 /// The sequence of pending transfers that have represented one hold.
 pub(super) struct Lineage {
     ledger: u32,
-    /// The id of the last pending transfer in it.
+    /// The id of the last pending transfer in the sequence.
     pub(super) newest: u128,
     /// The state of that transfer, or `None` if the hold was not found.
     pub(super) state: Option<HoldState>,
-    /// The ids of the posts and the voids in it, oldest first.
+    /// The ids of the posts and the voids in the sequence, oldest first.
     pub(super) ended_by: Vec<u128>,
 }
 
-/// Returns the state of a pending transfer, the id of the transfer that has ended it, and whether it is a successor.
+/// Returns the state of a pending transfer, the id of the transfer that ended it, and whether the pending transfer is
+/// itself a successor.
 fn link_of(stored: StoredDetails) -> Option<(HoldState, u128, bool)> {
     let is_successor = Attachment::decode(&stored.attachment).hold_id.is_some();
     Some((stored.hold?, stored.ended_by, is_successor))
@@ -76,8 +78,8 @@ pub(super) async fn lineages(client: &LedgerClient, holds: &[Transfer]) -> Resul
     Ok(all)
 }
 
-/// Returns whether a post or a void may have this result because its hold has a successor. None of these results
-/// uses up the transfer's id.
+/// Returns whether this result of a post or a void may mean that a successor has replaced its pending transfer. Such a
+/// result does not use up the transfer's id.
 pub(crate) fn may_be_outdated(result: &CreateResult) -> bool {
     matches!(
         result.transfer_status(),
@@ -91,8 +93,8 @@ pub(crate) fn may_be_outdated(result: &CreateResult) -> bool {
     )
 }
 
-/// Makes the posts and voids at these positions name the newest successors of their holds. Returns the positions of
-/// those that have changed.
+/// Redirects the posts and voids at these positions to the newest successors of their holds. Returns the positions of
+/// the transfers that it changed.
 ///
 /// # Errors
 /// Fails if a read does.
@@ -137,8 +139,10 @@ async fn redirect(
     Ok(changed)
 }
 
-/// Completes a write of transfers in which a post or a void has named a hold that has a successor. It sends that
-/// chain again for the successor, and replaces its results. Any other write costs it no request.
+/// Retries the chains of a write that tried to post or void a pending transfer which a successor has replaced.
+///
+/// Each such chain is sent again for the successor, and its results are replaced. If there is no such chain, no request
+/// is sent.
 ///
 /// `details` may be empty if no transfer has any.
 ///

@@ -1,4 +1,4 @@
-//! Fuzzes the parsers of manifest edits and snapshots, with and without a corrected hash.
+//! Fuzzes the parsers of a manifest's edits and snapshots, with and without recomputing the hash of the input.
 
 #![no_main]
 

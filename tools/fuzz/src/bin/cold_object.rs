@@ -1,4 +1,4 @@
-//! Fuzzes the decoder of plaintext and encrypted objects, with and without corrected checksums.
+//! Fuzzes the decoder of plaintext and encrypted objects, with and without recomputing the checksums of the input.
 
 #![no_main]
 

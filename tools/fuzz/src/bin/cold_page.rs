@@ -1,4 +1,4 @@
-//! Fuzzes the parser of a manifest's pages, with and without a corrected hash.
+//! Fuzzes the parser of a manifest's pages, with and without recomputing the hash of the input.
 
 #![no_main]
 

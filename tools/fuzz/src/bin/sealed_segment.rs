@@ -1,4 +1,4 @@
-//! Fuzzes the reader of sealed segments, with and without corrected checksums.
+//! Fuzzes the reader of sealed log segments, with and without recomputing the checksums of the input.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Fuzzes the input from a remote region: it must cause no panic, and no request that the map
-//! forbids may be allowed.
+//! Fuzzes the input from a remote region. It must cause no panic, and requests that the map of regions forbids must be
+//! refused.
 
 #![no_main]
 

@@ -1,5 +1,4 @@
-//! Fuzzes encrypted records, files and keyrings, whose tampering must be detected even with
-//! corrected checksums.
+//! Fuzzes encrypted records, files and keyrings: tampering must be detected even if the checksums are recomputed.
 
 #![no_main]
 

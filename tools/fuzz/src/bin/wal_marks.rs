@@ -1,5 +1,5 @@
-//! Fuzzes the opening of a log whose watermarks, which record how far it was durable, were changed and
-//! given valid checksums.
+//! Fuzzes the opening of a log with altered watermarks that have valid checksums. The watermarks record how far the log
+//! was durable.
 //!
 //! It also fuzzes the parser of archive file names.
 

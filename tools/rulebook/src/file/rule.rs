@@ -19,7 +19,7 @@ const KEYS: &[&str] = &[
     "sites",
     "answer",
 ];
-/// The keys of `when`. All but the last are also those of `unless`.
+/// The keys that `when` accepts. `unless` accepts all of them but the last.
 const CONDITIONS: &[&str] = &[
     "ledgers",
     "payer_ledgers",

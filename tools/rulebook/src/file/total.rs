@@ -28,8 +28,8 @@ const PERIODS: [(&str, Every); 4] = [
     ("year", Every::Year),
 ];
 
-/// The start of 2030. A time zone is unusable if, after that date, its listed clock changes still
-/// differ from its recurring rule.
+/// The start of 2030. A time zone is refused if it lists clock changes after this date that its recurring rule does not
+/// produce.
 const FUTURE: Timestamp = Timestamp::constant(1_893_456_000, 0);
 
 impl Reader<'_> {
@@ -89,8 +89,8 @@ impl Reader<'_> {
         (last.get_ref().as_str().and_then(read)).ok_or_else(|| self.wrong(last, "last", expected))
     }
 
-    /// Looks a zone up in the database that this program was built with, and not in the machine's. All
-    /// approvers then compile the same rule from one file.
+    /// Looks a time zone up in the database that is built into this program, not in the machine's database. All
+    /// approvers therefore compile the same rule from the same file.
     fn zone(&self, value: &Value<'_>) -> Result<Zone, FileError> {
         let wrong = |expected| self.wrong(value, "time_zone", expected);
         let found = value
@@ -129,8 +129,10 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the zone with this data in the format TZif, whose last line is its rule for the future
-/// (RFC 9636, section 3.3). Returns `None` if the data lists future changes that the rule does not give.
+/// Parses a time zone from TZif data, whose last line is the recurring rule for future clock changes (RFC 9636, section
+/// 3.3).
+///
+/// Returns `None` if the data lists future changes that the rule does not produce.
 fn regular_zone(name: &str, data: &[u8]) -> Option<Zone> {
     let rule = data
         .strip_suffix(b"\n")?
@@ -146,8 +148,8 @@ fn regular_zone(name: &str, data: &[u8]) -> Option<Zone> {
     Zone::new(name, rule).filter(|_| is_regular)
 }
 
-/// Expands the typed start of a period to a full date and time in 1970. A weekday becomes the
-/// matching day among 1 to 7 January.
+/// Expands the start of a period, as the user wrote it, to a full date and time in 1970. A weekday becomes the matching
+/// day among 1 to 7 January.
 fn in_1970(every: Every, begins: &str) -> Option<String> {
     Some(match every {
         Every::Day => format!("1970-01-01T{begins}"),
@@ -169,7 +171,7 @@ fn in_1970(every: Every, begins: &str) -> Option<String> {
     })
 }
 
-/// Returns the calendar of which one period begins at this instant of the year 1970.
+/// Returns the calendar that has a period beginning at this instant in 1970.
 fn calendar(every: Every, instant: &str, zone: Option<Zone>) -> Option<Calendar> {
     let pieces = Pieces::parse(instant)
         .ok()

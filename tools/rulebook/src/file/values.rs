@@ -19,7 +19,7 @@ pub(super) type Value<'i> = Spanned<DeValue<'i>>;
 /// The number of characters of a wrong value that an error quotes.
 const QUOTED_MAX: usize = 60;
 
-/// The text of a file, from which errors get their lines and quotations.
+/// The text of a file. Error messages take their line numbers and quotations from it.
 pub(super) struct Reader<'a> {
     text: &'a str,
     /// The offset of each line end.

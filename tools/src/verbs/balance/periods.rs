@@ -1,8 +1,8 @@
 //! Cuts time into periods, as the calendar and the clocks of a time zone do.
 //!
-//! Every instant lies in exactly one period, also where the clocks change. The nodes know no time
-//! zones, and sum over intervals of one length since 1970. [`Every::interval`] finds the longest
-//! length at which no interval straddles two periods.
+//! Every instant lies in exactly one period, even when the clocks change. The nodes know no time zones: they sum over
+//! fixed-length intervals that are counted from 1970. [`Every::interval`] finds the greatest length for which no
+//! interval straddles two periods.
 
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
@@ -16,7 +16,7 @@ const DAY: u64 = 86_400 * SECOND;
 /// The length of the periods by which totals are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Every {
-    /// A period begins whenever the zone's clocks reach a multiple of these nanoseconds.
+    /// A period begins whenever the zone's local time reaches a multiple of this many nanoseconds.
     Length(u64),
     Day,
     /// A week from Monday to Sunday.
@@ -56,7 +56,7 @@ impl Every {
             Self::Month => (date.first_of_month(), 1.month()),
             Self::Year => (date.first_of_year(), 1.year()),
         };
-        // Clocks that are set back just after midnight show the old date again, within the new day.
+        // If clocks are set back just after midnight, they show the old date again although the new day has begun.
         match start_of(first.saturating_add(length), zone) {
             next if next <= instant => next,
             _ => start_of(first, zone),
@@ -80,8 +80,7 @@ impl Every {
         instants.map(|instant| differs(instant) % i128::from(self.unit())) == [0, 0]
     }
 
-    /// Returns a length in nanoseconds such that every period begins at a multiple of it, in local
-    /// time.
+    /// Returns a length in nanoseconds such that, in local time, every period begins at a multiple of that length.
     const fn unit(self) -> u64 {
         match self {
             Self::Length(nanos) => nanos,

@@ -93,8 +93,8 @@ pub(crate) fn period_of(
     Ok((first, last))
 }
 
-/// Returns the zone of `--time-zone`, or else that of the typed times. If those have two zones that
-/// would cut different periods, the user has to choose.
+/// Returns the zone of `--time-zone`, or else the zone of the times on the command line. If those times have two zones
+/// that would give different periods, the user has to choose one.
 fn zone(arguments: &Arguments, usual: &TimeZone, ends: [u64; 2]) -> Result<TimeZone, Failure> {
     if arguments.time_zone.is_some() {
         return Ok(usual.clone());

@@ -1,4 +1,5 @@
-//! The flags with which `quorate bench` sends its load as applications do, also to an existing cluster.
+//! The flags that make `quorate bench` send its load through clients, as applications do. That load may also go to an
+//! existing cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -105,8 +106,8 @@ impl Clients {
         !self.addresses.is_empty()
     }
 
-    /// Returns the load that the flags describe, or `None` for the load that is sent directly to
-    /// the leaders.
+    /// Returns the load that the flags describe, or `None` if the load is to bypass the clients and go directly to the
+    /// leaders.
     pub(super) fn load(
         &self,
         has_random_ids: bool,
@@ -133,7 +134,7 @@ impl Clients {
         Ok(Some(load))
     }
 
-    /// Rejects the combinations that depend on the values of flags.
+    /// Rejects invalid combinations of flags that clap cannot detect, because they depend on the flags' values.
     fn check(&self, has_tls: bool) -> Result<(), Failure> {
         let protocol = self.protocol.unwrap_or(Protocol::Native);
         let (cause, flags) = if self.refusals.is_some() && self.workload != Some(Workload::Bank) {

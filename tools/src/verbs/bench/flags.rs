@@ -1,4 +1,5 @@
-//! The flags that several benchmarks share. Each is defined once, and a benchmark names those that it takes.
+//! The flags that several benchmarks share. Each flag is defined once, and each benchmark lists the flags that it
+//! accepts.
 
 use std::ffi::OsStr;
 use std::marker::PhantomData;
@@ -107,11 +108,12 @@ pub(super) struct SharedFlags {
 
 /// The flags of a subcommand of `quorate bench`.
 pub(super) trait Benchmark {
-    /// The names of the shared flags that it takes, separated by spaces.
+    /// The names of the shared flags that the benchmark accepts, separated by spaces.
     const TAKES: &'static str;
 }
 
-/// The shared flags, of which only those that `B` takes can be typed. The others have their defaults.
+/// The shared flags. The command line accepts only the flags that the benchmark `B` lists, and the others keep their
+/// defaults.
 #[derive(Clone, Debug)]
 pub(super) struct Taken<B>(SharedFlags, PhantomData<B>);
 
@@ -210,7 +212,8 @@ impl<B: Benchmark> Args for Taken<B> {
 }
 
 impl<B: Benchmark> FromArgMatches for Taken<B> {
-    /// Parses the values again with the definitions of all shared flags, which adds the other defaults.
+    /// Parses the values again with the definitions of all shared flags, so that the flags which `B` does not accept
+    /// get their defaults.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut words = vec!["bench".into()];
         for flag in Self::flags() {

@@ -28,7 +28,7 @@ use crate::verbs::explain::wrap;
 
 type Call<R> = Result<Pending<R>, LedgerClientError>;
 
-/// An account or a transfer, with the calls that concern it.
+/// An account or a transfer, with the ledger calls for that kind of event.
 pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// The plural that names these events in documents and in the manual.
     const NAME: &'static str;
@@ -44,7 +44,7 @@ pub(crate) trait Booked: Event + KnownLayout + Unaligned {
 
     fn query(client: &LedgerClient, filter: &QueryFilter) -> Call<Self>;
 
-    /// Returns the ids that are used according to the `reply` of [`Self::FIND_USED`] for `ids`.
+    /// Given the `reply` of [`Self::FIND_USED`] for `ids`, returns the ids that are already used.
     fn used_among(ids: &[u128], reply: &[u8]) -> Vec<u128>;
 
     fn status(result: &CreateResult) -> Option<&'static str>;
@@ -60,8 +60,8 @@ pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// retry.
     fn contradicts(&self, stored: &Self) -> bool;
 
-    /// Returns the status with which the event's own fields are refused, whatever the ledger's
-    /// state is.
+    /// Returns the status with which the ledger would refuse the event because of its own fields, regardless of the
+    /// ledger's state.
     fn flaw_name(&self) -> Option<&'static str>;
 
     fn timestamp(&self) -> u64;
@@ -221,7 +221,7 @@ impl Booked for Transfer {
 /// The number of ids in one lookup. It leaves half of the reply free for ids that exist in several groups.
 pub(super) const IDS_AT_ONCE: usize = 4_000;
 
-/// Records by their id. Each group may have its own with the same id.
+/// Records by id. An id maps to a list, because each group may have its own record with that id.
 pub(crate) type ById<T> = BTreeMap<u128, Vec<T>>;
 
 /// Looks up the accounts or transfers with these ids in all groups.
@@ -251,7 +251,8 @@ pub(super) enum Outcome {
     Refused(usize, &'static str),
 }
 
-/// Sends one request. A post or a void of a hold that has been changed ends the hold as it is now.
+/// Sends one request. If a post or a void names a hold that has since been changed, it is applied to the hold's current
+/// pending transfer.
 fn create<T: Booked>(
     ledger: &Ledger,
     events: &[T],
@@ -270,8 +271,8 @@ fn create<T: Booked>(
 
 /// Sends one request, and returns the range and the outcome of each chain.
 ///
-/// The ledger checks only the first event of a repeated chain. The others are compared here, so
-/// that an edited row is not mistaken for one that is booked.
+/// The ledger checks only the first event of a repeated chain. This function compares the other events with the stored
+/// ones, so that an edited row is not mistaken for a booked row.
 pub(super) fn send<T: Booked>(
     ledger: &Ledger,
     events: &[T],
@@ -332,8 +333,8 @@ pub(super) fn send<T: Booked>(
     Ok(outcomes)
 }
 
-/// Returns the ids of the posts and the voids that are stored as they were given, except that they ended a later
-/// pending transfer of the same hold.
+/// Returns the ids of the posts and voids that differ from their stored versions only in `pending_id`, because they
+/// were redirected to a later pending transfer of the same hold.
 fn ending_successors<'e, T: Booked + 'e>(
     ledger: &Ledger,
     events: impl Iterator<Item = &'e T>,
@@ -363,7 +364,7 @@ fn has_only_a_name(details: &Details) -> bool {
     description.or(metadata).is_none() && details.value_date == 0
 }
 
-/// Returns those of the positions whose events are stored with other details than the given ones.
+/// Filters the positions, and keeps those where the event's stored details differ from the given details.
 fn with_other_details<T: Booked>(
     ledger: &Ledger,
     events: &[T],
@@ -408,8 +409,8 @@ pub(super) fn explained<T: Booked>(name: &str) -> String {
     format!("\n{}", wrap(&format!("{name}: {text}")))
 }
 
-/// Sends the events of a command line, and returns the status of each. The exit code is 1 if one is
-/// refused. `retry` says how to send the same events again.
+/// Sends the events of a command line, and returns the status of each. The exit code is 1 if any event is refused.
+/// `retry` says how to send the same events again.
 pub(super) fn book<T: Booked>(
     ledger: &Ledger,
     events: &[T],

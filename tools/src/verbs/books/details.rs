@@ -59,7 +59,7 @@ pub(super) fn parse_named_id(text: &str) -> Result<NamedId, String> {
     ))
 }
 
-/// Returns an id as the HTTP API takes it, with its name if it has one.
+/// Returns an id in the notation of the HTTP API, using the id's name if it has one.
 pub(super) fn text_of(id: &NamedId) -> String {
     (id.1.as_ref()).map_or_else(|| id.0.to_string(), |name| format!("@{name}"))
 }
@@ -331,7 +331,8 @@ pub(super) struct Define {
     connection: Connection,
 }
 
-/// Closes a ledger's books through this time, or else reopens them from it, and shows the closed period.
+/// Closes a ledger's books up to and including this time, or reopens them from this time on. Then it shows the closed
+/// period.
 fn change_period(
     ledger: &Ledger,
     number: u32,

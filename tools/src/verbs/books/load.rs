@@ -202,8 +202,8 @@ fn check<'a, T: Booked>(
         let definitions = ledger.as_ref().map(super::details::definitions);
         options.definitions = definitions.transpose()?.unwrap_or_default();
     }
-    // A transfer that posts a hold may omit its ledger, so the scale of its amount is not known yet. The first readings
-    // accept the largest scale, until those ledgers have been looked up.
+    // A transfer that posts a hold may omit its ledger, so its number of decimal places is not known yet. The first
+    // passes accept the maximum number, until those ledgers have been looked up.
     let mut lenient = options.clone();
     if (arguments.amounts.decimals).contains(&super::Decimals::Defined) {
         let largest = options.decimals_by_ledger.values().max();
@@ -240,8 +240,8 @@ fn check<'a, T: Booked>(
     })
 }
 
-/// Checks the file without the cluster, and returns those of its pending transfers that it also posts or voids.
-/// With `has_decimals`, the unit of a post's amount depends on its ledger.
+/// Checks the file without the cluster, and returns the pending transfers that the file both creates and posts or
+/// voids. With `has_decimals`, the unit of a post's amount depends on the post's ledger.
 fn check_alone<T: Booked>(
     input: &mut Input,
     options: &Options,
@@ -399,7 +399,8 @@ fn send<T: Booked>(
 }
 
 impl LoadReport {
-    /// Counts the outcome of a chain among these rows, which begin on these lines.
+    /// Adds a chain's outcome to the report. The chain is a range within these rows, and the rows begin on these lines
+    /// of the file.
     fn count<T: Booked>(
         &mut self,
         rows: &[T],

@@ -119,7 +119,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
     if !selection.is_reversed {
         statement.open(opened_at, cursor.posted);
     }
-    // By value date, each further page might have to scan the whole period again.
+    // Use one large page for a statement by value date, because each further page might scan the whole period again.
     let page_lines = if by_value_date { ROWS_MAX } else { PAGE };
     let mut left = arguments.limit.map_or(usize::MAX, |limit| limit as usize);
     loop {

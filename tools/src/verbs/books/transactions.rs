@@ -341,7 +341,7 @@ fn legs_table() -> Table {
     Table::new(&LEG_COLUMNS).showing(10)
 }
 
-/// Adds a row for each leg of a transaction. The status of a refused one is its reason.
+/// Adds a row for each leg of a transaction. For a refused transaction, the status column shows the reason.
 fn push_legs(table: &mut Table, transaction: &Value) {
     let status = transaction.get("reason").unwrap_or(&transaction["status"]);
     for (position, leg) in elements(&transaction["legs"]).iter().enumerate() {

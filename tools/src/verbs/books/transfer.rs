@@ -53,7 +53,7 @@ const COLUMNS: [&str; 13] = [
     "user_data_64",
     "user_data_32",
 ];
-/// The number of legs that a command line may have. Their ids follow each other.
+/// The most legs that a command line may have. The legs get consecutive ids.
 const LEGS_MAX: usize = 1_000;
 
 /// Flags of `quorate transfer`.
@@ -388,7 +388,7 @@ impl Sending {
         self.retry(first)
     }
 
-    /// Books a transaction with a resource of the API. It adds the key and the details to the other members of the body.
+    /// Books a transaction with a resource of the API. It adds the idempotency key and the details to the body.
     pub(super) fn call(
         &self,
         ledger: &Ledger,
@@ -414,7 +414,7 @@ impl Sending {
         }
     }
 
-    /// Returns the details of this many transfers, of which only the first has the name.
+    /// Returns the details for this many transfers. Only the first transfer gets the name.
     fn details(&self, count: usize) -> Result<Vec<Details>, Failure> {
         let mut name = self.id.clone().and_then(|(_, name)| name);
         (0..count)

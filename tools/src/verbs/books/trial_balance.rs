@@ -111,7 +111,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
     Ok(Answer::looked(table.format(format, "lines"), agrees))
 }
 
-/// Reads the lines of the transfers that were booked until `time`, or until now. It stops once there are too many.
+/// Reads the lines of the trial balance as of `time`, or as of now. It stops once there are too many lines.
 fn lines_of(
     client: &mut Client,
     directory: &Directory,
@@ -122,8 +122,8 @@ fn lines_of(
     let (groups, cuts) = match arguments.ledger {
         Some(ledger) => (vec![directory.group_of(ledger)], Vec::new()),
         None if time.is_some() => ((0..directory.groups()).collect(), Vec::new()),
-        // The present needs a consistent cut and not a single time, because each group posts its part of a chain at
-        // a different time.
+        // Current balances need a consistent cut and not a single timestamp, because each group posts its part of a
+        // chain at a different time.
         None => ((0..directory.groups()).collect(), client.cut()?),
     };
     let mut lines = Lines::new();

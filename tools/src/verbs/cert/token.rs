@@ -145,7 +145,7 @@ fn edit<T>(path: &Path, change: impl FnOnce(&mut String) -> Result<T, String>) -
             return Err(io::Error::other("it is no regular file"));
         }
         text = engine::config::text::read(&path, token_file::BYTES_MAX)?;
-        // The node's user must still be able to read it.
+        // Keep the file's owner, so that the node's user can still read the file.
         fchown(&new, Some(old.uid()), Some(old.gid()))
             .map_err(|error| io::Error::other(format!("{error}; run this as the file's owner")))?;
         new.as_file().set_permissions(old.permissions())?;

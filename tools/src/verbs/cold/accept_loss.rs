@@ -33,7 +33,7 @@ Examples:
 Without --rows the command changes nothing, and its exit code is 3 if rows are lost. An accepted loss \
 cannot be taken back, so look for copies of the store and for its keys first.";
 
-/// The consequences of an accepted loss, which the command shows before and after it.
+/// The consequences of accepting a loss. The command shows them both before and after the acceptance.
 const RISKS: &str = "\
 Balances stay as they are. Without these rows:
   - A transfer that is sent again with one of their ids is taken for a new one, and is PAID TWICE.
@@ -79,7 +79,7 @@ pub(crate) struct Arguments {
 #[derive(Serialize)]
 struct AcceptLossReport {
     schema_version: u32,
-    /// The number of lost rows whose loss is not accepted.
+    /// The number of lost rows for which no operator has accepted the loss yet.
     rows_lost: u64,
     losses: Vec<Loss>,
 }
@@ -92,7 +92,8 @@ struct Loss {
     rows: u64,
     first_row: u64,
     last_row: u64,
-    /// `None` for the records of an application's journal, whose rows are their positions.
+    /// The bounds of the lost transfers. It is `None` for an application's journal, whose records are identified by
+    /// their row numbers.
     #[serde(flatten)]
     transfers: Option<Transfers>,
     #[serde(skip)]
@@ -199,7 +200,7 @@ impl Arguments {
         }
     }
 
-    /// Returns a group's losses, as soon as its leader has looked everywhere.
+    /// Returns a group's losses, as soon as its leader has searched all nodes and stores.
     fn search(&self, client: &mut Client, group: u64) -> Result<Vec<Loss>, Failure> {
         let (began, uncertain) = (SystemClock.now(), |cause| {
             Failure::new(&cold::LOSS_UNCERTAIN, cause, self.location(group))

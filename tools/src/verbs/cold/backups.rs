@@ -76,13 +76,13 @@ pub(super) struct Backup {
     damaged: Vec<Damage>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) replay: Option<Replayed>,
-    /// True if the store is that of a cluster which makes backups, and yet no time can be restored.
+    /// True if no time can be restored, although the store belongs to a cluster that makes backups.
     #[serde(skip)]
     is_broken: bool,
     #[serde(skip)]
     defects: Vec<ObjectError>,
-    /// The stored snapshots that need chapter files whose loss was accepted after the snapshot was
-    /// made.
+    /// The stored snapshots that need lost chapters (files of old rows). An operator accepted the loss after the
+    /// snapshot was made.
     #[serde(skip)]
     outdated: Vec<StateName>,
 }
@@ -118,7 +118,7 @@ struct Verified {
     blocks: u64,
 }
 
-/// The files of old history in the store, and what was examined of them.
+/// The files of old history in the store, and how thoroughly they were examined.
 #[derive(Serialize)]
 struct OldHistory {
     chapters: u64,
@@ -136,7 +136,7 @@ struct Damage {
     what_to_do: &'static str,
 }
 
-/// The session's store while a runner uses it.
+/// The session's object store, while it is lent to the runner of an async procedure.
 struct Borrowed<'a> {
     store: &'a mut Remote,
     unanswered: usize,
@@ -157,18 +157,18 @@ impl ObjectStore for Borrowed<'_> {
 }
 
 impl Session {
-    /// Runs a procedure to its end.
+    /// Runs an async procedure to completion.
     pub(crate) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
         let (store, unanswered) = (self.tier.store(), 0);
         let mut runner = Runner::new(Borrowed { store, unanswered }, false);
         let store = runner.store();
         let output = runner.finish(procedure(&store), |until| {
             let rest = until.map_or(u64::MAX, |at| at.saturating_sub(SystemClock.now().0));
-            // The wait ends either with an answer or when the procedure wants to go on.
+            // The wait ends when the store answers, or when the procedure's next timer is due.
             let _ = self.woken.recv_timeout(Duration::from_nanos(rest));
             (SystemClock.now().0, SystemClock.wall())
         });
-        // The next user of the store must not get the answers to requests that were given up.
+        // Drain the answers to abandoned requests, so that the next user of the store does not receive them.
         while runner.objects().unanswered > 0 && self.woken.recv().is_ok() {
             runner.objects().poll(&mut Vec::new());
         }
@@ -188,8 +188,8 @@ async fn has_identity(store: &Store) -> Result<bool, ObjectError> {
 }
 
 impl Backup {
-    /// Examines the backup. `groups` are those that have a manifest, and `only` is the one that the
-    /// user has selected. `lost` has the names of the objects that are known to be lost.
+    /// Examines the backup. `groups` are the groups that have a manifest, and `only` is the group that the user has
+    /// selected. `lost` has the names of the objects that are known to be lost.
     pub(super) async fn examine(
         store: &Store,
         groups: &[u64],

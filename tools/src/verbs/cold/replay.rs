@@ -37,7 +37,7 @@ struct ReplayedGroup {
     entries: u64,
 }
 
-/// Returns the last nanosecond of `--at`, as `quorate backup restore` does.
+/// Returns the last nanosecond of the time in `--at`, which is how `quorate backup restore` interprets that flag too.
 pub(super) fn time(typed: &TypedTime) -> Result<u64, Failure> {
     let span = typed.resolve(&TimeZone::UTC, SystemClock.wall());
     let span = span.map_err(|cause| Failure::new(&usage::COMMAND_LINE, cause, "--at"))?;

@@ -1,4 +1,5 @@
-//! Predicts which rows of a file the limits of their accounts would refuse, if no other payment came in between.
+//! Predicts which rows of a file would be refused for exceeding an account's balance limit, assuming that no other
+//! payment is booked meanwhile.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,7 @@ pub(super) struct Refusal {
     pub(super) covered_later: Option<u128>,
 }
 
-/// A part of a file, which has whole chains.
+/// A part of a file. It never ends in the middle of a chain.
 pub(super) struct Part<'a> {
     pub(super) rows: &'a [Transfer],
     pub(super) lines: &'a [usize],
@@ -48,8 +49,10 @@ type Key = (u128, u32);
 /// Simulates the rows of a file on the present balances, part by part.
 pub(super) struct Forecast {
     limited: Run,
-    /// A second simulation of the same rows without any limit. It runs only if the refusals are shown, or decide
-    /// whether the file is sent. The same holds for the search for used-up ids, which takes further requests.
+    /// A second simulation of the same rows, without any balance limit.
+    ///
+    /// It runs only if the refusals will be shown, or will decide whether the file is sent. The search for spent ids
+    /// (ids used up by failed transfers) runs under the same condition, because it takes further requests.
     unlimited: Option<Run>,
     refusals: Vec<Refusal>,
 }
@@ -58,10 +61,10 @@ pub(super) struct Forecast {
 #[derive(Default)]
 struct Run {
     changed: BTreeMap<Key, Account>,
-    /// The pending transfers that the file makes and also posts or voids, with the amounts that they would reserve, or `None` if
-    /// they would be refused.
+    /// The pending transfers that the file both creates and posts or voids. Each has the amount that it would reserve,
+    /// or is `None` if it would be refused.
     holds: BTreeMap<u128, Option<Transfer>>,
-    /// The credit limits that were needed so far. Without this map, no limit is enforced.
+    /// A cache of the accounts' credit limits. If it is `None`, no limit is enforced.
     limits: Option<BTreeMap<Key, u128>>,
 }
 
@@ -182,13 +185,13 @@ impl Run {
         Ok(refusals)
     }
 
-    /// Returns an account as it would be now, unless the client may not read it.
+    /// Returns an account in its simulated state, or `None` if the client may not read it.
     fn account(&self, key: Key, stored: Stored<'_>) -> Option<Account> {
         let unchanged = || (stored.accounts.get(&key.0)?.iter()).find(|one| one.ledger == key.1);
         self.changed.get(&key).or_else(unchanged).copied()
     }
 
-    /// Applies a row to its accounts, and returns its status. `undo` gets the accounts as they were.
+    /// Applies a row to its accounts, and returns its status. The accounts' previous states are saved in `undo`.
     fn book(
         &mut self,
         row: &Transfer,
@@ -245,8 +248,8 @@ impl Run {
         Ok(Status::Created)
     }
 
-    /// Returns whether an account with a limit exceeds it. Its credit limit is read only if the result depends on
-    /// it.
+    /// Returns whether an account exceeds its balance limit. The account's credit limit is read only if the result
+    /// depends on it.
     fn is_overdrawn(&mut self, account: &Account, ledger: &Ledger) -> Result<bool, Failure> {
         let [debits, credits] = committed(account);
         let overdraft = match (account.flags()).has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS) {

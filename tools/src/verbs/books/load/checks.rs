@@ -1,8 +1,8 @@
 //! Finds the rows that the ledger is certain to refuse, before any is sent.
 //!
-//! Some refusals cannot be undone: a transfer that names a missing account makes its id unusable
-//! for ever, and an imported row cannot be booked after a row with a later timestamp. Rules are not
-//! judged here, and balances only by a forecast, because other payments may change them.
+//! Some refusals cannot be undone: a transfer that names a missing account makes its id unusable for ever, and an
+//! imported row cannot be booked after a row with a later timestamp. The region's rules are not checked here. Balances
+//! are only forecast, because other payments may change them.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,8 +77,8 @@ impl InFile {
 struct ImportOrder(BTreeMap<u64, (u64, usize)>);
 
 impl ImportOrder {
-    /// Finds the imported rows of the next part whose timestamp is not later than that of a preceding row of the same
-    /// group. A row whose group is not known is left out.
+    /// Finds the imported rows in the next part that are out of order: their timestamp is not later than that of a
+    /// preceding row in the same group. Rows whose group is unknown are skipped.
     fn take<T: Booked>(
         &mut self,
         part: &Events<T>,
@@ -101,8 +101,8 @@ impl ImportOrder {
     }
 }
 
-/// The checks against the cluster's accounts and transfers. Rows that are already stored unchanged, or whose id is spent
-/// (used up by a failed transfer), are not rejected, so that a file can be loaded a second time.
+/// The checks against the cluster's accounts and transfers. So that a file can be loaded twice, a row passes if it is
+/// already stored unchanged, or if its id is spent (used up by a failed transfer).
 pub(super) struct InCluster<'a> {
     ledger: &'a Ledger<'a>,
     order: ImportOrder,
@@ -192,8 +192,10 @@ struct Books<'a> {
     hidden_accounts: BTreeSet<u128>,
     hidden_pendings: BTreeSet<u128>,
     closed: BTreeSet<(u128, u32)>,
-    /// The pending transfers that earlier rows create, if a row names them. `ended` has those that are already posted or
-    /// voided, each with the status that another attempt would get.
+    /// The pending transfers that earlier rows create and that some row posts or voids.
+    ///
+    /// `ended` has the pending transfers that are already posted or voided, each with the status that another attempt
+    /// would get.
     made: BTreeSet<u128>,
     ended: BTreeMap<(u128, u32), &'static str>,
 }
@@ -218,7 +220,8 @@ fn closed_by(transfer: &Transfer) -> impl Iterator<Item = (u128, u32)> {
 }
 
 impl Books<'_> {
-    /// Looks up the accounts and the pending transfers to which these rows refer, unless earlier rows have.
+    /// Looks up the accounts and the pending transfers to which these rows refer, except those already looked up for
+    /// earlier rows.
     fn look_up<'r>(
         &mut self,
         rows: impl Iterator<Item = &'r Transfer> + Clone,
@@ -357,8 +360,7 @@ fn in_closed_periods<T: Booked>(
     Ok(rejected.collect())
 }
 
-/// Finds the imported rows whose timestamps are not later than the newest one of their group, or
-/// are already in use.
+/// Finds the imported rows whose timestamp is already in use, or is not later than the newest timestamp in their group.
 fn misplaced_imports<T: Booked>(
     events: &[T],
     pendings: &Pendings,
@@ -411,8 +413,8 @@ fn misplaced_imports<T: Booked>(
     Ok(found)
 }
 
-/// For each group that shares history with this one from before a split, returns one of its ledgers and
-/// the last timestamp of the shared history.
+/// Finds the groups that share history with this group from before a split. For each, it returns one of that group's
+/// ledgers and the last timestamp of the shared history.
 fn relatives(directory: &Directory, group: u64) -> Vec<(u32, u64)> {
     let founding = directory.founding_groups();
     let relative = |other: u64| {

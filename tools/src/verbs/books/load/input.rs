@@ -92,7 +92,7 @@ fn unreadable(error: &io::Error, name: &str) -> Failure {
     Failure::new(&usage::FILE_REFUSED, error.to_string(), name).with_fix(vec![fix.to_owned()])
 }
 
-/// One reading of the input, which compares each block with its checksum before it returns any of its bytes.
+/// One pass over the input. It verifies each block against its checksum before it returns any byte of that block.
 struct Blocks<'a> {
     input: &'a mut Input,
     next: usize,

@@ -18,7 +18,7 @@ pub(super) enum Rejection {
     NotAfterImport(usize),
     /// An imported row follows the row on this line, which is not imported.
     AfterOrdinary(usize),
-    /// An imported row is not later than the newest one of its group, which has this timestamp.
+    /// An imported row is not later than the newest stored row of its group, which has this timestamp.
     NotAfterNewest(u64),
     /// An imported transfer has the timestamp of a stored account, or the other way round.
     TimestampTaken,
@@ -36,7 +36,7 @@ pub(super) enum Rejection {
 /// The index of a row in its part of the file, and the reason why it would be refused.
 pub(super) type Found = (usize, Rejection);
 
-/// The first rejections of a file with their lines, and the number of the others.
+/// The first rejections of a file with their line numbers, and the count of the further rejections.
 #[derive(Default)]
 pub(super) struct Rejections {
     listed: Vec<(usize, Rejection)>,

@@ -37,14 +37,14 @@ pub(super) fn used_ids<T: Booked>(
 pub(super) struct Pendings {
     /// The ids that the posts and voids name.
     named: BTreeSet<u128>,
-    /// The id and the pending transfer's id of each post or void whose ledger must be found.
+    /// The posts and voids whose ledger must be looked up, each as its own id and the id of its pending transfer.
     without_ledger: Vec<[u128; 2]>,
     pub(super) stored: ById<Transfer>,
     in_file: BTreeMap<u128, Transfer>,
 }
 
 impl Pendings {
-    /// Takes a part of the file in its first reading.
+    /// Processes a part of the file in the first pass, and notes its posts and voids.
     pub(super) fn note_posts<T: Booked>(&mut self, events: &[T], needs_ledgers: bool) {
         let transfers = events.iter().filter_map(T::as_transfer);
         for post in transfers.filter(|one| one.flags().has(TransferFlags::RESOLVING)) {
@@ -64,7 +64,7 @@ impl Pendings {
         self.named.contains(&transfer.id.get())
     }
 
-    /// Takes a part of the file in its second reading.
+    /// Processes a part of the file in the second pass, and notes the pending transfers that posts and voids name.
     pub(super) fn note_named<T: Booked>(&mut self, events: &[T]) {
         for transfer in events.iter().filter_map(T::as_transfer) {
             if self.is_named(transfer) {
@@ -73,8 +73,8 @@ impl Pendings {
         }
     }
 
-    /// Looks up the named transfers. A hold that has been changed is replaced by its newest successor, which a post or a
-    /// void would end.
+    /// Looks up the pending transfers that posts and voids name. If a hold has been changed since, its newest pending
+    /// transfer is used, because that is what a post or a void would end.
     pub(super) fn look_up(&mut self, ledger: &Ledger) -> Result<(), Failure> {
         self.stored = lookup(ledger, self.named.iter().copied())?;
         let mut holds = Vec::<&mut Transfer>::from_iter(self.stored.values_mut().flatten());
@@ -100,7 +100,7 @@ impl Pendings {
         Ok(())
     }
 
-    /// Returns the ledgers that were needed for posts and voids, by their ids.
+    /// Returns the ledgers that were looked up for posts and voids, keyed by the id of the post or void.
     pub(super) fn take_ledgers_of_posts(&mut self) -> BTreeMap<u128, u32> {
         let posts = std::mem::take(&mut self.without_ledger).into_iter();
         let with_ledger = |[id, pending_id]: [u128; 2]| {
@@ -110,7 +110,8 @@ impl Pendings {
         posts.filter_map(with_ledger).collect()
     }
 
-    /// Returns the transfer that a post or a void names, if possible the one in its own ledger.
+    /// Returns the pending transfer that a post or a void names. If several have that id, it prefers the one in the
+    /// same ledger.
     pub(super) fn find<T: Booked>(&self, event: &T) -> Option<&Transfer> {
         let id = event.as_transfer()?.pending_id.get();
         let all = || {
