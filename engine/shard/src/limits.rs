@@ -61,17 +61,20 @@ pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Reads from other nodes, and each connection's first small read, may exceed the limit.
 pub(crate) const READ_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum bytes of the replies in all of a core's read queues of one kind. The clients with one
-/// certificate get at most half of it. Reads from other nodes, and each connection's first small
-/// lookup, may exceed the limit.
+/// The maximum bytes of the replies in all of a core's read queues of one kind. Clients that share a certificate get at
+/// most half of this limit together.
+///
+/// Reads from other nodes, and each connection's first small lookup, may exceed the limit.
 pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The time for which a client may leave its replies unread while other reads wait for that memory,
-/// in nanoseconds. It is then disconnected.
+/// The time for which a client may leave its replies unread while other reads wait for that memory, in nanoseconds.
+/// After that, the client is disconnected.
 pub const READ_DEAF_NS: u64 = 2_000_000_000;
 
-/// The longest time for which a read waits for open transactions. It is then refused as unavailable, because its
-/// replica may be cut off from their ends, and its client tries again.
+/// The longest time for which a read waits for open transactions.
+///
+/// The read is then refused as unavailable, and its client retries, because a partitioned replica may never learn how
+/// the transactions ended.
 pub(crate) const READ_HELD_NS: u64 = 1_000_000_000;
 
 /// The minimum time budget for reads in one turn while the core also handles writes, in nanoseconds. A
@@ -81,8 +84,8 @@ pub(crate) const READ_SLICE_NS: u64 = 50_000;
 /// The minimum time budget for reads in one turn while the core handles no writes, in nanoseconds.
 pub(crate) const READ_SLICE_NS_IDLE: u64 = 200_000;
 
-/// Reads may take the duration of the turn's other work divided by this number, if that exceeds their
-/// minimum budget.
+/// The reads of a turn may take the duration of the turn's other work divided by this number, or their minimum budget
+/// if that is more.
 pub(crate) const READ_SHARE: u64 = 3;
 
 /// The bytes of applied and durable entries that one core keeps in memory for followers that lag
@@ -111,8 +114,7 @@ pub(crate) const APPEND_ENTRIES_MAX: u32 = 1024;
 /// The maximum bytes of payloads in one envelope.
 pub(crate) const ENVELOPE_BULK_MAX: usize = 4 * 1024 * 1024;
 
-/// The number of findings of damage that are kept in detail for the status. Further findings are
-/// only counted.
+/// The maximum number of damage reports whose details are kept for the status. Further reports are only counted.
 pub(crate) const DAMAGE_TOLD_MAX: usize = 64;
 
 /// The maximum number of concurrent log reads for followers that need entries which are no longer
@@ -136,8 +138,8 @@ pub(crate) const CHAPTER_PIECE_BYTES: usize = 256 * 1024;
 /// The maximum bytes of snapshots, chapters and restores that one turn processes.
 pub(crate) const MAINTENANCE_BYTES_PER_TURN: usize = 1024 * 1024;
 
-/// The bytes of entries that one turn rewrites at the end of the log to free its oldest segment.
-/// The remaining groups wait for the next turn.
+/// The bytes of entries that one turn copies to the end of the log in order to free the log's oldest segment. Groups
+/// beyond this budget wait for the next turn.
 pub(crate) const RELOCATED_BYTES_PER_TURN: u64 = 8 << 20;
 
 /// The time that an otherwise idle turn spends on chapters, snapshots and restores, in nanoseconds.
@@ -161,8 +163,8 @@ pub(crate) const MAINTENANCE_SHARE: u64 = 4;
 /// The pause before a file operation that failed is retried, in nanoseconds.
 pub(crate) const MAINTENANCE_RETRY_NS: u64 = 200_000_000;
 
-/// The time after a start at which the unused files of an interrupted snapshot installation are
-/// deleted, unless an installation is in progress, in nanoseconds.
+/// The delay after a start, in nanoseconds, before the unused files of an interrupted snapshot installation are
+/// deleted. They are kept if an installation is in progress.
 pub const STRAYS_NS: u64 = 60_000_000_000;
 
 /// The maximum size of a manifest in bytes, which is enough for more chapters than a ledger can
@@ -193,8 +195,8 @@ pub(crate) const REPAIRS_MAX: usize = 8;
 /// entries is covered by a snapshot.
 pub(crate) const REPAIR_ENTRIES_MAX: usize = 64;
 
-/// The number of requests to peers for one corrupt entry after which the repair is given up, and a
-/// snapshot is taken so that the block is not needed.
+/// The maximum number of requests to peers for one corrupt entry. After that the repair is abandoned, and a snapshot is
+/// taken so that the entry's log block is no longer needed.
 pub(crate) const REPAIR_TRIES_MAX: u32 = 8;
 
 /// The number of failed reads after which sealing skips a corrupt entry that may still be repaired.
@@ -238,7 +240,7 @@ pub(crate) const BACKFILL_LOOK_NS: u64 = 2_000_000_000;
 /// counts as at least `FETCH_PIECE_BYTES`.
 pub(crate) const BACKFILL_BYTES: usize = 4 << 20;
 
-/// The minimum bytes that one backfilled entry is charged against the rate limit.
+/// The minimum number of bytes that one backfilled entry counts toward the rate limit.
 pub(crate) const BACKFILL_LEAST_BYTES: usize = 4096;
 
 /// The longest time for which a group delays fetching a snapshot in order to seal the log entries
@@ -250,8 +252,8 @@ pub(crate) const SEAL_BUSY_NS: u64 = 1_000_000;
 /// The maximum number of concurrent uploads from one core to the object store.
 pub(crate) const UPLOADS_MAX: usize = 4;
 
-/// Clients of a full log get "storage full" once the work that frees log space has made no progress for
-/// this many nanoseconds.
+/// When the log is full, clients get "storage full" once the work that frees log space has made no progress for this
+/// many nanoseconds.
 pub(crate) const ROOM_PATIENCE_NS: u64 = 5_000_000_000;
 
 /// The pause before a failed upload to the object store is retried, in nanoseconds.
@@ -284,8 +286,8 @@ pub(crate) const TABLE_WATCHED_NS: u64 = 600_000_000_000;
 /// The maximum number of a state machine's tables that are monitored and reported.
 pub(crate) const TABLES_MAX: usize = 4;
 
-/// The time for which a table counts as full after a request was refused for it, in nanoseconds.
-/// Requests that wait for capacity are retried more often than this.
+/// The time for which a table counts as full after it caused a request to be refused, in nanoseconds. Requests that
+/// wait for capacity are retried more often than this.
 pub(crate) const TABLE_REFUSAL_NS: u64 = 2_000_000_000;
 
 /// The maximum number of troubles (lasting problems) that one page of a status lists. Further troubles
@@ -315,12 +317,12 @@ const _: () = assert!(
     MAINTENANCE_BYTES_PER_TURN >= SNAPSHOT_PIECE_BYTES,
     "a turn handles a piece"
 );
-/// The time after which a leader repeats a proposal of its own, such as an expiry, that has not
-/// been applied, in nanoseconds.
+/// The time in nanoseconds after which a leader proposes one of its own entries (such as an expiry) again if the entry
+/// has not been applied.
 pub(crate) const PULSE_AGAIN_NS: u64 = 1_000_000_000;
 
-// A session can keep a 16-byte result for each 128-byte event of a full request, a count for each batch that a
-// request may have, and the trailing `Verdict`.
+// A client session must have room for the reply to a full request: a 16-byte result per 128-byte event, a count per
+// batch in the request, and the trailing `Verdict`.
 const _: () = assert!(
     PAYLOAD_BYTES_MAX / 8 + 2 * net::tigerbeetle::batches::BATCHES_MAX + 4
         <= machine::sessions::KEPT_BYTES_MAX

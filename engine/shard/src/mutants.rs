@@ -35,8 +35,8 @@ pub enum Mutant {
     WrongGroup,
     /// A confirmed read is answered before its index is applied.
     ReadsTooEarly,
-    /// A replica refuses an operation as unknown although it is not a caught-up leader, so its state
-    /// may merely be outdated.
+    /// A replica that is not a caught-up leader refuses an operation as unknown, although its own state may merely be
+    /// outdated.
     AnyReplicaRefuses,
     /// A deposed leader replies to clients that their proposed requests were not executed, although
     /// they may still commit.
@@ -51,13 +51,13 @@ pub enum Mutant {
     SealedOtherwise,
     /// A replica that has lost the end of its log counts as complete.
     EndNotMissed,
-    /// The former end of a log that lost entries is recorded only in the watermarks file beside the
-    /// log, and not in the hard state.
+    /// After a log has lost entries, its former end is recorded only in the watermarks file beside the log, and not in
+    /// the hard state.
     LostEndUnwritten,
     /// A replica becomes leader before the entries that it fetched for a repair are durable.
     RepairNotStored,
-    /// A node that cannot prove its log complete votes without checking with its peers how much of
-    /// the log they have seen.
+    /// A node that cannot prove its log to be complete votes anyway, without asking its peers how much of that log they
+    /// have seen.
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.
     OwnClockBelieved,
@@ -101,11 +101,11 @@ pub enum Mutant {
     CopyJoinsUnchecked,
     /// A group that commits nothing is not reported as long as it has a leader.
     StallUnnoticed,
-    /// A link's usual stalls do not extend the election timeout, and a leader hands over even if
-    /// its links stall only one at a time.
+    /// A link's usual stalls do not extend the election timeout, and a leader gives up its leadership even if its links
+    /// stall only one at a time.
     JitterIgnored,
-    /// When a node asks which log positions a peer remembers for it, the reply leaves out those from
-    /// before the node changed its number of cores.
+    /// A node asks a peer which of the node's log positions the peer remembers. The reply wrongly omits the positions
+    /// from before the node changed its number of cores.
     OtherCoresForgotten,
     /// Changing a node's number of cores copies the entries to the new logs, but neither the hard
     /// states nor the groups' watermarks.

@@ -10,8 +10,8 @@ macro_rules! operations {
         /// All operation numbers that this module defines.
         pub const RESERVED: &[u8] = &[$($name),*];
 
-        /// Returns whether a certificate's holder may send the operation, or `None` if the number
-        /// is not one of this module. Nodes may send all of them.
+        /// Returns whether a certificate's holder may send the operation, or `None` if the number is not defined in
+        /// this module. Nodes may send all of them.
         #[must_use]
         pub const fn allows(holder: &Holder, operation: u8) -> Option<bool> {
             match operation {
@@ -34,7 +34,7 @@ operations! {
     ORDER = 247 by [Operator];
     /// Lists a core's groups with unfinished transactions.
     UNFINISHED = 254 by [Client Auditor];
-    /// Reads entries of a group's log, including the archived ones. Clients may not, because the
-    /// log contains the requests of other clients.
+    /// Reads entries of a group's log, including the archived ones. Clients may not send it, because the log contains
+    /// the requests of other clients.
     ENTRIES = 255 by [Auditor];
 }

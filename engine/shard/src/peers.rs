@@ -1,4 +1,4 @@
-//! The peers of a core, which are the cores of other nodes that can have a group in common with it.
+//! The peers of a core. A *peer* is a core of another node that can have a group in common with this core.
 //!
 //! Each peer has a connection, a liveness state and a queue of outgoing *envelopes*, which are batches
 //! of messages.
@@ -58,8 +58,8 @@ pub(crate) struct Peer {
     /// The peer's core. Until its node has connected, this is `None`, and this one peer represents the
     /// whole node.
     pub(crate) core: Option<NodeCore>,
-    /// False if this is one of several peers on its node, and is not a member of any of this core's
-    /// groups. Such a peer might never connect.
+    /// False if this peer is one of several on its node, and runs no member of any of this core's groups. Such a peer
+    /// might never connect.
     pub(crate) is_needed: bool,
     /// The failure detector waits this much longer for the peer, because its link has stalled before.
     pub(crate) grace: Grace,
@@ -82,7 +82,7 @@ pub(crate) struct Peer {
     pub quiet_since: Time,
     /// The time at which the last connection to the peer was closed.
     pub(crate) closed_at: Option<Time>,
-    /// True if a notice has reported the peer as silent. `was_full` is the same for its full log.
+    /// True if a notice has reported the peer as silent. `was_full` is true if a notice has reported its log as full.
     pub(crate) was_silent: bool,
     pub(crate) was_full: bool,
     /// True if the peer's last heartbeat reported that its log is full.
@@ -113,7 +113,7 @@ pub(crate) struct Peer {
     echo_at: Time,
 }
 
-/// All peers of one shard. Those of one node are adjacent.
+/// All peers of one shard. Peers on the same node are adjacent in the list.
 #[derive(Debug)]
 pub(crate) struct Peers {
     peers: Vec<Peer>,
@@ -227,7 +227,7 @@ impl Peers {
         }
     }
 
-    /// Iterates over the peers that run a group, of which each node has one.
+    /// Iterates over the peers that run a group. Each node has one such peer.
     pub(crate) fn running(&self, group: GroupId) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(move |peer| peer.runs(group))
     }
@@ -419,8 +419,8 @@ impl Peer {
         }
     }
 
-    /// Passes queued envelopes to the transport until that is busy. Returns false if the remaining
-    /// ones exceed `OUTBOX_BYTES_MAX`, and the caller must then close the connection.
+    /// Passes queued envelopes to the transport until the transport is busy. Returns false if the remaining ones exceed
+    /// `OUTBOX_BYTES_MAX`, and the caller must then close the connection.
     pub(crate) fn send<T: Transport>(&mut self, transport: &mut T) -> bool {
         let Some(connection) = self.connection else {
             self.closed();

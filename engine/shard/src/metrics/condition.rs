@@ -32,11 +32,11 @@ pub(crate) struct Condition {
     pub(crate) room: SpaceLeft,
     /// The time at which `room` last changed.
     pub(crate) room_since: Time,
-    /// The log's durable position when the disk last made progress or was idle. `durable_at` is the
-    /// time of that.
+    /// The log's durable position when the disk last made progress or was idle. `durable_at` is the time at which that
+    /// was observed.
     durable: Lsn,
     durable_at: Time,
-    /// The time since which the disk has completed no write, once that was reported as a stall.
+    /// The time since which the disk has completed no write. It is set only once the stall has been reported.
     pub(crate) stalls_since: Option<Time>,
     pub(crate) store: StoreHealth,
     /// The slot of the next replica that is checked for a stall.
@@ -45,14 +45,16 @@ pub(crate) struct Condition {
     /// the log has room. `finds_blocked` is the same for the present round.
     pub(crate) is_blocked: bool,
     pub(crate) finds_blocked: bool,
-    /// The first `DAMAGE_TOLD_MAX` findings of damage in the log.
+    /// The first `DAMAGE_TOLD_MAX` reports of damage in the log.
     pub(crate) damage: Vec<Damage>,
-    /// The total number of findings of damage in the log.
+    /// The total number of reports of damage in the log.
     pub(crate) damaged: u64,
 }
 
-/// The time without a further error after which the object store no longer counts as failing. A node that
-/// has stopped leading may have nothing to send there, and would never see a success.
+/// The object store stops counting as failing after this time without a further error.
+///
+/// The timeout is needed because a node that has stopped leading may send the store nothing, and so never see a
+/// success.
 const STORE_QUIET_NS: u64 = 60_000_000_000;
 
 /// The health of the object store as of the last check.

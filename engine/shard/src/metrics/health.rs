@@ -1,9 +1,9 @@
 //! Measures a core's own health and reports it to the peers, so that an unhealthy core can give up
 //! its leaderships.
 //!
-//! - At every heartbeat the core measures how late the heartbeat is, which reveals a lack of
-//!   processor time, and how long the log's durable writes took. It uses the median over the last
-//!   heartbeats, so that a single pause moves no leader.
+//! - At every heartbeat the core measures two delays: how late the heartbeat is (a sign of too little processor time),
+//!   and how long the log's durable writes took. It uses the median over the last heartbeats, so that a single pause
+//!   moves no leader.
 //! - A core counts as unhealthy only in comparison with a much healthier one. If all are equally
 //!   slow, moving leaders gains nothing.
 //! - A core that has handed over its leaderships keeps reporting its poor health for a while, and
@@ -19,7 +19,7 @@ use crate::metrics::outages::{Links, Outages};
 const HEARTBEATS: usize = 16;
 /// The delay in milliseconds below which a core never counts as slow.
 const DELAY_MS_MIN: u8 = 25;
-/// The factor by which another node's delay must be smaller for it to take over leaderships.
+/// Another node takes over leaderships only if its delay is smaller than this node's by this factor.
 const BETTER: u8 = 4;
 /// The cap on a single measured delay, in nanoseconds.
 const DELAY_NS_MAX: u64 = 1_000_000_000;
@@ -130,8 +130,8 @@ impl Health {
         if self.links.0 >= bad { self.links.1 } else { 0 }
     }
 
-    /// Returns the health to send with the next heartbeats. It is worse than the measured one after
-    /// a recent outage or handover, and during shutdown.
+    /// Returns the health to send with the next heartbeats. After a recent outage or handover, and during shutdown, the
+    /// reported health is worse than the measured health.
     pub(crate) fn fitness(&self) -> Fitness {
         let measured = self.measured();
         if self.is_leaving {
@@ -177,8 +177,8 @@ impl Health {
         self.is_leaving = true;
     }
 
-    /// Records that leaderships are being handed over because of the poor health `fitness`, which
-    /// is then reported for a while.
+    /// Records that this core hands over its leaderships because of poor health. The core keeps reporting that health,
+    /// `fitness`, for a while.
     pub(crate) fn gave_up(&mut self, fitness: Fitness, now: Time) {
         if self.reported.is_none() {
             self.reported_ns = (2 * self.reported_ns).clamp(REPORTED_NS_MIN, REPORTED_NS_MAX);
@@ -200,8 +200,8 @@ pub(crate) const fn lacks_links(of: Fitness, peers: usize) -> bool {
     2 * of.unsteady_links as usize > peers
 }
 
-/// Returns whether a node with the health `to` is fit to receive a leadership that a node with the
-/// health `by` hands over only for balance.
+/// Returns whether a node with the health `to` may receive a leadership from a node with the health `by`, when the
+/// transfer serves only to balance the load.
 pub(crate) fn may_be_offered(to: Fitness, by: Fitness, peers: usize) -> bool {
     let is_quick = to.delay_ms < DELAY_MS_MIN || to.delay_ms <= by.delay_ms;
     is_quick && !lacks_links(to, peers)

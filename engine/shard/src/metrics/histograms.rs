@@ -1,5 +1,5 @@
-//! Latency histograms as they leave a core: their encoding in a reply, their sums and differences, and
-//! HdrHistogram's interval log.
+//! Exports a core's latency histograms: encodes them in a reply, adds and subtracts them, and writes HdrHistogram's
+//! interval log.
 //!
 //! Values are nanoseconds. A core's reply is a sequence of entries, whose integers are little-endian:
 //!
@@ -27,9 +27,9 @@ pub const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
 /// The first bytes of the V2 encoding, and of its compressed form.
 const COOKIE: [u8; 4] = [0x1c, 0x84, 0x93, 0x13];
 const COMPRESSED_COOKIE: [u8; 4] = [0x1c, 0x84, 0x93, 0x14];
-/// More bytes than the V2 encoding of any accepted histogram has.
+/// An upper bound on the size in bytes of the V2 encoding of any accepted histogram.
 const ENCODED_BYTES_MAX: u64 = 1 << 20;
-/// The most buckets of all histograms in one reply, which bounds their memory.
+/// The maximum total number of buckets in the histograms of one reply. It bounds their memory.
 const BUCKETS_MAX: usize = 1 << 25;
 
 /// Appends a histogram and its tag to a reply.
@@ -59,7 +59,7 @@ pub fn decode(bytes: &[u8]) -> Option<Histogram<u64>> {
         io::copy(&mut decoder, &mut inflated).ok()?;
         bytes = &inflated;
     }
-    // The library allocates memory as the header says, so its fields are checked first.
+    // The library allocates as much memory as the header demands, so check the header's fields first.
     let (head, payload) = bytes.split_first_chunk::<40>()?;
     let field = |at: usize, length: usize| {
         (head[at..at + length].iter()).fold(0, |value, byte| value << 8 | u64::from(*byte))
@@ -188,7 +188,8 @@ pub fn write_log(
         histogram,
     } in intervals
     {
-        // Some readers add a tag's intervals into a histogram with the range of the first one.
+        // Some readers of interval logs add all intervals of a tag into one histogram, which has the range of the first
+        // interval.
         let (lowest, digits) = (histogram.low(), histogram.sigfig());
         let mut wide = Histogram::<u64>::new_with_bounds(lowest, LATENCY_MAX_NS, digits)
             .map_err(io::Error::other)?;
@@ -203,7 +204,7 @@ pub fn write_log(
     Ok(())
 }
 
-/// Checks that any bytes are refused, or yield histograms that can be added, subtracted and written.
+/// Checks that arbitrary bytes are either refused or yield histograms that can be added, subtracted and written.
 ///
 /// # Panics
 /// Panics if the check fails.

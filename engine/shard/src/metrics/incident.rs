@@ -1,5 +1,5 @@
-//! Incidents, which are rare events that follow from an operator's repairs or settings, and are
-//! written to the node's log output.
+//! Incidents: rare events that result from an operator's repairs or settings. They are written to the node's log
+//! output.
 
 use std::fmt;
 
@@ -33,7 +33,7 @@ pub enum Incident {
     /// The node has seen a leader, which shows that it belongs to the cluster, and may forward
     /// client requests again.
     Admitted,
-    /// This node stores data without encryption that a peer encrypts.
+    /// This node stores data unencrypted, although a peer encrypts the same data.
     NotEncrypted {
         /// The peer that encrypts.
         peer: NodeId,
@@ -47,7 +47,7 @@ pub enum Incident {
     /// This node was formatted again and began a new cluster alone, but a node of the earlier
     /// cluster still treats it as a member.
     Refounded,
-    /// A majority of the group's voters had another digest than this replica.
+    /// A majority of the group's voters had a state digest that differed from this replica's.
     Outvoted {
         /// The group.
         group: GroupId,

@@ -6,11 +6,10 @@
 pub enum Finder {
     /// The engine detects it, and reports it in the status of a core.
     Engine,
-    /// A node's health monitor (its *watch*) detects it about that node, and reports it in the
-    /// node's summary.
+    /// A node's health monitor (its *watch*) detects it on that same node, and reports it in the node's summary.
     Watch,
-    /// Every node's health monitor detects it about the whole cluster. `quorate status` ignores those
-    /// reports and checks for itself.
+    /// It concerns the whole cluster, and every node's health monitor detects it. `quorate status` ignores those
+    /// reports and does its own check.
     Everybody,
     /// Only `quorate status` detects it, by comparing the answers of the nodes.
     Status,

@@ -13,7 +13,8 @@ use machine::ids::Time;
 use machine::state_machine::TransferRows;
 use serde::{Deserialize, Serialize};
 
-/// The shortest interval of a measurement. It is longer if the report takes longer to cover all groups.
+/// The minimum length of a measurement interval. An interval is longer if refreshing the report for all groups takes
+/// longer.
 pub const INTERVAL_NS: u64 = 2_000_000_000;
 /// The maximum number of replicas, and also of ledgers, that a node's load report lists. Each core gets
 /// an equal share of that number, but at least `LISTED_MIN`.
@@ -23,8 +24,8 @@ const LISTED_MIN: usize = 8;
 /// `SAMPLES_MIN`.
 const SAMPLES: usize = 256;
 const SAMPLES_MIN: usize = 4;
-/// The most rows that are searched for a transfer's neighbour in its chain. The rows between the two hold the first
-/// transfer's details.
+/// The maximum number of rows that are searched for the next or previous transfer of a linked chain. Two linked
+/// transfers may be separated by rows with the first transfer's details.
 const LINK_ROWS_MAX: usize = 64;
 
 /// The placeholder in [`CoreLoad::chains`] for all ledgers that are not listed individually. No real ledger has this
@@ -45,8 +46,10 @@ pub struct CoreLoad {
     pub unlisted_ratio: f64,
     /// The busiest ledgers of the groups that the core leads, in descending order.
     pub ledgers: Vec<LedgerLoad>,
-    /// The pairs of listed ledgers that most often follow each other in a chain of linked transfers. Each comes with
-    /// its chains per second. The further chains of a listed ledger are in its pair with [`OTHER_LEDGERS`].
+    /// The pairs of listed ledgers that are most often adjacent in a chain of linked transfers, each with its chains
+    /// per second.
+    ///
+    /// A listed ledger's remaining chains are counted in a pair with [`OTHER_LEDGERS`].
     pub chains: Vec<([u32; 2], f64)>,
 }
 
@@ -62,8 +65,8 @@ pub struct ReplicaLoad {
     pub transfers_per_second: f64,
     /// The fraction of the core's time that was spent on applying entries, which every replica does.
     pub apply_ratio: f64,
-    /// The fraction that was spent on proposing writes and on executing reads, which mostly the
-    /// leader does.
+    /// The fraction of the core's time that was spent on proposing writes and executing reads. That is mostly the
+    /// leader's work.
     pub request_ratio: f64,
 }
 
@@ -273,8 +276,8 @@ mod tests {
 
     use super::*;
 
-    /// A table in which every four rows are two transfers in ledger 1, one in ledger 2, and a spent id
-    /// (a row without a transfer). Only the newest 8,192 rows are in memory.
+    /// A table with a repeating pattern of four rows: two transfers in ledger 1, one in ledger 2, and a spent id (a row
+    /// without a transfer). Only the newest 8,192 rows are in memory.
     struct Table(u64);
 
     impl TransferRows for Table {

@@ -1,5 +1,4 @@
-//! Notices, which are structured events that a shard queues for its operator and that the driver
-//! writes to the log output.
+//! Notices: structured events for the operator. A shard queues them, and the driver writes them to the log output.
 //!
 //! - Reporting a notice pushes it into a queue of fixed size, so the event loop neither blocks nor
 //!   formats text. If the queue is full, the notice is only counted.
@@ -198,8 +197,8 @@ impl Notice {
     }
 }
 
-/// Returns the rate-limiting key of an ended connection, which is the node that was dialled or the
-/// address from which the connection came.
+/// Returns the rate-limiting key of a closed connection: the dialled node if the connection was outgoing, or the remote
+/// address if it was incoming.
 fn subject_of(ended: &Ended) -> u64 {
     match (ended.dialled, ended.from) {
         (Some(node), _) => u64::from(node),

@@ -1,8 +1,8 @@
 //! Records the caller and the true arrival time of each request in progress, for the latency
 //! measurements.
 //!
-//! - An origin is kept only if it says more than the request's head, and only until the request's reply has
-//!   left, the request is refused, or its connection closes.
+//! - Such a record (an *origin*) is kept only if it adds something to the request's head, and only until the request's
+//!   reply has left, the request is refused, or its connection closes.
 
 use machine::caller::Caller;
 use machine::ids::Time;
@@ -16,7 +16,7 @@ use rustc_hash::FxHashMap;
 /// many nanoseconds.
 const UNPOLLED_NS_MIN: u64 = 1_000_000;
 
-/// What the measurements need to know about a request besides its head.
+/// What the latency measurements need to know about a request in addition to the request's head.
 #[derive(Debug)]
 pub(crate) struct Origin {
     /// The operation as it was sent, before it was wrapped with its caller's name.
@@ -107,8 +107,8 @@ fn sent_at(frame: &Frame) -> Option<u64> {
 
 /// Returns the name under which the slowest requests and the busiest clients show a request's caller.
 ///
-/// A caller without a name is shown by its address, or by the node that has passed the request on, and by the
-/// first digits of its client id, which all sessions of one ledger client have in common.
+/// A caller without a name is shown by its address (or by the node that forwarded the request) and the first digits of
+/// its client id. All sessions of one ledger client share those digits.
 pub(crate) fn caller_name(
     transport: &dyn Transport,
     connection: ConnectionId,

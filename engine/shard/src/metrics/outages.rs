@@ -13,8 +13,8 @@ use machine::ids::Time;
 const WINDOW_NS: u64 = 120_000_000_000;
 /// Two outages within this many nanoseconds count as flapping.
 const FLAPPING_NS: u64 = 30_000_000_000;
-/// How often single peers may fall silent outside of outages, for example by restarting, before the
-/// outages are attributed to jitter and not to this node's links.
+/// If single peers fall silent more often than this outside of outages, the outages are attributed to jitter and not to
+/// this node's links. The allowance covers restarts of peers, for example.
 const ALONE_MAX: usize = 2;
 /// The time after an outage for which a node declines further leaderships.
 const WARY_NS: u64 = 10_000_000_000;
@@ -26,7 +26,7 @@ pub(crate) enum Links {
     Steady,
     /// There has been a recent outage. The node keeps its leaderships, but takes no more.
     Doubtful,
-    /// The peers that the node reaches are at fewer sites than a residency rule demands.
+    /// The peers that the node can reach span fewer sites than a residency rule demands.
     Lacking,
     /// There have been several outages.
     Flapping,
@@ -38,7 +38,7 @@ pub(crate) struct Outages {
     /// The times at which a peer fell silent, and at which an outage began, oldest first.
     silences: VecDeque<Time>,
     outages: VecDeque<Time>,
-    /// The number of silent peers at the last heartbeat, and whether most were reachable then.
+    /// The number of silent peers at the last heartbeat. `reached_most` says whether most peers were reachable then.
     silent: usize,
     reached_most: bool,
     /// The last heartbeat during an outage.

@@ -34,7 +34,7 @@ macro_rules! places {
 places! { report;
     /// The number of all rows.
     rows = report.rows,
-    /// The number of the newest rows, which are in no chapter yet.
+    /// The number of recent rows that have not been written to a chapter file yet.
     rows_in_memory = report.rows_in_memory,
     /// The number of rows in chapters on this node's disk.
     rows_on_disk = report.rows.saturating_sub(report.rows_in_memory + report.rows_elsewhere),
@@ -42,7 +42,7 @@ places! { report;
     rows_stored = report.rows_stored,
     /// The number of rows that are only in the store or on other nodes.
     rows_elsewhere = report.rows_elsewhere,
-    /// The number of rows of old history, which are those below the horizon.
+    /// The number of rows of old history, which are the rows before the group's horizon and are not kept in memory.
     rows_below_horizon = report.horizon,
     /// The number of rows that this node's index volumes cover.
     rows_indexed = report.rows_indexed,
@@ -66,7 +66,8 @@ places! { report;
     remote_bytes = report.remote_bytes,
     /// The number of files of old history that were replaced because they were damaged or missing.
     files_repaired = report.files_repaired,
-    /// The number of rows that no node and no store has, and whose loss nobody has accepted.
+    /// The number of rows that are missing from every node and every store, and whose loss no operator has accepted
+    /// yet.
     rows_lost = report.rows_lost,
     /// The number of rows whose loss an operator has accepted.
     rows_given_up = report.rows_given_up,

@@ -1,5 +1,4 @@
-//! The report of a core, which is a copy of its metrics that is refreshed at each heartbeat for
-//! other threads to read.
+//! The report of a core: a copy of its metrics for other threads to read. It is refreshed at each heartbeat.
 
 use std::net::SocketAddr;
 
@@ -107,8 +106,8 @@ pub struct GroupReport {
     pub is_damaged: bool,
     /// True if the group's voters are on other nodes. The report then repeats what its leader has announced.
     pub is_elsewhere: bool,
-    /// True if for some seconds the replica has had no leader that can write, or has applied
-    /// nothing although entries or requests were waiting.
+    /// True if one of two things has lasted for some seconds: the group has had no leader that can write, or the
+    /// replica has applied nothing although entries or requests were waiting.
     pub is_stalled: bool,
     /// True if the replica has caught up with its leader's commit index at least once since the
     /// start.

@@ -23,8 +23,8 @@ use crate::metrics::stopwatch::{Stage, Stopwatch};
 
 /// The time for which a slow request is kept, in nanoseconds.
 pub const KEPT_NS: u64 = 600_000_000_000;
-/// The minimum duration of a time slice of a read that is recorded, in nanoseconds. A long read uses its
-/// slices in full, so it is always recorded.
+/// A read's time slice is recorded only if it lasts at least this many nanoseconds. A long read uses its slices in
+/// full, so it is always recorded.
 const SLICE_NS_MIN: u64 = crate::limits::READ_SLICE_NS / 2;
 
 /// A phase of one turn of the event loop.
@@ -151,7 +151,8 @@ impl Answered {
         way.into_iter().for_each(take);
     }
 
-    /// Records the stages of each call of the request. A call's wait belongs to its first stage.
+    /// Records the stage durations once for each call that was batched into the request. The time that a call waited
+    /// before the request was sent counts toward its first stage.
     pub(crate) fn record(&self, waits: &Waits, left: Time, watch: &mut Stopwatch) {
         let Some(row) = watch.row(self.is_read(), self.operation, self.group) else {
             return;
@@ -181,7 +182,7 @@ pub struct SlowRequest {
     pub operation: u8,
     /// True if the request needed no log entry.
     pub is_read: bool,
-    /// The name of the caller, or its address and the first digits of its client id if it has none.
+    /// The name of the caller. A caller without a name is shown by its address and the first digits of its client id.
     pub caller: String,
     /// The reason why the request took as long as it did.
     pub cause: Cause,
@@ -191,12 +192,12 @@ pub struct SlowRequest {
     pub ended: Time,
     /// The consecutive stages.
     pub stages: Vec<Span<Stage>>,
-    /// The processor time of the core's thread during this request, in nanoseconds, if the system tells it.
+    /// The processor time of the core's thread during this request, in nanoseconds, if the operating system reports it.
     pub thread_ns: Option<u64>,
     /// The periods in which the core had work but did not run, in order of time.
     pub absences: Vec<(Time, Time)>,
-    /// The nanoseconds that the core spent on each of [`ACTIVITIES`] during this request, including
-    /// work for other requests, but without its absences.
+    /// The nanoseconds that the core spent on each of [`ACTIVITIES`] during this request, including work for other
+    /// requests, but excluding `absences`.
     pub activity_ns: [u64; ACTIVITIES.len()],
     /// The longest of these activities, in order of time.
     pub activities: Vec<Span<Activity>>,

@@ -4,8 +4,8 @@
 //! server, and no time between them goes unmeasured. A client's batch of events counts once. If a gateway or
 //! a client library has merged several calls into one request, each call counts.
 //!
-//! Further histograms have *labels*: the operation and the group of requests, or the peer that acknowledges.
-//! They are less precise, grow with their values, and are limited in number.
+//! Further histograms have *labels*: the operation and the group of requests, or the acknowledging peer. These
+//! histograms are less precise, are resized as larger values arrive, and are limited in number.
 
 use hdrhistogram::Histogram;
 use machine::ids::NodeId;
@@ -16,8 +16,8 @@ use crate::metrics::histograms::encode;
 /// A measured interval, which is usually one stage of a request on the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The time from a request's arrival until the core has read and verified its frame. It includes the
-    /// waits in sockets, and in the gateway, the HTTP API or the ledger client that has passed it on.
+    /// The time from a request's arrival until the core has read and verified its frame. It includes the waits in
+    /// sockets, and in the gateway, the HTTP API or the ledger client that forwarded the request.
     Arrive,
     /// The time from the complete frame until the event loop has validated the request.
     Receive,
@@ -26,8 +26,8 @@ pub enum Stage {
     /// The time from the proposal until the entry is durable on the leader, or committed if that
     /// comes first.
     Persist,
-    /// The time for which an entry that is durable on the leader waits for a quorum, and for any further
-    /// copies that its reply needs.
+    /// The time for which an entry that is durable on the leader waits for a quorum, and for any further replicas that
+    /// must have it before the reply is sent.
     Replicate,
     /// The time from the commit until the entry is applied.
     Apply,
@@ -137,16 +137,17 @@ pub struct Stopwatch {
     positions: FxHashMap<Label, usize>,
 }
 
-/// The number of labelled histograms from which further groups share the label `group=other`.
+/// Once this many labelled histograms exist, further groups share the label `group=other`.
 const LABELLED_MAX: usize = 2_048;
-/// The resolution of a labelled histogram in nanoseconds, for values that are too small for its two digits.
+/// The resolution of a labelled histogram in nanoseconds. It applies to small values, where two significant digits
+/// would be finer.
 const LABELLED_UNIT_NS: u64 = 1_024;
-/// The lowest group number that addresses no Raft group, but the core itself or one of its tables.
+/// Group numbers from this one up do not address a Raft group, but the core itself or one of its tables.
 const PSEUDO_GROUPS: u64 = net::request::CORE - 255;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Label {
-    /// The operation and the group of a write, which has a histogram for each stage.
+    /// The operation and the group of a write. This label has one histogram for each stage.
     Write(u8, Option<u64>),
     Read(u8, Option<u64>),
     Peer(NodeId),
@@ -284,7 +285,8 @@ impl Stopwatch {
         }
     }
 
-    /// Appends the labelled histograms from the position `from` on to a reply, until that has `bytes_max`.
+    /// Appends the labelled histograms from the position `from` on to a reply, until the reply's size reaches
+    /// `bytes_max`.
     pub(crate) fn encode_labelled(&self, from: usize, bytes_max: usize, out: &mut Vec<u8>) {
         for (tag, histogram) in self.labelled.iter().skip(from) {
             if out.len() >= bytes_max {

@@ -1,5 +1,5 @@
-//! Balances leadership by moving it to each group's preferred node, and away from a node that is
-//! full, unhealthy or stopping.
+//! The leadership balancer. It moves each group's leadership to the group's preferred node, and away from a node that
+//! is full, unhealthy or stopping.
 //!
 //! - The balancer only requests Raft leadership transfers, and only to nodes that are nearly up to
 //!   date. Raft decides whether a transfer succeeds.
@@ -31,11 +31,10 @@ const STEADY_NS: u64 = 1_000_000_000;
 const PAUSE_NS: u64 = 1_000_000_000;
 /// The maximum number of entries that a node may lack when a transfer to it is requested.
 const LAG_MAX: u64 = 64;
-/// One in this many of a core's groups may change its leader at once, but at least `MOVES_MIN`
-/// groups may.
+/// The divisor for the number of a core's groups that may change their leader at once. The result is at least
+/// `MOVES_MIN`.
 const SHARE: usize = 100;
-/// One in this many of a core's groups may change its leader at once when this node is full or
-/// unhealthy.
+/// The divisor that replaces `SHARE` while this node is full or unhealthy.
 const SHARE_FULL: usize = 10;
 const MOVES_MIN: usize = 4;
 /// The pause before a group is moved again after a transfer that failed, in nanoseconds.
@@ -116,7 +115,7 @@ impl Balance {
             let slot = (first + step) % replicas.len();
             let replica = &replicas[slot];
             if gives_up {
-                // The long pause after a move for balance must not keep a group on a failing node.
+                // The long pause after a balancing transfer must not keep a group on a failing node.
                 self.resting[slot] = self.resting[slot].min(now.plus(RETRY_GIVING_UP_NS));
             }
             if replica.raft.role() != Role::Leader || now < self.resting[slot] {
@@ -231,8 +230,8 @@ fn is_well(node: NodeId, group: GroupId, peers: &Peers, standing: Standing, now:
     peers.of_group(group, node).is_some_and(is_fit) && peers.is_steady(node, now, STEADY_NS)
 }
 
-/// Returns the node that should lead this group when this node stops. Of the nodes that could take
-/// over now, that is the most up-to-date one.
+/// Returns the node that should lead this group when this node stops: the most up-to-date of the nodes that could take
+/// over now.
 pub(crate) fn successor(replica: &Replica, peers: &Peers, setup: &Setup) -> Option<NodeId> {
     let could = |node: &NodeId| {
         may_lead(replica, *node)
@@ -244,8 +243,8 @@ pub(crate) fn successor(replica: &Replica, peers: &Peers, setup: &Setup) -> Opti
     by_rank.min_by_key(|node| lag(replica, *node))
 }
 
-/// Returns whether Raft would hand the group's leadership to a node. During a change of members or a
-/// repair, the preferred node may be one that it would not.
+/// Returns whether Raft would hand the group's leadership to a node. During a membership change or a repair, Raft may
+/// refuse even the preferred node.
 fn may_lead(replica: &Replica, node: NodeId) -> bool {
     let is_whole =
         |peer: PeerStatus| peer.live && !peer.damaged && !matches!(peer.flow, Flow::Snapshot(_));

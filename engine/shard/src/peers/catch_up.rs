@@ -1,13 +1,12 @@
-//! Catch-up, which reads entries that are no longer in memory from the log in order to send them to
-//! a lagging follower.
+//! Catch-up: when a lagging follower needs entries that are no longer in memory, the leader reads them from the log.
 //!
 //! - The number of concurrent reads is limited. A message beyond the limit is returned to Raft,
 //!   which retries later.
 //! - A message is sent only when all of its entries are in memory.
 //! - Later appends for the same follower wait until the read has finished. The follower would
 //!   reject them if they arrived first, and everything would be sent again.
-//! - The appends that wait are joined. Their entries may leave the memory meanwhile, and a read for each
-//!   small append would keep the follower behind for as long as the load lasts.
+//! - Waiting appends are merged into one. Their entries may be evicted from memory meanwhile, and a separate log read
+//!   for each small append would keep the follower behind for as long as the load lasts.
 
 use machine::ids::{Index, NodeId};
 use raft::message::{Append, Body, Message};
@@ -129,8 +128,8 @@ impl CatchUp {
     }
 }
 
-/// Extends an append by the entries of the next one, if these continue its last term and fit. Otherwise it
-/// changes nothing and returns false.
+/// Merges `next` into the append `front`, if its entries continue the last term of `front` and the result is not too
+/// large. Otherwise changes nothing and returns false.
 fn join(front: &mut Message, next: &Message) -> bool {
     let (Body::Append(joined), Body::Append(append)) = (&mut front.body, &next.body) else {
         return false;

@@ -19,9 +19,10 @@ use crate::peers::cluster::Cluster;
 use crate::peers::request_kinds::CLOCK;
 use crate::setup::Setup;
 
-/// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups adopt
-/// that time. A smaller difference needs no adoption, because the ledger's requests carry the
-/// timestamps that they have seen from group to group.
+/// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups adopt that time.
+///
+/// A smaller difference needs no adoption, because ledger requests pass the latest timestamp that they have seen from
+/// one group to the next.
 pub(crate) const APART_NS: u64 = 1_000_000_000;
 
 fn newest_written(replicas: &[Replica]) -> u64 {
@@ -52,8 +53,8 @@ impl Cluster {
         if self.time.is_due(now) {
             let newest = self.time.observe(newest());
             self.time.measure_lead(newest, now, wall);
-            // Entries get the agreed time, which may be behind `newest` even if this node's clock is not. The node's
-            // own clock counts too, because it shows first that all clocks were set back.
+            // Entries get the agreed time, which may be behind `newest` even if this node's clock is not. Check the
+            // node's own clock too, because it is the first to show that all clocks were set back.
             if self.time.lead > APART_NS || newest > wall.saturating_add(APART_NS) {
                 for replica in replicas {
                     replica.time.adopt(newest, now);

@@ -1,5 +1,5 @@
-//! Estimates the time on which a majority of the nodes' clocks agree, which a leader uses if its
-//! own clock is wrong.
+//! Estimates the time on which a majority of the nodes' clocks agree. A leader uses that time if its own clock is
+//! wrong.
 //!
 //! Each node regularly requests the wall-clock time of its peers. Suppose that a request is sent at
 //! the monotonic time 10 and its reply, with the reading W, arrives at 14. The peer's wall clock is
@@ -7,14 +7,14 @@
 //!
 //! - Wall clocks are compared with this node's monotonic clock, so a jump of any wall clock is
 //!   noticed at once.
-//! - Each reply gives an interval that is as wide as its round trip, and that widens with age.
-//!   Marzullo's algorithm finds the range that a majority of the intervals share. Clocks that
-//!   differ by less than a second count as agreeing, and each node then uses its own.
+//! - Each reply gives an interval that is as wide as its round trip, and that widens with age. Marzullo's algorithm
+//!   finds the range that a majority of the intervals share. Clocks that differ by less than a second count as
+//!   agreeing, and each node then uses its own clock.
 //! - The clocks of more than half of all nodes must be known, including this one, and a majority of
 //!   those must agree. One clock never overrules two. With too few known clocks, a node uses its
 //!   own.
-//! - After its start, a node stamps no entry of a group until the clocks of a majority of the
-//!   group's voters have agreed with the time that it would use.
+//! - After its start, a node timestamps none of a group's entries until its time is confirmed by the clocks of a
+//!   majority of the group's voters.
 //! - If enough clocks are known but they disagree, the earliest clock is used, because a step forward
 //!   can never be undone. Clocks are ignored if they are behind the groups' latest timestamp or behind
 //!   the time on which a majority last agreed.
@@ -82,7 +82,8 @@ pub(crate) struct ClusterTime {
     /// The agreed range of the offset between the wall-clock time and this node's monotonic clock,
     /// in nanoseconds.
     agreed: Option<(i128, i128)>,
-    /// The peers whose clocks agree with the time that this node uses, and whether its own does.
+    /// The peers whose clocks agree with the time that this node uses. The next field says whether this node's own
+    /// clock agrees with that time.
     agreeing: Vec<NodeId>,
     own_agrees: bool,
     /// True if a clock has become known since the last comparison.

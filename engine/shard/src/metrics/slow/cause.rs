@@ -1,7 +1,7 @@
 //! Names the cause of a slow request.
 //!
-//! The longest stage says where a request waited, but not why, because a core that is descheduled or busy
-//! notices the disk and its followers late. So the core's own time within that stage is examined first.
+//! The longest stage says where a request waited, but not why, because a descheduled or busy core is late to notice
+//! disk completions and acknowledgements. So the analysis first examines how the core itself spent that stage.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub enum Cause {
     },
     /// The core was busy with this activity.
     Busy(Activity),
-    /// The request was slow to arrive or its reply to leave, because of its client or the network between.
+    /// The client or the network was slow to deliver the request or to accept the reply.
     Client,
     /// The core was idle, while the request waited for a quorum's confirmation, for old history or for memory.
     Waiting,
@@ -78,7 +78,7 @@ pub(super) fn find(
     match stage {
         Stage::Persist => Cause::Disk,
         Stage::Replicate => Cause::Follower(timeline.awaited(answered).map(|node| node.0)),
-        // Nothing is proposed while the log is behind, and the request's own write is then slow too.
+        // Nothing is proposed while the disk lags behind. In that case, the request's own log write is slow too.
         Stage::Decide if 8 * persist_ns >= length && !is_busy => Cause::Disk,
         _ if is_busy => busy_with(activity, nanos),
         Stage::Arrive | Stage::Reply => Cause::Client,
@@ -95,8 +95,8 @@ impl Cause {
     }
 }
 
-/// The reads that ran in some period. Each has one of its recorded pieces, which describes it, and
-/// its total running time in nanoseconds.
+/// The reads that ran in some period. For each read it holds one recorded piece, which describes the read, and the
+/// total running time in nanoseconds.
 struct Queries<'a>(BTreeMap<(ConnectionId, u64), (&'a Piece, u64)>);
 
 impl<'a> Queries<'a> {

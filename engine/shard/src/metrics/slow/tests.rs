@@ -5,7 +5,7 @@ use super::*;
 
 const MILLISECOND: u64 = 1_000_000;
 
-/// A clock that shows one time, or must not be read at all.
+/// A clock that is fixed at one time. With `None`, the clock must not be read at all.
 struct At(Option<u64>);
 
 impl Clock for At {
@@ -123,7 +123,8 @@ fn forgotten_turns_do_not_pass_for_idle_time() {
     assert_eq!(kept(&mut slow, end)[0].unrecorded_ns, 999);
 }
 
-/// A clock that shows one time, and the thread's own time until then, both in milliseconds.
+/// A clock that is fixed at one time, together with the thread's processor time at that moment. Both are in
+/// milliseconds.
 struct Thread(u64, u64);
 
 impl Clock for Thread {

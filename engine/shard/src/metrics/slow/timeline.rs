@@ -1,10 +1,10 @@
 //! Remembers what a core has recently done and waited for, so that a slow request can be explained afterwards.
 //!
-//! An *absence* is a period in which the core had work but did not run. It is the elapsed time minus the thread's
-//! own processor time, within a turn or since a turn was due. A turn is due when a frame has arrived, at the
-//! deadline that the last turn has set, or at once if that has left work.
+//! An *absence* is a period in which the core had work but did not run. It is the elapsed time minus the thread's own
+//! processor time, within a turn or since a turn was due. A turn is due when a frame has arrived, at the deadline that
+//! the previous turn set, or at once if the previous turn left work undone.
 //!
-//! - The thread's time costs a system call, so it is read at most once in a millisecond.
+//! - Reading the thread's processor time costs a system call, so it is read at most once per millisecond.
 //! - Every list is a ring buffer.
 
 use std::collections::VecDeque;
@@ -17,22 +17,24 @@ use super::{ACTIVITIES, Activity, Answered, Slice, SlowRequest, Span};
 use crate::clock::Clock;
 use crate::metrics::acknowledgements::Acknowledgement;
 
-/// The number of the latest event-loop turns whose activities are remembered, and of the readings of the
-/// thread's time.
+/// The capacity of two ring buffers: the activities of the latest event-loop turns, and the readings of the thread's
+/// processor time.
 pub(super) const TURNS_MAX: usize = 16_384;
-/// The number of the latest absences, of pieces of queries and of acknowledgements that are remembered.
+/// The capacity of the ring buffers for absences, for pieces of queries, and for acknowledgements.
 const EVENTS_MAX: usize = 4_096;
 /// The maximum number of activities that are listed for one slow request. The longest are kept.
 pub(super) const SPANS_MAX: usize = 64;
-/// The least time between two readings of the thread's time, in nanoseconds.
+/// The minimum interval between two readings of the thread's processor time, in nanoseconds.
 const READING_NS: u64 = 1_000_000;
-/// The shortest absence in nanoseconds. Timers that count in milliseconds are late by less.
+/// The shortest absence that is recorded, in nanoseconds. It exceeds the normal lateness of a timer with millisecond
+/// resolution.
 const ABSENCE_NS_MIN: u64 = 2_000_000;
-/// The longest sleep while the disk writes, in nanoseconds. A completed write has no timestamp, so only a missed
-/// deadline tells a paused core from a slow disk.
+/// The longest time for which the core sleeps while a disk write is in flight, in nanoseconds.
+///
+/// A write's completion has no timestamp, so only a missed deadline distinguishes a paused core from a slow disk.
 const WRITING_SLEEP_NS: u64 = 10_000_000;
-/// The time slices of one read within this many nanoseconds are merged into one piece. The next constant
-/// says how many of the newest pieces are searched for it.
+/// The time slices of one read within this many nanoseconds are merged into one piece. The next constant is the number
+/// of recent pieces that are searched for a piece of the same read.
 const PIECE_NS: u64 = 10_000_000;
 const OPEN_PIECES: usize = 32;
 /// A follower's acknowledgement is recorded only if it took at least this many nanoseconds.
@@ -66,7 +68,7 @@ pub(super) struct Timeline {
     /// The time at which the present turn was due, and the deadline for the next one.
     due: Time,
     deadline: Time,
-    /// The time of the last reading of the thread's time, and all readings with their times.
+    /// The time at which the thread's processor time was last read. The next field holds all readings with their times.
     read_at: Time,
     readings: VecDeque<(Time, u64)>,
     absences: VecDeque<(Time, Time)>,
@@ -165,8 +167,8 @@ impl Timeline {
         }
     }
 
-    /// Returns the follower whose acknowledgement has committed a write, or else the last one that came before
-    /// the write was answered.
+    /// Returns the follower whose acknowledgement committed a write. If there is none, returns the last follower that
+    /// acknowledged before the write was answered.
     pub(super) fn awaited(&self, write: &Answered) -> Option<NodeId> {
         let own = self.acknowledged.iter().filter(|one| {
             one.group == write.group
@@ -177,7 +179,8 @@ impl Timeline {
         awaited.map(|one| one.node)
     }
 
-    /// Returns the pieces of the reads that ran between two times, each with the nanoseconds that it took there.
+    /// Returns the pieces of the reads that ran between two times, each with the nanoseconds that it ran within that
+    /// period.
     pub(super) fn reads(&self, from: Time, to: Time) -> impl Iterator<Item = (&Piece, u64)> {
         self.pieces.iter().filter_map(move |piece| {
             let overlap = piece.ended.min(to).since(piece.began.max(from));
@@ -186,7 +189,7 @@ impl Timeline {
         })
     }
 
-    /// Returns the thread's time at a given time, interpolated between the two nearest readings.
+    /// Returns the thread's processor time at a given time, interpolated between the two nearest readings.
     fn thread_ns_at(&self, at: Time) -> Option<u64> {
         let next = self.readings.partition_point(|(time, _)| *time <= at);
         let (began, before) = *self.readings.get(next.checked_sub(1)?)?;
@@ -197,7 +200,7 @@ impl Timeline {
         Some(before + (after.saturating_sub(before) as f64 * share) as u64)
     }
 
-    /// Fills in what the core did during a request, whose times are set.
+    /// Fills in what the core did during a request. The request's start and end times must already be set.
     pub(super) fn describe(&self, request: &mut SlowRequest) {
         let (began, ended, turns) = (request.began, request.ended, &self.turns);
         let forgotten_until = turns.front().filter(|_| turns.len() == TURNS_MAX);
@@ -229,7 +232,7 @@ impl Timeline {
     }
 }
 
-/// Keeps the longest [`SPANS_MAX`] spans, and returns the length that a further one must exceed.
+/// Keeps the longest [`SPANS_MAX`] spans, and returns the length that a further span must exceed to be kept.
 fn keep_longest(spans: &mut Vec<Span<Activity>>) -> u64 {
     spans.sort_unstable_by_key(|(_, from, to)| std::cmp::Reverse(to.since(*from)));
     spans.truncate(SPANS_MAX);
