@@ -113,8 +113,8 @@ impl Name {
 /// A file's bytes, read in place. They stay valid while a reader holds them, even if the file is
 /// removed.
 ///
-/// The bytes of a chapter never change unless [`Archive::has_lost`] says so, and it is therefore enough
-/// to verify them once. Those of other files may come from the disk again at each access.
+/// The bytes of a chapter never change unless [`Archive::has_lost`] reports a loss, so it is enough to verify them
+/// once. The bytes of other files may be read from the disk again at each access.
 pub type Contents = Arc<dyn AsRef<[u8]> + Send + Sync>;
 
 /// The reason why an archive operation failed.
@@ -133,7 +133,8 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
-    /// Returns the resource that the process lacked, if the file itself is not at fault.
+    /// Returns the resource that the process lacked, such as file descriptors or memory. Returns `None` if the error
+    /// has another cause.
     #[must_use]
     pub const fn shortage(self) -> Option<Shortage> {
         match self {
@@ -152,8 +153,8 @@ fn cause(errno: Errno) -> String {
 pub enum Completion {
     /// The file is durable and has its name.
     Finished(Name, Contents),
-    /// The file could not be written and was discarded. If the name belonged to an earlier file, it
-    /// still refers to either the earlier or the new file.
+    /// The file could not be written and was discarded. If an earlier file had the same name, that name still exists,
+    /// and refers to either the earlier or the new file.
     Failed(Name, ArchiveError),
     /// The removal of the file has ended with this result.
     Removed(Name, Result<(), ArchiveError>),
@@ -185,7 +186,7 @@ impl fmt::Debug for Completion {
 /// [`PIECE_BYTES_MAX`], and returns true if that piece was the last.
 pub type Maker = Box<dyn FnMut(&mut Vec<u8>) -> bool + Send>;
 
-/// A few milliseconds of computation; see [`Archive::offer`].
+/// A few milliseconds of computation to run in the background; see [`Archive::offer`].
 pub type Work = Box<dyn FnOnce() + Send>;
 
 /// The position of a piece in its file.
@@ -202,9 +203,9 @@ pub struct Place {
 pub struct Inheritance {
     /// The parent's snapshot.
     pub snapshot: Name,
-    /// The chapters that the snapshot lists. The earlier ones are inherited as retired files.
+    /// The numbers of the chapters that the snapshot lists. Chapters with lower numbers are inherited as retired files.
     pub chapters: Range<u64>,
-    /// The lowest file number of the index files, which are named like chapters. They are inherited as
+    /// Index files have the same kind of name as chapters, with numbers from this value on. They are inherited as
     /// retired files too.
     pub first_index: u64,
     /// The content of the new group's manifest.
@@ -269,12 +270,11 @@ pub trait Archive {
         Ok(contents)
     }
 
-    /// Returns the bytes that the readers of a chapter hold, if all of them are in memory. A damaged
-    /// file can be written again from them.
+    /// Returns the in-memory copy of a chapter that its readers hold, if that copy is complete. A damaged file can be
+    /// rewritten from the copy.
     fn copy_in_memory(&mut self, name: Name) -> Option<Contents>;
 
-    /// Removes a file before it returns. The removal is not durable, so the file may reappear after
-    /// a crash.
+    /// Removes a file synchronously. The removal is not durable, so the file may reappear after a crash.
     ///
     /// # Errors
     /// Fails if the file exists and cannot be removed.
@@ -303,7 +303,7 @@ pub trait Archive {
         position: Place,
     ) -> Result<(), Vec<u8>>;
 
-    /// Queues a piece like `write`, but at low priority: it may wait for an idle processor. See
+    /// Queues a piece like `write`, but at low priority: the write may wait for an idle processor. See
     /// [`Archive::hurry`].
     ///
     /// # Errors
@@ -322,14 +322,18 @@ pub trait Archive {
     /// or `Failed` follows.
     fn make(&mut self, now_ns: u64, name: Name, maker: Maker);
 
-    /// Offers work to a background thread, which runs it when it is free and then wakes the core. No
-    /// completion follows. Returns false if there is no such thread, as the default does.
+    /// Offers work to a background thread.
+    ///
+    /// The thread runs the work when it is free, and then wakes the core. No completion follows. Returns false if there
+    /// is no such thread. The default implementation always returns false.
     fn offer(&mut self, _work: Work) -> bool {
         false
     }
 
-    /// Offers work that nobody waits for to a thread that runs only on idle processors. It may run much
-    /// later, and the caller must limit how much of it is outstanding. The default drops it.
+    /// Passes low-priority work to a thread that runs only on idle processors.
+    ///
+    /// The work may run much later, so nobody may wait for it, and the caller must limit how much is outstanding. The
+    /// default implementation drops the work.
     fn offer_at_leisure(&mut self, _work: Work) {}
 
     /// Sets whether background work is urgent. Urgent work runs even if it takes processor time
@@ -359,13 +363,13 @@ pub trait Archive {
         self.read(now_ns, name, offset, bytes, token)
     }
 
-    /// Starts to retire a finished file, replacing any retired file of that name. No completion
-    /// follows, and the file may be listed again after a crash. The default leaves it listed.
+    /// Starts to retire a finished file, replacing any retired file of that name. No completion follows, and the file
+    /// may be listed again after a crash. The default implementation leaves the file listed.
     fn retire(&mut self, now_ns: u64, name: Name) {
         let _ = (now_ns, name);
     }
 
-    /// Retires a file before it returns.
+    /// Retires a file synchronously, so that listings no longer show it.
     ///
     /// # Errors
     /// Fails if the file exists and cannot be moved.
@@ -374,22 +378,25 @@ pub trait Archive {
         Ok(())
     }
 
-    /// Starts to remove a retired file. A listed file of that name stays, and no completion follows.
+    /// Starts to remove a retired file. A file of that name that is not retired is left alone. No completion follows.
     fn evict(&mut self, now_ns: u64, name: Name) {
         let _ = (now_ns, name);
     }
 
-    /// Starts to remove all finished files of a group, whether listed or retired. No completion
-    /// follows, but the completion of a later [`Archive::remove`] implies that this removal has ended
-    /// too. The default removes nothing.
+    /// Starts to remove all finished files of a group, whether listed or retired.
+    ///
+    /// No completion follows, but the completion of a later [`Archive::remove`] implies that this removal has ended
+    /// too. The default implementation removes nothing.
     fn remove_group(&mut self, now_ns: u64, group: u64) {
         let _ = (now_ns, group);
     }
 
-    /// Starts to offer a parent group's files, without copying them, to the archive of the core
-    /// that runs a newly split group. `manifest` names the new group's first manifest, for which
-    /// `Finished` or `Failed` follows. If no files are given, the call records that the new group
-    /// must fetch its files from other nodes. The default returns false.
+    /// Starts to hand a parent group's files to a group that was split off it.
+    ///
+    /// The files are offered, without being copied, to the archive of the core that runs the new group. `manifest`
+    /// names the new group's first manifest, and the completion `Finished` or `Failed` follows for that name. If no
+    /// files are given, the call records that the new group must fetch its files from other nodes. The default
+    /// implementation returns false.
     fn hand_down(&mut self, _now_ns: u64, _manifest: Name, _files: Option<Inheritance>) -> bool {
         false
     }
@@ -400,11 +407,11 @@ pub trait Archive {
         Vec::new()
     }
 
-    /// If the caller accepts the files that are offered to a group, moves them into the archive, with
-    /// the manifest last. Otherwise deletes them.
+    /// Accepts or declines the files that `hand_down` has offered to a group. Accepted files are moved into the
+    /// archive, with the manifest last. Declined files are deleted.
     ///
     /// # Errors
-    /// Fails if the disk does. The call can be repeated.
+    /// Fails on a disk error. The call can be repeated.
     fn inherit_now(&mut self, _group: u64, _accepts: bool) -> Result<(), ArchiveError> {
         Ok(())
     }
@@ -414,8 +421,10 @@ pub trait Archive {
         let _ = (now_ns, name);
     }
 
-    /// Returns whether a part of a chapter that had left memory was damaged on the disk, and was read
-    /// as zeros. In that case no result may leave the node any more, and the state must be restored.
+    /// Returns whether a reader got zeros in place of a chapter's bytes, because those bytes were evicted from memory
+    /// and then found damaged on the disk.
+    ///
+    /// In that case the node must send no more results, and must restore its state.
     fn has_lost(&mut self) -> bool {
         false
     }

@@ -18,13 +18,12 @@
 //! - `durable` is the sequence number up to which all blocks were durable when this block was
 //!   written.
 //! - `live` is the oldest segment that was still needed.
-//! - `origin` is the sequence number of this incarnation's first block. Blocks of older
-//!   incarnations are valid only below it.
-//! - `metas` counts the block's metadata records. `turns` counts the block's entries that superseded
-//!   other entries or *restarted* their group, that is, dropped all of the group's earlier entries.
-//!   Both saturate at 255.
-//! - `metas_before` and `turns_before` are the same counts for all earlier blocks, modulo 65,536.
-//!   If a block is lost, they show which kinds of records it held. Version 1 has zeros in all four
+//! - `origin` is the sequence number of this incarnation's first block. A block of an older incarnation is valid only
+//!   if its sequence number is lower.
+//! - `metas` counts the block's metadata records. `turns` counts the block's entries that superseded other entries or
+//!   *restarted* their group. A restart drops all of the group's earlier entries. Both counts saturate at 255.
+//! - `metas_before` and `turns_before` are the same counts for all earlier blocks, modulo 65,536. If a block is lost,
+//!   the counts in the next block show which kinds of records the lost block held. Version 1 has zeros in all four
 //!   counts.
 
 pub mod buffer;
@@ -49,7 +48,7 @@ pub(crate) const BLOCK_MAGIC: [u8; 4] = *b"QBLK";
 /// The block format that this version writes, and the newest that it reads.
 pub(crate) const BLOCK_VERSION: u16 = 2;
 
-/// The first format, which does not count its records by kind.
+/// The first version of the block format, whose header does not count the records by kind.
 const BLOCK_VERSION_UNCOUNTED: u16 = 1;
 
 /// The offset of the first byte that `header_crc` covers.
@@ -114,7 +113,7 @@ impl BlockHeader {
         })
     }
 
-    /// Returns the counts, by kind, of this block's records, unless the header lacks them or they
+    /// Returns the counts, by kind, of this block's records. Returns `None` if the header has no counts or the counts
     /// are saturated.
     pub(crate) fn own(&self) -> Option<Tally> {
         let counts = self.version.get() != BLOCK_VERSION_UNCOUNTED
@@ -166,8 +165,8 @@ pub(crate) fn decode_header(
     fits.then_some(*header)
 }
 
-/// Parses a header like [`decode_header`] when the log's creation time is unknown, by taking it
-/// from the header.
+/// Acts as [`decode_header`] when the log's creation time is unknown. The creation time is taken from the header
+/// itself.
 pub(crate) fn decode_header_unborn(
     from: &[u8],
     life: &Life,

@@ -1,5 +1,4 @@
-//! Encryption at rest: a node's data keys, and the keys for its log and files that are derived from
-//! them.
+//! Encryption at rest: a node's data keys, and the keys that are derived from them for the node's log and files.
 //!
 //! - A data key encrypts nothing directly. Each segment and each file has its own key, which
 //!   HKDF-SHA-256 derives from a data key, a salt and the identity of the segment or file. The salt
@@ -78,7 +77,7 @@ fn expand<'a, L: KeyType>(key: &'a Prk, context: &'a [&'a [u8]], kind: L) -> Okm
     key.expand(context, kind).expect("keys are short")
 }
 
-/// Derives the AES key for one segment, file or keyring, which `context` identifies.
+/// Derives the AES key for the segment, file or keyring that `context` identifies.
 fn derive(key: &Prk, context: &[&[u8]]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::from(expand(key, context, &AES_256_GCM)))
 }

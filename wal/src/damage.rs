@@ -31,7 +31,7 @@ pub enum DamageKind {
     SegmentMissing,
     /// A file that the log once created is missing.
     FileMissing,
-    /// One or more blocks, once durable, cannot be read.
+    /// One or more blocks that had been durable cannot be read.
     Block,
     /// A block is readable, but the headers of some of its records are damaged.
     Records,

@@ -39,8 +39,8 @@ use crate::shortage::Shortage;
 /// Every offset, length and buffer address given to a device is a multiple of this many bytes.
 pub const ALIGNMENT: usize = 4096;
 
-/// The byte that is substituted for unreadable data. A run of it looks neither like a record nor
-/// like unwritten space.
+/// The byte that is substituted for unreadable data. A run of this byte looks neither like a record nor like unwritten
+/// space.
 pub const UNREADABLE: u8 = 0xEE;
 
 /// The operation that failed.
@@ -165,7 +165,8 @@ impl DeviceError {
         }
     }
 
-    /// Returns the resource that the process lacked, if the disk itself is not at fault.
+    /// Returns the resource that the process lacked, such as file descriptors or memory. Returns `None` if the error
+    /// has another cause.
     #[must_use]
     pub const fn shortage(self) -> Option<Shortage> {
         match self {
@@ -242,8 +243,8 @@ pub trait Source {
         buffer: &mut Buffer,
     ) -> Result<(), DeviceError>;
 
-    /// Starts a read in the background (read-ahead). Only a few can be in flight. Returns the
-    /// operation if it cannot be started, and the caller then reads the range when it needs it.
+    /// Starts a read in the background (read-ahead). Only a few can be in flight. Returns the operation if it cannot be
+    /// started. The caller must then read that range synchronously when it needs the data.
     fn read_ahead(&mut self, operation: Operation) -> Result<(), Operation> {
         Err(operation)
     }

@@ -1,5 +1,5 @@
-//! Tests the format against the worked example in `tests/vectors.txt`, and against files with the
-//! compressed bytes of another release.
+//! Tests the format against the worked example in `tests/vectors.txt`, and against compressed files that an earlier
+//! release wrote.
 
 use std::sync::Arc;
 

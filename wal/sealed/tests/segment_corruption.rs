@@ -121,8 +121,8 @@ fn blocks_of_another_place_or_segment_are_named() {
         let at = bytes.as_ptr() as usize - sound.as_ptr() as usize;
         at..at + bytes.len()
     };
-    // Find a block that differs between the two files. Only blocks in which an entry starts contain
-    // a time.
+    // Find a block that differs between the two files. The files differ in their timestamps, and a block contains a
+    // timestamp only if an entry starts in it.
     let blocks = 1..segment.blocks() - 1;
     let number = blocks
         .into_iter()

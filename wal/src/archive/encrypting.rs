@@ -11,8 +11,8 @@ use crate::archive::{Name, PIECE_BYTES_MAX};
 use crate::cipher::DataKeys;
 use crate::cipher::file::{EncryptedFile, Encryptor};
 
-/// Returns the finished and the retired files in an archive's folder, sorted by name. The list is empty if the
-/// folder does not exist.
+/// Returns all finished files in an archive's folder, sorted by name, including the retired ones (old files that normal
+/// listings skip). The list is empty if the folder does not exist.
 ///
 /// # Errors
 /// Fails if the folder cannot be read.
@@ -49,8 +49,8 @@ pub fn listed(folder: &Path) -> io::Result<Vec<(Name, PathBuf)>> {
 /// Returns the disk's error. The file is unchanged in that case.
 pub fn encrypt(path: &Path, name: Name, keys: &DataKeys) -> io::Result<()> {
     let mut clear = File::open(path)?;
-    // Clients control the first bytes of a chapter. They cannot make a plaintext file look
-    // encrypted, because they cannot know the id of a key that was created after the file.
+    // Clients control the first bytes of a chapter, but cannot use that to make a plaintext file look encrypted. They
+    // would need the id of a key that was created after the file.
     match EncryptedFile::open(clear.try_clone()?, Some(name)).and_then(|it| it.with_keys(keys)) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::EBADMSG | libc::ENOKEY)) => {}
         other => return other.map(drop),

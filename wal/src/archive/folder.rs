@@ -1,19 +1,18 @@
 //! The archive that is used in production: a folder and two background threads for each core.
 //!
-//! One thread produces the contents of files, and another does the disk I/O. Each passes work that
-//! can wait to a worker with idle priority.
+//! The *producer thread* generates the contents of files in pieces, and the *I/O thread* does the disk I/O. Each passes
+//! its non-urgent work to a worker thread with idle priority.
 //!
-//! - A file is written as `NAME.partial`, flushed and renamed, and its folder is flushed, before it
-//!   is reported as finished.
+//! - A file is written as `NAME.partial`, flushed and renamed. It is reported as finished only after its folder has
+//!   been flushed too.
 //! - If a step fails, the new file is removed, because nobody can know what a failed flush wrote. A
 //!   name that referred to a file before the failure still refers to a file afterwards.
 //! - Finished files never change, and readers keep the bytes of a removed file.
-//! - The readers of a chapter get its [copy in memory](crate::mapping::cache), which is the buffer
-//!   from which it was written, or into which it was read completely. Later damage on the disk never
-//!   changes these bytes unnoticed.
+//! - The readers of a chapter (a finished part of a group's state) get a [copy in memory](crate::mapping::cache). That
+//!   copy is the buffer from which the file was written, or into which the whole file was read. Later damage on the
+//!   disk never changes these bytes unnoticed.
 //! - Snapshots and sealed segments are mapped, and their readers verify what they read.
-//! - Files are written and deleted in small steps, because the log writes that clients wait for go
-//!   to the same disk.
+//! - Files are written and deleted in small steps, so that they do not delay the write-ahead log on the same disk.
 //! - With keys, every file is encrypted. Callers see plaintext bytes and lengths.
 //! - The threads end when the last archive and the last handle are dropped.
 
@@ -64,13 +63,13 @@ const SET_ASIDE: &str = "set-aside";
 /// The limit on queued bytes for low-priority writes. It is small because all other jobs of the I/O
 /// thread wait behind these writes.
 const LEISURE_BYTES_MAX: usize = 512 << 10;
-/// The longest pause before a step of producing a file while processors are busy. Steps of half a
-/// millisecond thus use a tenth of a busy processor.
+/// The longest pause before each step of generating a file, while processors are busy. A step takes about half a
+/// millisecond, so generating files then uses a tenth of a processor.
 const MAKING_PAUSE_MAX: Duration = Duration::from_millis(5);
-/// The pause between two truncation steps of deleted files while the I/O thread has no other job.
+/// Deleted files are truncated in steps. This is the pause between two steps while the I/O thread has no other job.
 const CUT_PAUSE: Duration = Duration::from_millis(1);
-/// The pause after which an idle I/O thread checks the SIGBUS handler, and whether deleted files still
-/// have readers.
+/// The interval at which an idle I/O thread checks that the SIGBUS handler is still installed, and whether deleted
+/// files still have readers.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 
 fn fault(error: &io::Error) -> ArchiveError {
@@ -162,7 +161,7 @@ struct FolderState {
     hurries: AtomicBool,
     answers: Sender<Completion>,
     wake: Option<Waker>,
-    /// The mappings of files by name. An entry may outlive its mapping.
+    /// The memory mappings of files, by name. They are weak references, so an entry may outlive its mapping.
     read: Mutex<FxHashMap<Name, Weak<Mapping>>>,
     /// A counter that makes the temporary names of deleted files unique.
     gone: AtomicU64,
@@ -181,8 +180,8 @@ impl FolderState {
         self.hurries.load(Ordering::Relaxed)
     }
 
-    /// Counts a piece as queued. Returns it as an error if the queue is not empty and would exceed
-    /// `most` bytes.
+    /// Adds a piece to the count of queued bytes. Returns the piece as an error if the queue is not empty and would
+    /// exceed `most` bytes.
     fn admit(&self, piece: Vec<u8>, most: usize) -> Result<Vec<u8>, Vec<u8>> {
         debug_assert!(piece.len() <= PIECE_BYTES_MAX, "a piece is bounded");
         let waiting = self.waiting.load(Ordering::Acquire);
@@ -236,8 +235,8 @@ impl FolderState {
         self.keys.as_ref().map(open).transpose()
     }
 
-    /// Returns the mapping of a finished file, which all its readers share. Reads all of a chapter or
-    /// a snapshot, and reports the progress to `has_read`.
+    /// Returns the mapping of a finished file, which all its readers share. If the file is a chapter or a snapshot,
+    /// reads it completely and reports the progress to `has_read`.
     fn open(&self, name: Name, has_read: &mut dyn FnMut(u64)) -> io::Result<Arc<Mapping>> {
         let mut readers = self.readers();
         let map = match readers.get(&name).and_then(Weak::upgrade) {
@@ -257,7 +256,7 @@ impl FolderState {
         Ok(map)
     }
 
-    /// Opens the file at `path`, which has this name or is about to get it.
+    /// Opens the file at `path`. `name` is the file's name in the archive, or the name that it is about to get.
     fn stored(&self, path: &Path, name: Name) -> io::Result<Stored> {
         let file = File::open(path)?;
         let Some(keys) = &self.keys else {
@@ -306,7 +305,7 @@ pub struct FolderArchive {
     state: Arc<FolderState>,
     answers: Receiver<Completion>,
     reads: usize,
-    /// The archives of all cores of the node, in their order.
+    /// The archive folders of all cores of the node, indexed by core number.
     all_cores: Vec<PathBuf>,
     offers_seen: Option<u64>,
 }
@@ -357,7 +356,7 @@ impl FolderArchive {
         })
     }
 
-    /// Sets the archives of all cores of the node, of which there is at least one.
+    /// Sets the archive folders of all cores of the node, indexed by core number. The list must not be empty.
     #[must_use]
     pub fn among(mut self, all_cores: Vec<PathBuf>) -> Self {
         self.all_cores = all_cores;
@@ -411,8 +410,8 @@ impl Archive for FolderArchive {
                 fs::remove_file(entry.path()).map_err(failed)?;
             }
         }
-        // A process that was killed may have renamed a file without flushing the folder. Callers
-        // remove older files because of the ones listed here, so these names must be durable.
+        // A killed process may have renamed a file without flushing the folder. Callers delete the older files that the
+        // listed files supersede, so the listed names must be durable first.
         sync_dir(&self.state.path).map_err(failed)?;
         found.sort_unstable();
         Ok(found)
@@ -589,8 +588,8 @@ fn work(commands: &Receiver<Job>, idle: &mut Idle) {
     let mut leaving = Departures::default();
     let mut is_cutting = false;
     loop {
-        // This thread reads no mapped file, so it can reinstall our SIGBUS handler for a core that
-        // is stuck in another program's handler.
+        // This thread never reads a mapped file, so it cannot be stuck in a fault. It can therefore reinstall our
+        // SIGBUS handler while a core is stuck in a foreign handler.
         mapping::handler::keep();
         let pause = if is_cutting { CUT_PAUSE } else { IDLE_PAUSE };
         let Job { state, command } = match commands.recv_timeout(pause) {
@@ -709,7 +708,8 @@ fn perform(
     }
 }
 
-/// Removes a retired file. A reader may still have mapped it, so it is not truncated in steps.
+/// Removes a retired file. A reader may still have the file mapped, so the file is unlinked at once instead of being
+/// truncated in steps.
 fn evict(state: &FolderState, name: Name) {
     if fs::remove_file(retired::path(&state.path, name)).is_ok() {
         retired::tidy(&state.path, name);
@@ -755,14 +755,14 @@ fn finish(
     name: Name,
     draft: Option<Draft>,
 ) -> io::Result<Contents> {
-    // The steps that need a descriptor or a mapping come before the rename, so that running out of
-    // either leaves an earlier file of this name untouched.
+    // Get the file descriptor and the mapping before the rename. If the process has run out of either, an earlier file
+    // of this name then stays untouched.
     let (partial, path) = (partial_path(state, name), state.path_of(name));
     let map = state.map(state.stored(&partial, name)?, draft)?;
     let folder = File::open(&state.path)?;
     let is_replacing = path.try_exists()?;
-    // A hard link keeps the replaced file, so that it can be truncated in small steps. Without the
-    // link, the rename frees it at once.
+    // Keep a hard link to the replaced file, so that the file can be truncated in small steps. Without the link, the
+    // rename would free all its space at once.
     let out = state.removal_path(name);
     let has_second_name = fs::hard_link(&path, &out).is_ok();
     let named = rename(state, name, &map).and_then(|held| folder.sync_all().map(|()| held));
@@ -789,7 +789,7 @@ fn rename(state: &FolderState, name: Name, map: &Arc<Mapping>) -> io::Result<Wea
     Ok(held.unwrap_or_default())
 }
 
-/// Moves a file into the subfolder `SET_ASIDE`, under its name and the first number that is free.
+/// Moves a file into the subfolder `SET_ASIDE`. Its name there is its old name plus the first unused number.
 fn set_aside(state: &FolderState, name: Name) -> io::Result<()> {
     let folder = state.path.join(SET_ASIDE);
     crate::private::create_dir_all(&folder)?;
@@ -827,7 +827,7 @@ fn unless_missing(removed: io::Result<()>) -> Result<(), ArchiveError> {
     }
 }
 
-/// Reads a part of a file. If `may_end`, the part is shortened to what the file has.
+/// Reads a part of a file. If `may_end` is true, the range is cut off at the end of the file.
 fn read(
     state: &FolderState,
     name: Name,

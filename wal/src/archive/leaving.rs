@@ -53,8 +53,8 @@ impl Departures {
         });
     }
 
-    /// Truncates one file by one slice, or removes its rest. Returns false if no file is left that
-    /// has no readers.
+    /// Truncates one file by one slice, or removes what is left of it. Returns false if the queue is empty, or if every
+    /// queued file still has readers.
     pub(crate) fn cut(&mut self) -> bool {
         for _ in 0..self.queue.len() {
             let Some(mut leaving) = self.queue.pop_front() else {

@@ -47,15 +47,15 @@ impl Pending {
             Self::Retire(name) => Self::Retire(*name),
             Self::Evict(name) => Self::Evict(*name),
             Self::RemoveGroup(group) => Self::RemoveGroup(*group),
-            // Drop the reference to the other core's store, because a copy of this disk must not write
-            // there.
+            // Drop the reference to the other core's store, so that a copy of this simulated disk cannot write to that
+            // store.
             Self::HandDown(_, manifest, files) => Self::HandDown(None, *manifest, files.clone()),
         }
     }
 }
 
-/// The files that are offered to a newly split group, each with whether it is retired. `None` means
-/// that files must never be offered to that group.
+/// The files that are offered to a newly split group, each with a flag that is true if the file is retired. `None`
+/// means that files must never be offered to that group.
 type Offer = Option<Vec<(Name, Arc<Vec<u8>>, bool)>>;
 
 #[derive(Debug, Default)]
@@ -80,10 +80,10 @@ struct Inner {
     set_aside: Vec<Name>,
     /// The bytes that the readers of each chapter were given, until they are evicted.
     copies: BTreeMap<Name, Weak<Vec<u8>>>,
-    /// The newest version of each chapter, used only with the planted bug that makes readers see
-    /// the disk instead of a verified copy.
+    /// The newest version of each chapter. It is used only when a test plants the bug that makes readers see the disk
+    /// instead of a verified copy.
     mapped: BTreeMap<Name, Arc<Version>>,
-    /// For each of the next reads, the number that selects a bit to flip in its result.
+    /// The pending read faults. Each number selects the bit to flip in the result of one future read.
     misreads: Vec<u64>,
 }
 
@@ -162,7 +162,7 @@ impl MemoryStore {
         self.lock().full = full;
     }
 
-    /// Lets `opens` more files be opened, and fails every later open with this shortage.
+    /// Lets `opens` more files be opened. Every later open fails as if the process lacked the resource `shortage`.
     ///
     /// Opening, finishing and reading a file each count as one open. The shortage outlasts crashes
     /// and ends with [`MemoryStore::end_shortage`].
@@ -195,7 +195,7 @@ impl MemoryStore {
         self.lock().misreads.push(roll);
     }
 
-    /// Cancels the flipped bits that no read has returned yet.
+    /// Cancels the bit flips that `misread` has scheduled and that have not happened yet.
     pub fn end_misreads(&self) {
         self.lock().misreads.clear();
     }
@@ -227,8 +227,7 @@ impl MemoryStore {
         self.lock().pending.iter().find(is_awaited).map(|one| one.0)
     }
 
-    /// Simulates a power failure. A prefix of the pending steps, whose length is drawn from the
-    /// seed, takes effect.
+    /// Simulates a power failure. Only the first few pending steps take effect, and the seed determines how many.
     pub fn crash(&self, seed: u64) {
         let mut inner = self.lock();
         inner.life += 1;
@@ -325,7 +324,7 @@ impl MemoryStore {
         inner.partials.clear();
     }
 
-    /// Adds those finished files of `other` whose names are wanted.
+    /// Adds the finished files of `other` whose names `is_wanted` accepts.
     pub fn add_files_of(&self, other: &Self, is_wanted: impl Fn(Name) -> bool) {
         let (mut inner, other) = (self.lock(), other.lock());
         let files = other.files.iter().filter(|(name, _)| is_wanted(**name));
@@ -545,7 +544,7 @@ fn whole(mut pieces: Vec<Vec<u8>>) -> Vec<u8> {
 }
 
 impl MemoryArchive {
-    /// Sets the stores of all cores of the node, in their order.
+    /// Sets the stores of all cores of the node, indexed by core number.
     #[must_use]
     pub fn among(self, all_cores: Vec<MemoryStore>) -> Self {
         Self { all_cores, ..self }
@@ -559,7 +558,7 @@ impl MemoryArchive {
         inner.map(|mut inner| inner.queue(now_ns, read)).is_some()
     }
 
-    /// Locks the store. Returns `None` if a crash or a newer archive has ended this archive.
+    /// Locks the store. Returns `None` if a crash or a newer archive has invalidated this archive.
     fn alive(&self) -> Option<MutexGuard<'_, Inner>> {
         let inner = self.store.lock();
         (inner.life == self.life).then_some(inner)

@@ -25,8 +25,8 @@ const LARGE_PAGE_BYTES: usize = 2 << 20;
 /// The allocation that the memory came from, which decides how it is freed.
 enum Owner {
     Allocator(Layout),
-    /// The buffer is a part of a mapping that it shares with other buffers. The last of them unmaps
-    /// it.
+    /// The buffer is a part of a mapping that it shares with other buffers. The mapping is unmapped when the last of
+    /// these buffers is dropped.
     Mapping(#[expect(dead_code, reason = "held, not read")] Arc<MmapMut>),
 }
 
@@ -36,7 +36,7 @@ pub struct Buffer {
     address: NonNull<u8>,
     bytes: usize,
     owner: Owner,
-    /// The index under which the buffer is registered with io_uring, if it is.
+    /// The buffer's index among the buffers registered with io_uring, or `None` if it is not registered.
     pub(crate) registered: Option<u16>,
 }
 

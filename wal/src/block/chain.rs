@@ -1,7 +1,7 @@
 //! Computes a block's `records_crc`, the CRC-32 over the `header_crc` words of its records.
 //!
-//! This is on the hot path. The words are buffered before they are hashed, because a call for four
-//! bytes costs about as much as a call for many.
+//! This is on the hot path. The words are buffered before they are hashed, because hashing four bytes costs about as
+//! much as hashing many.
 
 use crc32fast::Hasher;
 

@@ -2,14 +2,14 @@
 
 use crate::record::Kind;
 
-/// The counts, modulo 65,536, of the two kinds of records whose loss would make older records look
+/// Counts, modulo 65,536, of two kinds of records. Losing a record of either kind would make older records look
 /// current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Tally {
     /// The number of metadata records.
     pub(crate) metas: u16,
-    /// The number of entries that superseded other entries or restarted their group, which drops all
-    /// its earlier entries.
+    /// The number of entries that superseded other entries or restarted their group. A restart drops all of the group's
+    /// earlier entries.
     pub(crate) turns: u16,
 }
 

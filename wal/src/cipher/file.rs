@@ -186,8 +186,8 @@ impl EncryptedFile {
         let bytes = clear_bytes(file.metadata()?.len()).ok_or_else(damaged)?;
         let mut header = Header::new_zeroed();
         file.read_exact_at(header.as_mut_bytes(), 0)?;
-        // A group that was split off inherits its parent's chapters, and the parent's snapshot as its
-        // snapshot 1. The headers of these files still name the older group.
+        // A group that was split off inherits its parent's chapters, and gets the parent's snapshot as snapshot number
+        // 1. The headers of these files still name the older group.
         let is_inherited = |name: Name| {
             header.group < name.group
                 && header.kind == name.kind as u32
@@ -308,8 +308,8 @@ impl Decryptor {
             .filter(|end| *end <= self.bytes());
         let end = end.ok_or(io::ErrorKind::UnexpectedEof)?;
         let chunk = CHUNK_BYTES as u64;
-        // A read that reaches the end includes the last chunk even if it is empty, because only that
-        // chunk proves that the file was not truncated.
+        // A read that reaches the end of the file includes the last chunk even if that chunk is empty, because only
+        // that chunk proves that the file was not truncated.
         let chunks = if end == self.bytes() {
             self.stored.chunks()
         } else {

@@ -27,8 +27,9 @@ struct Header {
     wrapped_bytes: U32,
 }
 
-/// The progress of a node's migration to encryption, which decides what plaintext the node still
-/// accepts. The keyring's tag covers the stage, so nobody can change it without the keys.
+/// The stage of a node's migration to encryption, which determines what plaintext the node still accepts.
+///
+/// The keyring's authentication tag covers the stage, so nobody can change the stage without the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// Existing files are still being encrypted.
@@ -155,7 +156,8 @@ impl<'a> StoredKeyring<'a> {
         })
     }
 
-    /// Returns the edition. Of two copies, the one with the higher edition is current.
+    /// Returns the keyring's edition, which is its version number. Of two copies, the one with the higher edition is
+    /// current.
     #[must_use]
     pub const fn edition(&self) -> u64 {
         self.header.edition.get()

@@ -5,14 +5,13 @@
 //! stored payload   payload and its u32 CRC-32, encrypted | 4 B key id | 12 B salt | 12 B nonce | 16 B tag
 //! ```
 //!
-//! - A key serves one segment during one opening of the log, and each opening has a new salt. An
-//!   offset that is written again after a crash, in a restored image or in a copy therefore uses a
-//!   different key.
+//! - A key serves one segment during one *opening* of the log, which lasts until the log is closed. Each opening has a
+//!   new salt. So a different key is used when an offset is written again after a crash, in a restored disk image, or
+//!   in a copy of the log.
 //! - The authentication tag also covers the record's offset, its header and its head (the small opaque
 //!   part next to the payload).
-//! - The nonce is an HMAC of those fields and of the payload's checksum. A repair therefore
-//!   reproduces the same bytes. Clones of a running process that write different records at the
-//!   same offset use different nonces.
+//! - The nonce is an HMAC of those fields and of the payload's checksum. A repair therefore reproduces the same bytes.
+//!   If a running process is cloned, and the clones write different records at the same offset, their nonces differ.
 //! - An append allocates nothing, because it is on the hot path.
 
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
@@ -39,7 +38,7 @@ struct Trailer {
     tag: [u8; TAG_BYTES],
 }
 
-/// The keys and the salt for one opening of a log.
+/// The keys and the salt that are used from one opening of a log until it is closed.
 #[derive(Debug, Clone)]
 pub struct LogKeys {
     keys: DataKeys,
@@ -164,12 +163,12 @@ pub(crate) struct LogCipher {
     life: Life,
     writing: Option<Box<SegmentKey>>,
     reading: Option<Box<SegmentKey>>,
-    /// For each time that the log was opened, the inputs of its key derivation, with the segment and
-    /// offset from which they apply, in log order.
+    /// One element for each time that the log was opened, in log order. It has the segment and offset at which that
+    /// opening began to write, and the inputs from which its keys are derived.
     openings: Vec<((u64, u32), Derivation)>,
     /// The buffer that holds the most recently decrypted payload.
     payload: Vec<u8>,
-    /// True if an intact record was found whose data key is missing.
+    /// True if an intact record was found that is encrypted with a missing data key.
     pub(crate) lacks_key: bool,
 }
 
@@ -196,8 +195,8 @@ impl LogCipher {
         }
     }
 
-    /// Records that the key derivation of the current opening applies from the given segment and offset
-    /// on.
+    /// Records that the records from the given segment and offset on are encrypted with the keys of the current opening
+    /// of the log.
     pub(crate) fn begin(&mut self, segment: u64, offset: u32) {
         let own = self.keys.as_ref().map(|keys| ((segment, offset), keys.own));
         self.openings.extend(own);
@@ -272,8 +271,7 @@ impl LogCipher {
             self.openings.push((position, derivation));
         }
         let payload_crc = u32::from_le_bytes(*crc);
-        // The original checksum also detects corruption that happened between the client and the
-        // encryption.
+        // Check the payload's original checksum too, because it detects corruption that happened before the encryption.
         (crc32fast::hash(payload) == payload_crc).then_some(Record {
             payload,
             payload_crc,

@@ -1,5 +1,4 @@
-//! The folder of a log, with its numbered segment files, which one process opens once and keeps
-//! open.
+//! The folder of a log, with its numbered segment files. One process opens the files once and keeps them open.
 //!
 //! - A file gets its final name only after it is durably filled with zeros, so a partial file is
 //!   never visible.
@@ -24,9 +23,8 @@ use crate::shortage::Shortage;
 /// The size in bytes of each write of zeros when a new file is filled while the log is idle.
 const FILL_BYTES: usize = 1 << 20;
 
-/// The size in bytes of each write of zeros while the log is in use. Each slice is made durable
-/// before the next, because a durable write of the log must wait for everything in the device's
-/// cache.
+/// The size in bytes of each write of zeros while the log is in use. Each slice is made durable before the next,
+/// because any data left in the device's cache would delay the log's next durable write.
 const FILL_SLICE_BYTES: usize = 256 << 10;
 
 pub(crate) const LOCK_NAME: &str = "lock";
@@ -49,7 +47,7 @@ pub(crate) struct Folder {
     pub(crate) direct: bool,
     files: Vec<Option<Arc<File>>>,
     pub(crate) lock: Lock,
-    /// The storage for the watermarks, until the log takes it.
+    /// The file for the watermarks, which record how far the log was durable. It is held here until the log takes it.
     watermarks: Option<Box<dyn MarkStore>>,
 }
 
@@ -82,8 +80,8 @@ impl Folder {
             folder.open_slot(slot)?;
         }
         folder.watermarks = match open_watermarks(path) {
-            // A log can work without its watermark file. But if the process only lacks descriptors,
-            // memory or permissions, fail instead of losing the watermarks.
+            // A log can work without its watermark file. But if the open failed only for lack of descriptors, memory or
+            // permissions, fail instead of running without the watermarks.
             Err(error) if Shortage::of_io(&error).is_some() => return Err(open(error)),
             opened => opened.ok(),
         };
@@ -250,8 +248,10 @@ impl Maker {
     }
 }
 
-/// Makes a copy-on-write file system (btrfs) overwrite this file in place: its space is allocated
-/// once, and blocks have their own checksums. Other file systems ignore the request.
+/// Makes a copy-on-write file system (btrfs) overwrite this file in place.
+///
+/// The log needs no copy-on-write, because it allocates its space once and checksums its own blocks. Other file systems
+/// ignore the request.
 fn keep_in_place(file: &File) {
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::ioctl_getflags(file)
@@ -260,8 +260,8 @@ fn keep_in_place(file: &File) {
     let _ = file;
 }
 
-/// Opens a file, for direct I/O if `direct` is set and the file system supports it; returns whether
-/// it does.
+/// Opens a file, with direct I/O if `direct` is true and the file system supports it. Also returns whether direct I/O
+/// is in use.
 fn open_file(path: &Path, flags: OFlags, direct: bool) -> io::Result<(File, bool)> {
     let flags = flags | OFlags::CLOEXEC;
     let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP;

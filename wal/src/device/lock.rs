@@ -1,4 +1,4 @@
-//! The lock that keeps a second user out of a log's folder.
+//! The lock that ensures that a log's folder is open only once at a time.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
@@ -43,8 +43,8 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Unlock explicitly. Closing the descriptor is not enough, because a child that another thread
-        // has just forked holds a copy of it until `exec`.
+        // Unlock explicitly. Closing the descriptor is not enough, because a child that another thread has just forked
+        // holds a copy of the descriptor until `exec`.
         if !self.is_left_to_copies {
             let _ = flock(&self.file, FlockOperation::Unlock);
         }

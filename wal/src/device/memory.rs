@@ -42,7 +42,7 @@ pub enum Crash {
     Prefix(usize),
     /// The writes whose bit is set survive.
     Subset(u64),
-    /// For `Torn(n, k)`, the first `n` writes survive, and the first `k` sectors of the next write.
+    /// For `Torn(n, k)`, the first `n` writes survive, and so do the first `k` sectors of the next write.
     Torn(usize, usize),
     /// For `TornFront(n, k)`, everything survives except the first `k` sectors of write `n`.
     TornFront(usize, usize),
@@ -59,7 +59,7 @@ pub enum Fault {
     Enospc,
     /// The write is reported as durable, but lost.
     Lost,
-    /// The write is reported as durable, but lands this many bytes further on.
+    /// The write is reported as durable, but lands this many bytes after its intended offset.
     Misdirected(u64),
 }
 
@@ -78,8 +78,8 @@ struct Written {
     slot: u32,
     offset: u64,
     bytes: u64,
-    /// `order` is the write's number among all operations. `begun` is the number of operations that
-    /// had been started when it became durable.
+    /// `order` is the write's sequence number among all operations. `begun` is the number of operations that had been
+    /// started when this write became durable.
     order: u64,
     begun: u64,
     /// The number of durable writes up to and including this one.

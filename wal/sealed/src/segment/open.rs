@@ -1,5 +1,5 @@
-//! Opens a segment by validating its header, envelope (fixed-size trailer) and footer, and their
-//! consistency.
+//! Opens a segment. Validates its header, footer and envelope (the fixed-size trailer), and checks that they agree with
+//! each other.
 //!
 //! - The footer is parsed only after its length, checksum and version have been checked. It is
 //!   validated once.
@@ -115,8 +115,8 @@ fn check_envelope(file: &[u8], seed: Seed, known: Known) -> Result<(Envelope, us
 fn are_blocks_in_order(footer: &ArchivedFooter, end: u64) -> bool {
     let (mut offset, mut next) = (SEGMENT_HEADER_BYTES as u64, footer.first.to_native());
     for row in footer.blocks.iter() {
-        // A block that continues an entry has `first` one below `next`, which `first_begin`
-        // accounts for.
+        // If a block continues an entry from the previous block, its `first` is `next - 1`. `first_begin` accounts for
+        // that.
         let sound = row.offset.to_native() == offset
             && row.continues <= 1
             && row.first_begin() == next

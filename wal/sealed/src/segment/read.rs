@@ -1,8 +1,7 @@
 //! Reads a sealed segment in place, and provides its entries, terms and times.
 //!
-//! A block is verified each time it is read: its header against the footer, and its stored and
-//! decompressed bytes against their checksums. A damage report names the block and the entries that
-//! it overlaps.
+//! A block is verified each time it is read. Its header is compared with the footer, and its bytes are checksummed both
+//! before and after decompression. A damage report names the block and the entries that it overlaps.
 
 use std::sync::Arc;
 
@@ -26,7 +25,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
     /// Opens a segment. The cost is proportional to its number of blocks.
     ///
     /// # Errors
-    /// Returns the damage of the header, the footer or the envelope.
+    /// Returns a damage report if the header, the footer or the envelope is damaged.
     pub fn open(bytes: B) -> Result<Self, Damage> {
         open::open(bytes)
     }
@@ -128,7 +127,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
     /// Returns the entry at an index, or `None` if the index is outside the segment.
     ///
     /// # Errors
-    /// Returns the damage of a block that holds a part of the entry.
+    /// Returns a damage report if a block that holds a part of the entry is damaged.
     pub fn entry(&self, index: u64) -> Result<Option<OwnedEntry>, Damage> {
         if index < self.first() || index > self.last() {
             return Ok(None);
@@ -176,9 +175,10 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         Ok((number < self.blocks()).then_some(number))
     }
 
-    /// Checks the stored bytes of every block against their checksum. This finds what a disk has
-    /// changed since the segment was written, and costs far less than [`Self::verify`], which also
-    /// decompresses and hashes them.
+    /// Checks the stored bytes of every block against their checksum.
+    ///
+    /// This finds corruption that happened on the disk after the segment was written. It costs far less than
+    /// [`Self::verify`], which also decompresses and hashes the blocks.
     ///
     /// # Errors
     /// Returns the first damage that it finds.

@@ -29,7 +29,7 @@ pub struct Entry<'a> {
     pub head: &'a [u8],
     /// The large opaque part, at most `ENTRY_PAYLOAD_MAX` bytes.
     pub payload: &'a [u8],
-    /// CRC-32 (IEEE) of `payload`, computed by its author.
+    /// The CRC-32 (IEEE) of `payload`, as computed by whoever created the payload.
     pub payload_crc: u32,
 }
 

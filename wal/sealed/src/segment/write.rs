@@ -47,13 +47,13 @@ pub struct SegmentWriter {
     raw: Raw,
     time_least: u64,
     time_most: u64,
-    /// The number of payload bytes taken so far, while an entry is only partly taken.
+    /// The number of payload bytes that the writer has consumed of the current entry, or `None` between entries.
     part: Option<usize>,
     next: u64,
     offset: u64,
     footer: Footer,
-    /// The encoded footer and envelope, and the number of their bytes already written. It is set
-    /// once `finish` has been called.
+    /// The encoded footer and trailer, and how many of their bytes have been written. This is `None` until `finish` is
+    /// called.
     tail: Option<(Vec<u8>, usize)>,
 }
 

@@ -1,5 +1,5 @@
-//! A worker thread that runs background steps only on idle processors, so that requests never wait
-//! for them.
+//! A worker thread that runs small steps of background work only on idle processors, so that requests never wait for
+//! that work.
 //!
 //! - The worker runs under `SCHED_IDLE`, which an unprivileged thread cannot leave. The calling thread
 //!   therefore keeps its normal priority. If a step is urgent or the worker is starved, the calling
@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// The time that a step may take on average, including waits for the disk and for bursts of
-/// requests.
+/// The average time allowed for one step, including waits for the disk and for bursts of requests. Time beyond that
+/// counts as delay.
 const ALLOWED: Duration = Duration::from_millis(10);
 
 /// The accumulated delay, in multiples of `ALLOWED`, at which the worker counts as starved.
@@ -26,8 +26,8 @@ const STARVED_DELAY: u32 = 50;
 /// is short because the processors may still be busy.
 const RETRY_DELAY: u32 = 5;
 
-/// The number of steps that the caller runs itself after an urgent step or a starved worker. They
-/// cover up to a second of heavy load.
+/// The number of steps that the caller runs itself after a step was urgent or the worker was starved. Under heavy load,
+/// these steps last up to a second.
 const OWN_STEPS: u32 = 64;
 
 /// The handle of an idle-priority worker. The worker ends when the handle is dropped.
@@ -41,8 +41,8 @@ pub(super) struct Idle {
 }
 
 impl Idle {
-    /// Starts the worker. When the caller has to run a step itself that is not urgent, it first
-    /// waits up to `pause_max` for an idle processor.
+    /// Starts the worker. Before the caller runs a non-urgent step itself, it waits up to `pause_max` for an idle
+    /// processor.
     pub(super) fn start(name: &str, pause_max: Duration) -> io::Result<Self> {
         let (steps, offered) = channel::<Box<dyn FnOnce() + Send>>();
         thread::Builder::new().name(name.to_owned()).spawn(|| {
@@ -57,7 +57,8 @@ impl Idle {
         })
     }
 
-    /// Returns the worker's queue, for steps that nobody waits for. It keeps the worker running.
+    /// Returns the worker's queue, for steps that nobody waits for. The worker keeps running while the returned sender
+    /// exists.
     pub(super) fn queue(&self) -> Sender<Box<dyn FnOnce() + Send>> {
         self.steps.clone()
     }
@@ -75,7 +76,7 @@ impl Idle {
         if self.own_steps > 0 {
             self.own_steps -= 1;
             if !self.pause_max.is_zero() {
-                // The step runs next, whether a processor became idle or the pause ran out.
+                // Wait until a processor is idle or the pause ends. The step runs next in either case.
                 let _ = self.offer(|| ()).recv_timeout(self.pause_max);
             }
             return step();

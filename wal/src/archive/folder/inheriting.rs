@@ -1,4 +1,5 @@
-//! Passes the files of a group to the group that was split off it, which another core may run.
+//! Passes the files of a group to the group that was split off it, and which may run on another core. The parent's core
+//! makes an *offer* of the files, and the new group's core accepts it.
 //!
 //! ```text
 //! offered/{group}.partial/   an offer that is being made
@@ -24,7 +25,7 @@ use crate::cipher::file::Encryptor;
 /// The subfolder of an archive in which other cores offer files.
 pub const OFFERED: &str = "offered";
 
-/// The number of offers that this process has made, which saves the cores from polling their folders.
+/// The number of offers that this process has made. Cores watch this counter, so that they need not poll their folders.
 static OFFERS: AtomicU64 = AtomicU64::new(0);
 
 /// Offers a parent group's files to a newly split group, whose archive is at `to`.
@@ -126,8 +127,10 @@ fn share(path: &Path, link: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns the groups with an offer. `seen` holds the value that `OFFERS` had when this archive was last
-/// found to have no offer. The folder is not listed again until that counter changes.
+/// Returns the newly split groups to which files have been offered.
+///
+/// `seen` holds the value that `OFFERS` had when this archive was last found to have no offer. The folder is not listed
+/// again until that counter changes.
 pub(super) fn heirs(archive: &Path, seen: &mut Option<u64>) -> Vec<u64> {
     let offers = Some(OFFERS.load(Ordering::Acquire));
     if *seen == offers {

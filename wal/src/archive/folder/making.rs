@@ -4,8 +4,8 @@
 //! - Groups are served round-robin. The files of one group are produced one after the other.
 //! - Steps run only on idle processors, so that requests come first, unless a core has declared its
 //!   work urgent.
-//! - Work that a core offers runs between two pieces. It runs at normal priority, because the core cannot
-//!   take it back once it has begun.
+//! - A core may also pass other computations to this thread, which runs them between two pieces. They run at normal
+//!   priority, because the core cannot take a computation back once it has begun.
 //! - Only a few pieces are in flight at a time, and their buffers are reused.
 //! - The command to discard a file is queued after the file's last produced piece, so that no piece
 //!   arrives after it.
@@ -21,7 +21,7 @@ use crate::archive::{Maker, Name, PIECE_BYTES_MAX, Place, Work};
 /// The size in bytes at which a piece is complete. Smaller writes cost much more for each byte.
 const PIECE_BYTES: usize = PIECE_BYTES_MAX;
 
-/// The buffers of one piece, each with the output of one step. They go to the I/O thread as they are,
+/// The buffers that form one piece of a file. Each holds the output of one step. The I/O thread gets them separately,
 /// because joining them would copy the whole file.
 type Parts = [Vec<u8>; 8];
 

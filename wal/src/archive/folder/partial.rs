@@ -1,7 +1,9 @@
-//! A file that is being written.
+//! An archive file that is still being written, piece by piece. The pieces come from a core, or from the *producer
+//! thread*, which generates files in the background.
 //!
-//! A chapter is written from the buffer that its readers get, so they never depend on what the disk
-//! returns. Unless it is encrypted, it bypasses the page cache where the file system allows that.
+//! A chapter (a finished part of a group's state) is written from the same buffer that its readers later get, so the
+//! readers never depend on what the disk returns. An unencrypted chapter is written with direct I/O if the file system
+//! allows that.
 
 use std::fs::File;
 use std::io;
@@ -26,7 +28,7 @@ pub(super) struct Partial {
     output: Output,
     /// The copy in memory, if the file is a chapter.
     draft: Option<Draft>,
-    /// True if the pieces come from the producer thread, and false if they come from a core.
+    /// True if the archive's background thread generates the file's content, and false if a core supplies it.
     pub(super) is_made: bool,
 }
 
@@ -61,7 +63,7 @@ impl Partial {
         })
     }
 
-    /// Appends a piece that consists of one or more parts.
+    /// Appends the next piece of the file, which is given as one or more slices.
     pub(super) fn append(mut self, parts: &[impl AsRef<[u8]>], is_last: bool) -> io::Result<Self> {
         if let Some(draft) = &mut self.draft {
             self.output.write(draft.append(parts, is_last)?, is_last)?;
@@ -73,7 +75,7 @@ impl Partial {
         Ok(self)
     }
 
-    /// Makes the complete file durable and closes it. Returns its copy, if it is a chapter.
+    /// Makes the complete file durable and closes it. If the file is a chapter, returns its in-memory copy.
     pub(super) fn flush(self) -> io::Result<Option<Draft>> {
         self.output.file.sync_all()?;
         Ok(self.draft)
@@ -103,7 +105,7 @@ impl Output {
         let (blocks, mut rest) = bytes.split_at(bytes.len() - bytes.len() % BLOCK_BYTES);
         match self.file.write_all_at(blocks, self.written) {
             Ok(()) => self.written += blocks.len() as u64,
-            // The device has larger blocks, or its file system accepts the flag but no direct writes.
+            // The device needs a larger alignment, or the file system accepts `O_DIRECT` but refuses direct writes.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => rest = bytes,
             Err(error) => return Err(error),
         }
