@@ -71,9 +71,10 @@ pub struct Setup {
     pub core: u16,
     /// The number of cores of this node.
     pub cores: u16,
-    /// The cluster's nodes, including this one, in the order in which the cluster's layout lists them.
-    /// When the membership changes, a running shard updates this list in its own `Setup`, and
-    /// `founders` then counts the nodes that may lead.
+    /// The cluster's nodes, including this one, in the order of the cluster's layout.
+    ///
+    /// When the membership changes, a running shard updates this list in its own `Setup`, and `founders` then counts
+    /// the nodes that may lead.
     pub nodes: Vec<NodeId>,
     /// The number of nodes at the front of `nodes` that are the initial voters of every group. The
     /// others are spares until a group's configuration names them.
@@ -101,8 +102,8 @@ pub struct Setup {
     pub seed: u64,
 }
 
-/// A callback that a shard calls once, as soon as none of its groups waits for the loss that the node's operator has
-/// accepted.
+/// A callback that a shard calls once, when none of its groups still needs the operator's acceptance of a loss
+/// (`--accept-loss`).
 #[derive(Clone)]
 pub struct AcceptanceEnd(pub Arc<dyn Fn() + Send + Sync>);
 
@@ -112,8 +113,8 @@ impl fmt::Debug for AcceptanceEnd {
     }
 }
 
-/// A setup together with the losses that an operator accepts. If too few replicas of such a group
-/// are undamaged, the group continues from the most up-to-date log that can be reached.
+/// A setup together with the losses that an operator accepts. If a group with an accepted loss has too few undamaged
+/// replicas, it continues from the most up-to-date log that can be reached.
 #[derive(Clone, Debug)]
 pub struct Accepting {
     /// The configuration of the shard.
@@ -166,15 +167,16 @@ impl Setup {
         placement::core_of(group.0, self.cores)
     }
 
-    /// Returns the timeout in nanoseconds after which a request to a peer is sent to another peer.
+    /// Returns the timeout in nanoseconds after which an unanswered request is sent to a different peer.
     #[must_use]
     pub(crate) fn patience(&self) -> u64 {
         (2 * self.election_timeout).max(1_000_000_000)
     }
 
-    /// Returns this node's position in the group's order of preference for leadership, in which 0
-    /// is the preferred leader. The order of the founding nodes rotates from group to group, so
-    /// that leaders are spread over the nodes. Spare nodes come last.
+    /// Returns this node's rank in the group's order of preference for leadership. Rank 0 is the preferred leader.
+    ///
+    /// The order of the founding nodes rotates from group to group, so that leaders are spread over the nodes. Spare
+    /// nodes come last.
     #[must_use]
     pub(crate) fn rank(&self, group: GroupId) -> u32 {
         self.rank_of(group, self.node)

@@ -97,7 +97,7 @@ pub struct Shard<D: Device, T> {
     pub(crate) background: Background,
 }
 
-/// A part of the state that a running shard has lost, and that opening it again restores.
+/// A part of the state that a running shard has lost. Opening the shard again restores that part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LostState {
     /// A chapter (an immutable file of state that is read in place) has become unreadable. The next start
@@ -112,7 +112,7 @@ impl<D: Device, T: Transport> Shard<D, T> {
     /// and reply.
     pub fn turn(&mut self, clock: &impl Clock) -> NextTurn {
         let next = match self.pass(clock) {
-            // A failure during the final snapshots loses nothing, so the shutdown ends in order.
+            // A failure during the final snapshots loses nothing, so the shutdown still counts as clean.
             NextTurn::Stop if self.shutdown.give_up_snapshots() => NextTurn::Again,
             next => next,
         };
@@ -214,8 +214,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
         NextTurn::Wait(Some(later.map_or(wake, |later| later.min(wake))))
     }
 
-    /// Sends the turn's replies, and only then the due commit updates and the queued reads, so that they
-    /// delay no reply. Returns `None` if the node must stop.
+    /// Sends the turn's replies first. Then sends the commit updates that are due and runs the queued reads, so that
+    /// these delay no reply. Returns `None` if the node must stop.
     fn reply(&mut self, began: Time, clock: &impl Clock) -> Option<NextRun> {
         let (shared, io, clients) = (&mut self.shared, &mut self.io, &mut self.clients);
         send_replies(&mut shared.turn, io)?;

@@ -19,8 +19,8 @@ pub enum Incident {
         /// The index of the last entry in the surviving log.
         last: Index,
     },
-    /// The replica has committed entries that the group discarded in an accepted loss while the
-    /// replica was offline.
+    /// The replica has committed entries that the group no longer has, because an operator accepted their loss while
+    /// the replica was offline.
     Diverged {
         /// The group.
         group: GroupId,

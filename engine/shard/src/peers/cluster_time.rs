@@ -289,8 +289,8 @@ impl ClusterTime {
         is_change
     }
 
-    /// Returns since when this node's clock has differed from the majority's, and by how many
-    /// nanoseconds it is ahead.
+    /// Returns the time since which this node's clock has differed from the majority's, and by how many nanoseconds it
+    /// is ahead.
     pub(crate) fn away(&self) -> Option<(Time, i64)> {
         self.away_since.map(|since| (since, self.away_by))
     }
@@ -330,8 +330,8 @@ fn earliest(ranges: &[(i128, i128)], floor: i128) -> Option<(i128, i128)> {
     ranges.iter().map(widened).filter(is_possible).min()
 }
 
-/// Widens each range by the tolerance, and returns an interval that a majority of them share. Of
-/// several such intervals, it returns the one closest to `own`.
+/// Widens each range by the tolerance, and returns an interval that a majority of them share. If there are several such
+/// intervals, returns the one closest to `own`.
 fn agreed(ranges: &[(i128, i128)], own: i128) -> Option<(i128, i128)> {
     let majority = ranges.len() / 2 + 1;
     // Sort the edges of the ranges. Beginnings come before ends, so that ranges which only touch
@@ -358,8 +358,8 @@ fn agreed(ranges: &[(i128, i128)], own: i128) -> Option<(i128, i128)> {
     shared.into_iter().min_by_key(distance)
 }
 
-/// The clock for one turn of the event loop. It shows the majority's time if this node's wall clock
-/// differs from that.
+/// The clock for one turn of the event loop. It shows the majority's time if this node's wall clock disagrees with the
+/// majority.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgreedClock<'a, C> {
     clock: &'a C,
@@ -413,9 +413,10 @@ mod tests {
         }
     }
 
-    /// Simulates a node whose own and whose peers' clocks are the given numbers of seconds ahead of
-    /// the true time. A peer with `None` does not answer. Returns how many seconds ahead the node's
-    /// timestamps would be, and whether it considers its clock wrong.
+    /// Simulates a node and its peers. `own` and `others` say how many seconds their clocks are ahead of the true time.
+    /// A peer with `None` does not answer.
+    ///
+    /// Returns how many seconds ahead the node's timestamps would be, and whether it considers its clock wrong.
     fn judge(own: i64, others: &[Option<i64>]) -> (i64, bool) {
         let nodes = (2..).map(NodeId).take(others.len());
         let mut time = ClusterTime::new(nodes.clone());

@@ -1,10 +1,10 @@
-//! Delays the *commit updates* for one peer, which are appends that carry only a new commit index.
+//! Delays the commit updates for one peer. A *commit update* is an append message that carries only a new commit index.
 //!
 //! Sending such a message and waking its receiver costs as much as replicating a small request, and
 //! under load the group's next append carries the same index a moment later.
 //!
-//! - An update leaves with the peer's next envelope. It gets an envelope of its own only after
-//!   [`DELAY_NS`], or if a read on the peer waits for it.
+//! - An update is sent with the next envelope (batch of messages) for the peer. It gets an envelope of its own only
+//!   after [`DELAY_NS`], or if a read on the peer waits for it.
 //! - No later message of its group overtakes an update, so Raft sees only a slower network.
 
 use std::collections::BTreeMap;
@@ -14,8 +14,9 @@ use raft::message::{Append, Body, Message};
 
 /// The time for which a commit update waits for an envelope, in nanoseconds.
 pub(crate) const DELAY_NS: u64 = 1_000_000;
-/// The bytes of newly committed entries above which their update is not delayed. The followers then
-/// apply them while the leader does, and are free to acknowledge the next append.
+/// If more than this many bytes of entries are newly committed, the commit update is sent without delay.
+///
+/// The followers then apply the entries at the same time as the leader, and are free to acknowledge the next append.
 pub(crate) const COMMITTED_BYTES_MAX: usize = 256 * 1024;
 
 /// The commit updates that wait for the next envelope on the current connection to one peer.
@@ -23,9 +24,9 @@ pub(crate) const COMMITTED_BYTES_MAX: usize = 256 * 1024;
 pub(crate) struct CommitUpdates {
     /// The newest update of each group.
     delayed: BTreeMap<GroupId, Message>,
-    /// The time from which the updates get an envelope of their own, if there are any.
+    /// The deadline at which any waiting updates are sent in an envelope of their own.
     due: Option<Time>,
-    /// For each group, the index whose commit a quorum read on the peer is waiting for.
+    /// For each group, the log index that must be committed before a quorum read on the peer can proceed.
     awaited: BTreeMap<GroupId, Index>,
 }
 
@@ -40,8 +41,8 @@ impl CommitUpdates {
         self.delayed.insert(group, update);
     }
 
-    /// Removes the group's update because `next` is about to be sent. Returns the update if it must
-    /// precede that message, and `None` if that message makes it needless.
+    /// Removes the group's delayed update because the message `next` is about to be sent. Returns the update if it must
+    /// be sent before `next`, and `None` if `next` makes it redundant.
     pub(crate) fn take_before(&mut self, group: GroupId, next: &Message) -> Option<Message> {
         self.note_commit(group, next);
         let update = self.delayed.remove(&group)?;
@@ -51,14 +52,14 @@ impl CommitUpdates {
         (commit_of(next) < commit_of(&update)).then_some(update)
     }
 
-    /// Removes one update, for an envelope that takes all of them.
+    /// Removes one update. The caller drains all updates into one envelope this way.
     pub(crate) fn pop(&mut self) -> Option<(GroupId, Message)> {
         self.due = None;
         self.delayed.pop_first()
     }
 
-    /// Makes the group's updates due at once, until one has announced the commit of the log up to
-    /// `last`. `commit` is the present commit index.
+    /// Stops delaying the group's updates until one of them has announced that the log is committed up to `last`.
+    /// `commit` is the present commit index.
     pub(crate) fn hurry(&mut self, group: GroupId, commit: Index, last: Index, now: Time) {
         if self.delayed.contains_key(&group) {
             self.due = Some(now);

@@ -1,7 +1,7 @@
 //! The directory of the addresses of the cluster's nodes.
 //!
-//! A node's address comes from the first of these that has it: the settings of this node's operator,
-//! the groups' target configuration, and the layout with which the cluster was formatted.
+//! A node's address comes from the first of these sources that has it: this node's settings, the groups' target
+//! configuration, and the layout with which the cluster was formatted.
 //!
 //! The shard never resolves host names itself. The driver does that and passes in the result.
 

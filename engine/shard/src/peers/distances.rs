@@ -1,8 +1,8 @@
 //! Tracks the round-trip times between all nodes of a geographically spread cluster, to find the
 //! leader that would commit fastest.
 //!
-//! - A link counts as *long* only if its round trip has never been short, so load alone cannot make
-//!   it long. Without a long link, the nodes exchange no measurements.
+//! - A link counts as *long* only if its round trip has never been short, so load alone cannot make a link count as
+//!   long. Without a long link, the nodes exchange no measurements.
 //! - A node hands over a group for lower latency only after it has led the group for five minutes,
 //!   so noisy measurements cannot make the leadership flap.
 
@@ -59,8 +59,7 @@ pub(crate) struct Distances {
     pub(crate) trips: BTreeMap<NodeId, Trips>,
     /// The shortest round-trip time ever measured to each peer.
     shortest: Trips,
-    /// For each peer at a distant site with several nodes, the node that relays entries to that
-    /// site.
+    /// For each peer that shares a distant site with other nodes: the node that relays entries to that site.
     pub(crate) relays: BTreeMap<NodeId, NodeId>,
     /// The time of the last request from a peer that has a long link of its own.
     pub(crate) requested_at: Option<Time>,
@@ -100,8 +99,8 @@ impl Distances {
         is_due
     }
 
-    /// Groups the peers that are reached over long links by site, and makes the first peer of each
-    /// site its relay.
+    /// Takes the peers that are reached over long links, groups them by site, and makes the first peer of each site the
+    /// relay for that site.
     pub(crate) fn choose_relays(&mut self, peers: impl Iterator<Item = NodeId>) {
         let hears = |one: NodeId, other: NodeId| {
             let trip = self.trips.get(&one).and_then(|trips| trips.get(&other));
@@ -165,8 +164,8 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// Returns `better` once this node has led for [`REST_NS`], and a better leader has existed for [`BETTER_NS`].
-    /// Call it regularly while leading, with the node that would currently be the better leader.
+    /// Returns `better` once this node has led for [`REST_NS`] and a better leader has existed for [`BETTER_NS`]. Call
+    /// it regularly while leading, with the node that would currently be the better leader.
     pub(crate) fn ends(&mut self, term: Term, better: Option<NodeId>, now: Time) -> Option<NodeId> {
         if term != self.term {
             *self = Self {
@@ -186,9 +185,10 @@ impl Tenure {
 mod tests {
     use super::*;
 
-    /// Simulates four hours in which new round-trip times are drawn every `interval` seconds,
-    /// between 20 ms and `spread` microseconds more. Returns the seconds at which the leadership
-    /// moves.
+    /// Simulates four hours in which new round-trip times are drawn every `interval` seconds, from a range that starts
+    /// at 20 ms and is `spread` microseconds wide.
+    ///
+    /// Returns the seconds at which the leadership moves.
     fn moves(interval: u64, spread: u64) -> Vec<u64> {
         let nodes = [1, 2, 3, 4, 5].map(NodeId);
         let members = Membership::of_voters(&nodes).expect("five voters");

@@ -1,8 +1,7 @@
 //! Records whether this node and its peers encrypt their data at rest, and with which keys.
 //!
-//! Each node encrypts with keys of its own, and Raft works whatever they are. Without the announcements
-//! below, nothing would show that a node lacks keys, or that it cannot read the objects that the others
-//! store.
+//! Each node is configured with its keys separately, and Raft works even if they differ. Without the announcements
+//! below, nothing would show that a node lacks keys, or that it cannot read the objects that the others store.
 //!
 //! - A node that encrypts announces that to each peer, before anything else on a connection.
 //! - Its later announcements carry a *sample*, which is a random key that its key provider has
@@ -12,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use machine::ids::{NodeId, Time};
 
-/// The flag of an announcement that says that the sender encrypts its disk.
+/// The announcement flag which says that the sender encrypts its disk.
 pub(crate) const DISK: u64 = 1;
-/// The flag of an announcement that says that the sender encrypts the objects that it stores.
+/// The announcement flag which says that the sender encrypts its uploads to the object store.
 pub(crate) const OBJECTS: u64 = 2;
-/// The maximum size of a sample in bytes, which is that of a wrapped key.
+/// The maximum size in bytes of a sample, which is a wrapped key.
 pub(crate) const SAMPLE_BYTES_MAX: usize = 512;
 
 /// Each peer's *sample*, which is a random key that the peer's key provider has wrapped.
@@ -27,7 +26,7 @@ pub type Samples = BTreeMap<NodeId, Vec<u8>>;
 /// provider has refused to unwrap.
 pub type CompareKeys = Box<dyn FnMut(Samples) -> Option<(Vec<u8>, BTreeSet<NodeId>)>>;
 
-/// The way in which a node encrypts its data, for [`crate::Shard::set_encryption`].
+/// A node's encryption settings, for [`crate::Shard::set_encryption`].
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Encryption {
@@ -56,7 +55,8 @@ pub(crate) struct Encryptions {
     pub(crate) peers: BTreeMap<NodeId, Announcement>,
     /// The peers with different keys, whose samples (wrapped test keys) this node cannot unwrap.
     pub(crate) differing: BTreeSet<NodeId>,
-    /// The peer whose use of encryption forces this node, which has no keys and no data, to stop.
+    /// The peer that forces this node to stop, because the peer encrypts its data while this node has neither keys nor
+    /// data.
     pub(crate) refused_by: Option<NodeId>,
     pub(crate) next_at: Time,
 }
@@ -67,8 +67,8 @@ impl Encryptions {
         (u64::from(self.own.of_disk) * DISK) | (u64::from(self.own.of_objects) * OBJECTS)
     }
 
-    /// Returns a peer that encrypts a kind of data that this node does not. `what` selects the
-    /// kinds, as a mask of `DISK` and `OBJECTS`.
+    /// Returns a peer that encrypts some kind of data which this node leaves unencrypted. `what` selects the kinds, as
+    /// a mask of `DISK` and `OBJECTS`.
     pub(crate) fn stricter_peer(&self, what: u64) -> Option<NodeId> {
         let lacking = what & !self.flags();
         let mut peers = self.peers.iter();

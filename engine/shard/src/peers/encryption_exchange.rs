@@ -1,7 +1,7 @@
 //! Exchanges announcements of encryption with the peers, and acts on the differences.
 //!
-//! - A node without data and without keys stops when it meets an encrypted peer, before it stores
-//!   anything of that peer.
+//! - A node without data and without keys stops when it meets an encrypted peer, before it stores any data from that
+//!   peer.
 //! - A node that already has unencrypted data keeps running, so that a cluster can enable encryption
 //!   one node at a time. It reports the problem, and uploads nothing.
 //! - Different keys are only reported, because they also occur while a new key is handed out.
@@ -48,8 +48,8 @@ impl Cluster {
         let _ = transport.send(connection, frame);
     }
 
-    /// Records a peer's announcement. Returns false if the connection must be closed, so that
-    /// nothing else is accepted from it.
+    /// Records a peer's announcement. Returns false if the connection must be closed, so that nothing else is accepted
+    /// from the peer.
     pub(crate) fn receive_encryption(
         &mut self,
         setup: &Setup,

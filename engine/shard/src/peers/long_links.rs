@@ -43,7 +43,7 @@ impl Cluster {
         distances.request_id = Some(id);
         for connection in self.peers.iter().filter_map(|peer| peer.connection) {
             let request = frames::request(DISTANCES, id, distances.has_long_link().into());
-            // A request that cannot be sent is made up for by the next periodic one.
+            // If the request cannot be sent, the next periodic request replaces it.
             let _ = transport.send(connection, request);
         }
     }

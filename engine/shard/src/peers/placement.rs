@@ -1,7 +1,8 @@
 //! Tracks the sites and addresses of this node and its peers, and checks them against a group's
 //! data residency rules.
 //!
-//! A node states its own site. That stops mistakes, but not an administrator who states a wrong one.
+//! Each node reports its own site. The checks therefore catch mistakes, but not an administrator who configures a false
+//! site.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -27,15 +28,15 @@ pub struct Placement {
     pub store: Option<String>,
     /// True if the node encrypts its disk. The shard fills this in.
     pub has_keys: bool,
-    /// The address at which the other nodes reach this one. The shard fills this in.
+    /// The address at which the other nodes reach this node. The shard fills this in.
     pub address: Option<IpAddr>,
     /// True if the residency rules forbid uploads, or if peers encrypt their uploads and this node does
     /// not. The shard fills this in.
     pub withholds_uploads: bool,
 }
 
-/// Returns the number of different sites among those that nodes state. A node that states none may be at
-/// any other node's site, so it counts only if no node states one.
+/// Returns the number of distinct sites that the nodes report. A node without a site may be at any other node's site,
+/// so it counts only if no node reports a site.
 pub fn count_sites<'a>(stated: impl Iterator<Item = &'a str>) -> usize {
     let sites = BTreeSet::from_iter(stated);
     sites.len() - usize::from(sites.len() > 1 && sites.contains(""))

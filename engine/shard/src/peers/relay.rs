@@ -1,4 +1,5 @@
-//! The label of a packet that one node at a distant site forwards to the other nodes there.
+//! The label of a relayed packet. The leader sends such a packet to one node at a distant site, which forwards it to
+//! the other nodes of that site.
 //!
 //! ```text
 //! u32 2^32 - 1 | u32 leader | u32 count | count times u32 receiver | packet

@@ -55,8 +55,10 @@ pub(crate) const ANNOUNCEMENTS: u8 = 36;
 /// The request kind that asks whether the receiver has a complete copy of the group in the field `number`.
 pub(crate) const COMPLETE_COPY: u8 = 37;
 
-/// The request kind that reports how many groups the sender knows, in the field `group`, and how many of them
-/// have committed an entry, in the field `number`. Its body names the parents of the groups that the sender leads. It gets no reply.
+/// The request kind that reports two counts. The field `group` has the number of groups that the sender knows, and the
+/// field `number` says how many of them have committed an entry.
+///
+/// Its body names the parents of the groups that the sender leads. It gets no reply.
 pub(crate) const GROUPS: u8 = 38;
 
 /// The request kind that asks which object store the receiver has, or answers that question.

@@ -12,12 +12,14 @@ use raft::liveness::Grace;
 /// The number of windows that are kept, and the length of each in election timeouts.
 const WINDOWS: usize = 32;
 const WINDOW_TIMEOUTS: u64 = 5;
-/// The number of windows with the longest stalls that are ignored.
+/// The number of outliers to ignore. They are the windows with the longest stalls.
 const OUTLIERS: usize = 2;
 /// The factor by which a silence must exceed the usual stall to count as a failure.
 const MARGIN: u64 = 3;
-/// The maximum grace periods by which a peer's silence may exceed the election timeout, in election
-/// timeouts. A silent leader gets a shorter one, because waiting delays the failover.
+/// The maximum grace period for a silent follower, as a multiple of the election timeout. The grace period is added to
+/// that timeout.
+///
+/// A silent leader gets a shorter grace period, because waiting delays the failover.
 const FOLLOWER_GRACE_TIMEOUTS: u64 = 3;
 const LEADER_GRACE_TIMEOUTS: u64 = 1;
 

@@ -14,22 +14,20 @@ use raft::message::NUMBER_MAX;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
-/// The flag that says that the sender's operator has accepted the group's loss of data.
+/// Flag: the operator of the sending node has accepted the group's loss of data.
 pub(crate) const ACCEPTS_LOSS: u64 = 1;
-/// The flag that says that the replica has lost nothing and is not waiting for peers to confirm its
-/// log.
+/// Flag: the replica has lost nothing, and is not waiting for peers to confirm its log.
 pub(crate) const IS_COMPLETE: u64 = 2;
-/// The flag that says that the replica has not lost its votes.
+/// Flag: the replica has not lost its votes.
 pub(crate) const HAS_VOTES: u64 = 4;
-/// The flag that says that the replica is the leader.
+/// Flag: the replica is the leader.
 pub(crate) const IS_LEADER: u64 = 8;
-/// The flag that says that the replica can reach a quorum, but the group cannot work because too many
-/// of those replicas are damaged.
+/// Flag: the replica can reach a quorum, but the group cannot work because too many of those replicas are damaged.
 pub(crate) const IS_HALTED: u64 = 16;
-/// The flag in a reply that says that the replier's log contains the requester's last entry.
+/// Flag in a reply: the replier's log contains the requester's last entry.
 pub(crate) const HAS_LAST: u64 = 32;
-/// The flag in a reply that says that the replier's log lacks the requester's last committed entry,
-/// or has a different entry at that index.
+/// Flag in a reply: the replier's log lacks the requester's last committed entry, or has a different entry at that
+/// index.
 pub(crate) const LACKS_COMMIT: u64 = 64;
 
 type Wire = [U64; 9];

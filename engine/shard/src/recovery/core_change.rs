@@ -73,8 +73,8 @@ impl CoreChange {
         new: OpenLog<'_, D>,
         now_ns: u64,
     ) -> Result<(), CoreChangeError> {
-        // A first pass checks that the change is possible. It also finds the old logs' creation times,
-        // because those of the new logs must be later.
+        // A first pass checks that the change is possible. It also finds the old logs' creation times, because the new
+        // logs must get later ones.
         let mut examiner = Examiner::default();
         let mut found = Vec::new();
         for core in 0..self.from {
@@ -140,8 +140,8 @@ impl CoreChange {
                 .filter_map(|one| position_marks::decode(&one, old));
             for (owner, position) in decoded {
                 let key = match owner {
-                    // Keep a log position that the node has stored under its own id. Such a position
-                    // records that the node's disk is newer than the cluster.
+                    // Keep a log position that the node has stored under its own id. Such a position records that the
+                    // node's disk was created after the cluster was founded.
                     Owner::Core(node, _) if node == self.node => (node, own),
                     Owner::Core(node, core) if own.is_peer_of(core) => (node, core),
                     Owner::Predecessor { core, was_settled } if !log.was_settled => {

@@ -1,7 +1,7 @@
 //! Determines, while a damaged log is read at startup, what each group has lost.
 //!
-//! - A replica that lost something which it may have acknowledged counts as damaged, and recovers
-//!   it from its peers.
+//! - A replica that lost something which it may have acknowledged counts as damaged, and recovers the lost data from
+//!   its peers.
 //! - After a group's first lost entry, its later entries are ignored until the log shows that the
 //!   lost one was written again.
 //! - A lost record whose header is unreadable is *unnamed* and may belong to any group. Every group
@@ -132,7 +132,7 @@ impl GroupLosses {
     }
 }
 
-/// Returns how a loss in the log affects one group, as three values:
+/// Returns three values that say how a loss in the log affects one group:
 ///
 /// - the index of the lost entry, if it belongs to the group;
 /// - whether the group's hard state may be lost;

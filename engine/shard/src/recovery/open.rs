@@ -68,7 +68,7 @@ use crate::turn::{Turn, decide};
 /// The reason why a shard could not be opened.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// The state machine of this group cannot go on, for this reason.
+    /// The state machine of a group cannot continue. The fields are the group and the reason.
     #[error("the state machine of group {0} has failed: {1}")]
     Machine(u64, String),
     /// The log cannot be opened.
@@ -111,9 +111,9 @@ impl<D: Device, T: Transport> Shard<D, T> {
     /// Opens a shard, which is then ready to run its event loop. Loads each group's newest valid
     /// snapshot into its state machine, and replays the log after it.
     ///
-    /// Damage does not prevent opening, and the returned `Opening` lists it. The affected replicas
-    /// recover from their peers. Until then they count in no commit quorum, and vote only if they have
-    /// kept their votes and know where their logs ended.
+    /// Damage does not prevent opening, and the returned `Opening` lists the damage. The affected replicas recover from
+    /// their peers. Until then they count in no commit quorum, and vote only if they have kept their votes and know
+    /// where their logs ended.
     ///
     /// `machine` creates the empty state machine of a group. `setup` may allow groups that have
     /// lost data to continue from the most up-to-date log that is left
@@ -291,8 +291,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
         Ok((shard, opening))
     }
 
-    /// Reports the damage that was found, and starts all replicas before the event loop runs. Each
-    /// schedules its pending background work, reports its losses, and gives Raft its first tick.
+    /// Reports the damage that was found, and starts all replicas before the event loop runs. Each replica schedules
+    /// its pending background work, reports its losses, and gives Raft its first tick.
     fn prepare(&mut self, opening: &Opening, accepted: &Accepted, now: Time) {
         let (shared, io, disk_loss) = (&mut self.shared, &mut self.io, &mut self.disk_loss);
         let snapshots = &mut self.background.snapshots;

@@ -98,7 +98,7 @@ pub(crate) struct Recovering {
     /// True if the watermarks file beside the log had a newer term or vote than the log. The term and
     /// vote must then be written to the log again.
     pub(crate) is_restated: bool,
-    /// True if `hard_state` names a base that the log has yet to record.
+    /// True if `hard_state` names a base snapshot that has not been recorded in the log yet.
     pub(crate) is_base_unwritten: bool,
     /// The index up to which the log's entries may differ from the committed ones and must be
     /// discarded. Either a snapshot from a peer replaced them, or the entries that superseded them
@@ -169,14 +169,14 @@ impl Recovery {
         self.lacks_end
     }
 
-    /// Keeps the group's entries from being applied, because its state machine is still empty.
+    /// Prevents the group's entries from being applied, because its state machine is still empty.
     pub(crate) fn keep_unapplied(&mut self, group: GroupId) {
         if let Some(recovering) = self.groups.get_mut(&group) {
             recovering.is_void = true;
         }
     }
 
-    /// Adds a group that has no snapshot, unless it is known.
+    /// Adds a group that has no snapshot, unless the group was added before.
     pub(crate) fn add_group(
         &mut self,
         group: GroupId,

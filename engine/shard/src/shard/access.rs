@@ -11,7 +11,7 @@ use net::request::RequestHead;
 use crate::group::Groups;
 use crate::shard::access::allowances::Allowances;
 
-/// One shard's state for restricting the holders of certificates.
+/// One shard's state for restricting what clients with certificates may do.
 #[derive(Default)]
 pub(crate) struct Access {
     allowances: Allowances,

@@ -79,8 +79,7 @@ impl<D: Device, T: Transport> Shard<D, T> {
             .propose_target(&mut self.shared, group, target, None, now)
     }
 
-    /// Acts as [`Shard::order`], but takes the group's target configuration from an assignment of
-    /// groups to nodes.
+    /// Acts like [`Shard::order`], but takes the group's target configuration from an assignment of groups to nodes.
     ///
     /// # Errors
     /// The same as for [`Shard::order`].
@@ -94,16 +93,15 @@ impl<D: Device, T: Transport> Shard<D, T> {
             .propose_assignment(&mut self.shared, group, assignment, now)
     }
 
-    /// Begins or continues a graceful shutdown. Once the node is to stop, call it before every
-    /// turn. Returns `None` when the core may exit, and otherwise the latest time for the next
-    /// turn.
+    /// Begins or continues a graceful shutdown. Call it before every turn once the node has been told to stop. Returns
+    /// `None` when the core may exit, and otherwise the latest time for the next turn.
     pub fn leave(&mut self, now: Time) -> Option<Time> {
         let maintenance = &mut self.background.snapshots.maintenance;
         self.shutdown.leave(&mut self.shared, maintenance, now)
     }
 
-    /// Works like [`Self::leave`] for a core that may not exit yet, and returns the latest time for
-    /// the next turn. From now on the core refuses every write that is not one of `operations`.
+    /// Works like [`Self::leave`] for a core that must keep running for now. Returns the latest time for the next turn.
+    /// From now on the core refuses every write that is not one of `operations`.
     pub fn linger(&mut self, now: Time, operations: &'static [u8]) -> Time {
         self.shutdown.linger(&mut self.shared, now, operations)
     }

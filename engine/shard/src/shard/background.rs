@@ -68,8 +68,8 @@ impl Background {
         let archived_reads = archived_log.advance_reads(context, &mut slice, now);
         let is_installing = !snapshots.fetches.is_empty();
         if archived_log.is_backing_up() {
-            // Give sealing for the backup half of the budget first. A long snapshot would otherwise use
-            // up every turn's budget, and delay the backup.
+            // First let the sealing that the backup waits for use half of the budget. A long snapshot would otherwise
+            // use up every turn's budget, and delay the backup.
             let mut half = slice.take_half(now());
             archived_log.seal(context, &mut half, is_installing, now);
             slice.bytes += half.bytes;

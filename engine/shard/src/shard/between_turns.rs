@@ -21,8 +21,8 @@ use crate::shard::{Counts, LostState, Shard};
 use crate::turn::reply::ReplyCounts;
 
 impl<D: Device, T> Shard<D, T> {
-    /// Keeps this many of the slowest recent writes and of the slowest reads from now on, and brings the
-    /// caller's `copy` of them up to date. With 0, which is the default, the core records nothing.
+    /// Sets how many of the slowest recent writes, and how many reads, the core keeps. Also brings the caller's `copy`
+    /// of them up to date. With 0, which is the default, the core records nothing.
     pub fn slow_requests(&mut self, most: usize, copy: &mut Vec<SlowRequest>, now: Time) {
         self.shared.metrics.slow.keep(most);
         self.shared.metrics.slow.refresh(copy, now);
@@ -154,7 +154,7 @@ impl<D: Device, T> Shard<D, T> {
         (snapshots.fetches.len(), snapshots.serves.pins())
     }
 
-    /// Returns the number of findings of damage in the log, at startup and since.
+    /// Returns how many times damage was found in the log, at startup and since.
     #[must_use]
     pub const fn damage_found(&self) -> u64 {
         self.shared.metrics.condition.damaged
@@ -216,8 +216,7 @@ impl<D: Device, T: Transport> Shard<D, T> {
         self.disk_loss.admission.is_withheld
     }
 
-    /// Returns whether this node knows that its log is complete, and would still know it after a
-    /// power failure.
+    /// Returns whether this node knows that its log is complete, and has recorded that fact durably.
     #[must_use]
     pub fn remembers_all(&self) -> bool {
         self.disk_loss.positions.is_sure()
@@ -255,8 +254,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
         self.shared.cluster.time.away().map(|(_, by)| by)
     }
 
-    /// Returns a peer that encrypts its data, if this node has met one while having neither keys
-    /// nor data itself. The driver must then stop the node.
+    /// Returns a peer that encrypts its data, if this node connected to such a peer while it had neither keys nor data
+    /// of its own. The driver must then stop the node.
     #[must_use]
     pub const fn lacks_keys_of(&self) -> Option<NodeId> {
         self.shared.cluster.encryption.refused_by

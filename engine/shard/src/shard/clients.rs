@@ -101,8 +101,8 @@ impl Clients {
         true
     }
 
-    /// Handles a request that is not addressed plainly to one of this core's groups. Returns the
-    /// slot of the replica that has accepted it, if it must be passed on to its next stage.
+    /// Handles a request whose group field is not simply the id of one of this core's groups. If a replica has accepted
+    /// the request for further processing, returns that replica's slot.
     fn request_without_slot(
         &mut self,
         shared: &mut SharedState,
@@ -127,7 +127,7 @@ impl Clients {
         None
     }
 
-    /// Passes the request that a replica has just accepted to its next stage.
+    /// Takes the request that a replica has just accepted, and passes it to the next stage of request processing.
     #[inline]
     fn accepted(
         &mut self,

@@ -78,8 +78,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
         self.shared.turn.look_at_log = true;
     }
 
-    /// Limits the bytes of old history that this node keeps on its disk once the object store has
-    /// them. Each of its groups gets an equal share.
+    /// Limits the bytes of old history (past transfers that are not kept in memory) that stay on this node's disk once
+    /// the object store has them. Each of the node's groups gets an equal share.
     pub fn limit_old_history(&mut self, bytes: Option<u64>) {
         self.background.snapshots.old.disk_bytes_max = bytes;
     }

@@ -1,5 +1,7 @@
-//! Reuses the chapters (immutable files with finished parts of the state) that were written after a
-//! group's snapshot, as soon as the replay of the log reaches their contents.
+//! Reuses the chapters that were written after a group's snapshot, instead of rebuilding them during the log replay. A
+//! *chapter* is an immutable file with a finished part of the state.
+//!
+//! Each one is attached as soon as the replay reaches its contents.
 //!
 //! Without this, a restart would hold all rows since the snapshot in memory and then write the same
 //! chapters again.
@@ -42,8 +44,8 @@ impl Adoption {
         Self(files.filter_map(following).collect())
     }
 
-    /// Attaches to the state machine the chapters on disk whose contents the replay has reached.
-    /// Call it after each record of the group.
+    /// Attaches each chapter on disk to the state machine once the replay has reached the chapter's contents. Call it
+    /// after each record of the group.
     pub(super) fn go_on(
         &mut self,
         group: GroupId,
@@ -77,8 +79,8 @@ impl Adoption {
         }
     }
 
-    /// Stops reusing the files of transfers (chapters) that the group wrote before the restart, because its state
-    /// machine was replaced by one without them.
+    /// Stops reusing the chapters that the group wrote before the restart. Call it when the group's state machine is
+    /// replaced, because the new one does not have those chapters attached.
     pub(super) fn forget(&mut self, group: GroupId) {
         self.0.remove(&group);
     }

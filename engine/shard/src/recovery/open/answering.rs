@@ -27,7 +27,7 @@ const LOOK_BYTES: u64 = 32 << 10;
 /// The parts of a core that are needed to answer requests while its shard is opened.
 #[derive(Clone, Copy)]
 pub struct Meanwhile<'a> {
-    /// The clock, which is used to report since when the core has been starting.
+    /// The clock, which is used to report when the core began to start.
     pub clock: &'a dyn Clock,
     /// The address of each node's core 0, in the order of the layout.
     pub addresses: &'a [SocketAddr],

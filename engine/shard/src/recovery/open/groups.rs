@@ -237,7 +237,7 @@ struct Incomplete {
     older: Box<dyn StateMachine>,
 }
 
-/// Chooses the state on top of which each group's log is read.
+/// Chooses for each group the snapshot on top of which its log is replayed.
 fn begin(
     found: BTreeMap<GroupId, restoring::Restored>,
     machine: &mut impl FnMut(GroupId) -> Box<dyn StateMachine>,
@@ -301,14 +301,15 @@ impl Incomplete {
     }
 }
 
-/// Returns whether a replica has damaged files, and does not merely wait for the chapters of its snapshot.
+/// Returns whether a replica has damaged files. Missing chapters that the replica is about to fetch for its snapshot do
+/// not count.
 fn has_unusable_files(replica: &Replica, faults: &[Fault]) -> bool {
     !replica.is_void && (faults.iter()).any(|fault| fault.name.group == replica.group.0)
 }
 
-/// Moves a group's unused files out of the archive after an operator has accepted its loss of data. The
-/// group would otherwise overwrite them as it continues, or mistake them for current files at a later
-/// start.
+/// Moves a group's unused files out of the archive after an operator has accepted its loss of data.
+///
+/// Otherwise the group would later overwrite these files, or mistake them for current files at a later start.
 fn set_aside_strays(files: &mut GroupFiles, archive: &mut dyn Archive) -> Result<(), OpenError> {
     let mut strays = std::mem::take(&mut files.strays).into_keys();
     Ok(strays.try_for_each(|name| archive.set_aside_now(name))?)
@@ -334,9 +335,9 @@ fn end_to_repair<D: Device>(
     if !replica.raft.knows_lost_end() || lost_end <= replica.raft.last_id() {
         return None;
     }
-    // A loss is recorded in the hard state before any entry from a leader is written, and such an
-    // entry supersedes everything after the loss. So no leader has overwritten the log if no loss
-    // is recorded yet, or if the log still ends where it did before.
+    // An entry from a leader supersedes everything after the loss, and is written only after the hard state records the
+    // loss. So no leader has overwritten the log if no loss is recorded yet, or if the log still ends where it did
+    // before.
     let end = wal
         .entries(replica.group.0)
         .map(|(first, count)| first + count - 1);
@@ -379,8 +380,8 @@ fn begin_again<D: Device>(
     Ok(anew)
 }
 
-/// Fails if a snapshot with an unsupported version is needed. It may be ignored only if the log
-/// entries that it replaces still exist.
+/// Fails if a snapshot with an unsupported format version is needed. Such a snapshot may be ignored only if the log
+/// still has the entries that it covers.
 fn can_do_without(unread: Option<&(u64, Fault)>, base: Option<Base>) -> Result<(), OpenError> {
     match (unread, base) {
         (Some((index, fault)), Some(base)) if base.last.index.0 >= *index => {
@@ -416,8 +417,7 @@ fn snapshots(
     Ok(found)
 }
 
-/// Releases the entries that a snapshot has superseded from the log, so that they are not read
-/// again.
+/// Releases from the log the entries that a snapshot has superseded, so that they are not read again.
 fn give_up<D: Device>(wal: &mut Wal<D>, group: GroupId, overtaken: Option<Overtaken>) {
     match overtaken {
         None => {}

@@ -17,8 +17,8 @@ use crate::recovery::open::groups::restore;
 use crate::recovery::recover::Recovering;
 use crate::setup::Setup;
 
-/// Returns this core's groups up to the group `last`, and at least all with which the cluster was
-/// formatted.
+/// Returns this core's groups up to the group `last`. The result always includes the core's groups from the initial
+/// layout.
 pub(super) fn up_to(setup: &Setup, last: u64) -> impl Iterator<Item = GroupId> + use<> {
     let groups = last
         .saturating_add(1)
@@ -42,9 +42,10 @@ pub(super) fn files_with_offers(
     Ok(files)
 }
 
-/// Returns whether a record can belong to a group that was split off another, and thus began with a
-/// snapshot. A founding group's first records fail this test, so a log that was written under another
-/// cluster layout is still detected.
+/// Returns whether a record can belong to a group that was split off another, and thus began with a snapshot.
+///
+/// The first records of a group from the initial layout fail this test, so a log that was written under another cluster
+/// layout is still detected.
 pub(super) fn may_have(record: &Record<'_>) -> bool {
     let is_later = |state: HardStateRecord| state.base.is_some() || state.damage != Damage::None;
     match record.kind {
@@ -54,8 +55,9 @@ pub(super) fn may_have(record: &Record<'_>) -> bool {
 }
 
 /// Gives a split-off group its first hard state, unless the log already has one that names a snapshot.
-/// A replica without the snapshot inherited from the parent group counts as damaged, because this node
-/// may have voted in the group before.
+///
+/// If the replica lacks the snapshot that it should inherit from the parent group, it counts as damaged, because this
+/// node may have voted in the group before.
 pub(super) fn found(recovering: &mut Recovering, manifest: Option<&Manifest>) {
     let hard_state = &mut recovering.hard_state;
     match manifest.filter(|manifest| manifest.last == FIRST_ENTRY) {

@@ -12,16 +12,16 @@ use raft::membership::Membership;
 use wal::marks::{GroupLoss, GroupMark};
 
 impl Recovering {
-    /// Returns the index of the first lost entry, from which on the group's entries are unusable.
+    /// Returns the index of the first lost entry. The group's entries from that index on are unusable.
     #[must_use]
     pub(crate) fn first_lost(&self) -> Option<Index> {
         self.losses.first()
     }
 
-    /// Compares the replayed log with the group's watermark, which is kept beside the log, to
-    /// determine what was lost. The watermark covers every vote and acknowledgement that this
-    /// replica sent, so it settles what the damaged log leaves open. `lacks_end` says that the end
-    /// of the log is lost.
+    /// Compares the replayed log with the group's watermark, which is kept beside the log, to determine what was lost.
+    ///
+    /// The watermark covers every vote and acknowledgement that this replica sent, so it shows what is missing from a
+    /// damaged log. `lacks_end` says that the end of the log is lost.
     pub(crate) fn compare(&mut self, watermark: Option<&GroupMark>, lacks_end: bool) {
         if is_planted(Mutant::EndNotMissed) {
             return;
@@ -87,12 +87,12 @@ impl Recovering {
         self.end_at(stood);
     }
 
-    /// Returns whether a watermark, which may be outdated, proves that the log has lost every hard state.
-    /// `is_later` says that the group was split off, and so has its first term without a hard state.
+    /// Returns whether a watermark, even an outdated one, proves that the log has lost every hard state. `is_later`
+    /// says that the group was split off another, so that its first term needs no hard state.
     ///
-    /// A log that has lost all its segments begins again, and shows no hole. Until a new hard state
-    /// is durable, the watermark is therefore the only evidence of the loss. A term that is merely higher
-    /// than the log's proves nothing, because a watermark may name one that is still being written.
+    /// A log that has lost all its segments looks like a new log, without any hole. Until a new hard state is durable,
+    /// the watermark is therefore the only evidence of the loss. A term that is merely higher than the log's proves
+    /// nothing, because a watermark may name a term whose hard state is still being written.
     pub(crate) fn lacks_hard_state_of(&self, watermark: &GroupMark, is_later: bool) -> bool {
         let term = self.hard_state.state.term;
         let first = if is_later { FIRST_ENTRY.term } else { Term(0) };
@@ -122,8 +122,8 @@ impl Recovering {
         self.behind_loss = first.behind_loss.clone();
     }
 
-    /// Returns whether the hard state must be rewritten. It records where the log ended before a loss,
-    /// and is outdated if the replay has found a different end.
+    /// Returns whether the hard state must be rewritten. The hard state records where the log ended before a loss, and
+    /// is outdated if the replay has found a different end.
     pub(crate) fn outdates_loss(&self, damage: Damage) -> bool {
         let end = self.lost_end.filter(|_| damage == Damage::Entries);
         self.hard_state.damage == Damage::Entries && end != self.recorded_end
@@ -152,9 +152,8 @@ impl Recovering {
     /// Applies the operator's options. `is_rejoining` says that the disk may have forgotten votes,
     /// and `is_accepted` that lost entries count as never acknowledged.
     ///
-    /// `is_accepted` takes effect without checking whether other replicas still have the lost entries.
-    /// A shard therefore passes false, and accepts a loss only after it has compared its log with
-    /// theirs.
+    /// `is_accepted` takes effect without checking whether other replicas still have the lost entries. A shard
+    /// therefore passes false, and accepts a loss only after it has compared its log with those of the other replicas.
     pub(crate) fn is_told(&mut self, is_rejoining: bool, is_accepted: bool) {
         if is_rejoining {
             self.damage = Damage::Votes;
@@ -189,13 +188,13 @@ impl Recovering {
         self.overtaken
     }
 
-    /// Makes the log begin after the last applied entry if it does not contain that entry.
+    /// If the replayed log does not contain the last applied entry, makes the log begin after that entry.
     fn reach(&mut self) {
         let reaches = self.log.term_at(self.applied.index) == Some(self.applied.term);
         if !reaches {
-            // The log ends before the snapshot or conflicts with it. The older entries stay valid only
-            // if a hard state names this snapshot as its base. Without such a hard state, the snapshot
-            // may be a peer's that reached the disk before it was recorded.
+            // The log ends before the snapshot or conflicts with it. The older entries stay valid only if a hard state
+            // names this snapshot as its base. Without such a hard state, the snapshot may have been fetched from a
+            // peer and written to the disk, but not yet recorded in the log.
             let base = self.hard_state.base.map(|base| base.last);
             let is_own = base == Some(self.applied) && !self.is_ambiguous;
             if !is_own {
@@ -206,10 +205,11 @@ impl Recovering {
         }
     }
 
-    /// Makes the loaded snapshot the log's base if a crash has interrupted its installation before that.
+    /// Records the loaded snapshot as the log's base, in case a crash interrupted the snapshot's installation before
+    /// that step.
     ///
-    /// The entries that it supersedes stay on the disk. If the snapshot is lost later, only this record
-    /// keeps a replay from applying them under a newer commit index.
+    /// The entries that the snapshot supersedes stay on the disk. If the snapshot is lost later, only this record keeps
+    /// a replay from applying them under a newer commit index.
     fn record_fetched_snapshot(&mut self) {
         let base = self.hard_state.base.map(|base| base.last.index);
         if base.unwrap_or_default() < self.snapshot.index {

@@ -83,8 +83,7 @@ impl Recovering {
             self.losses.lose(first);
             self.cut(first);
         }
-        // The lost entry repeats one that was applied, so the entries that followed the first copy
-        // may be obsolete.
+        // The lost record is a second copy of an applied entry, so the entries after the first copy may be obsolete.
         self.is_doubtful |=
             self.applied != self.snapshot && entry.is_some_and(|entry| entry < next);
         if self.applied != self.snapshot || self.log.snapshot().index >= self.snapshot.index {
@@ -270,8 +269,8 @@ impl Recovering {
         true
     }
 
-    /// Handles a snapshot from a peer that ends with the entry `last`, and discards the replayed
-    /// log if it conflicts with that snapshot.
+    /// Handles a fetched snapshot whose last entry is `last`. Discards the replayed log if it conflicts with that
+    /// snapshot.
     ///
     /// Conflicting entries were never committed. Raft dropped them from memory when the snapshot
     /// was installed, but they are still on disk and appear in every replay.

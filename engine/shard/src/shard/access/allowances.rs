@@ -1,6 +1,6 @@
-//! Limits the rate at which each holder of a certificate may use shared resources.
+//! Limits the rate at which each *holder* (the user or service that a certificate identifies) may use shared resources.
 //!
-//! Each holder has a token bucket for each rate. A bucket that is full again may be forgotten.
+//! Each holder has a token bucket for each rate. A bucket that has refilled completely may be dropped from memory.
 
 use std::collections::BTreeMap;
 

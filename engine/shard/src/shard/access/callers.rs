@@ -1,7 +1,7 @@
 //! Writes the caller's name into a request, if the group's state machine requires that.
 //!
 //! - The holder of a certificate gets the name in the certificate, and cannot claim another one.
-//! - A node may send a request for somebody else, whose name then follows the request's head. Without
+//! - A node may send a request on behalf of another caller. That caller's name then follows the request's head. Without
 //!   TLS nobody is authenticated, so every connection may do that.
 //! - Every other request comes from [`Caller::LOCAL`].
 
@@ -13,8 +13,8 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::shard::shared_state::SharedState;
 use crate::shard::sites::residency;
 
-/// Adds the caller's name to a request if the group requires it, which only a group with rules does.
-/// Also refuses the request if those rules forbid this node's site.
+/// Adds the caller's name to a request if the group requires it. Only a group with ledger rules requires it. Also
+/// refuses the request if those rules forbid this node's site.
 #[inline]
 pub(crate) fn name_caller(
     shared: &SharedState,

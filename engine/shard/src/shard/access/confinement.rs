@@ -1,8 +1,8 @@
 //! Keeps the requests of certificate-authenticated clients and auditors (read-only users) from
 //! affecting anybody else.
 //!
-//! The transport has already checked that the holder's role may send the operation. This module
-//! deals with what the permitted operations could do beyond their purpose.
+//! The transport has already checked that the holder's role may send the operation. This module prevents the misuse of
+//! permitted operations.
 //!
 //! - The state machine corrects a request's claims about its sender, such as the session's client
 //!   identity or the latest timestamp that the sender has seen ([`machine::hooks::Admitting::confine`]).
@@ -35,18 +35,19 @@ use crate::shard::shared_state::SharedState;
 use crate::turn::receive;
 use crate::turn::reply::Position;
 
-/// The rate at which a client may register sessions. Session numbers have 32 bits and are never
-/// used twice, so they last for over a year at this rate.
+/// The rate at which a client may register sessions. Session numbers have 32 bits and are never used twice, and at this
+/// rate they last for over a year.
 const REGISTRATIONS: Rate = Rate {
     burst: 1_000,
     per_second: 100,
 };
-/// The number of log entries that an auditor's requests may append per second on one core. On a core
-/// with many groups it is `ENTRIES_PER_GROUP` for each group instead, which is enough for one query
-/// over all of them.
+/// The number of log entries that an auditor's requests may append per second on one core.
+///
+/// On a core with many groups, the limit is instead `ENTRIES_PER_GROUP` per group, which is enough for one query over
+/// all groups.
 const ENTRIES_PER_SECOND: u64 = 200;
 const ENTRIES_PER_GROUP: u64 = 4;
-/// The number of every auditor's session.
+/// The session number that all auditors share.
 const AUDITORS_SESSION: u32 = u32::MAX;
 
 /// The head of a request, with its sender and the slot of its group.
@@ -75,8 +76,8 @@ fn about_auditors_session(operation: u8, wall: u64) -> Option<Vec<u8>> {
 }
 
 impl Access {
-    /// Returns the event, after rewriting a request in it to what its sender is allowed to ask.
-    /// Returns `None` if the request has been answered or refused instead.
+    /// Rewrites the request in an event, if there is one, so that it asks only for what its sender is allowed. Returns
+    /// the event, or `None` if the request has been answered or refused instead.
     #[inline]
     pub(crate) fn confine(
         &mut self,
@@ -109,8 +110,8 @@ impl Access {
         Some(event)
     }
 
-    /// Rewrites a request's frame to what its sender is allowed to ask. Returns a reply if the
-    /// request must not be passed on.
+    /// Rewrites a request's frame so that it asks only for what its sender is allowed. Returns a reply if the request
+    /// must not be passed on.
     fn confine_request(
         &mut self,
         shared: &mut SharedState,
@@ -129,9 +130,9 @@ impl Access {
         let replica = &mut shared.groups.replicas[slot];
         let fastest = wall.saturating_add(shared.cluster.time.fastest_peer(now, wall));
         let own = replica.entry_time(now, wall);
-        // While the groups' time is far ahead of the wall clocks, each group learns the others'
-        // time only once a second. So allow timestamps up to `APART_NS` beyond this group's time,
-        // or every chain across groups would wait for the group that is behind.
+        // While the groups' time is far ahead of the wall clocks, each group learns the others' time only once a
+        // second. So allow timestamps up to `APART_NS` beyond this group's time, or else every cross-group transaction
+        // would wait for the group that is behind.
         let is_ahead = own > wall.saturating_add(APART_NS);
         let fastest = if is_ahead {
             own.saturating_add(APART_NS)

@@ -14,7 +14,7 @@ use crate::shard::shared_state::SharedState;
 use crate::turn::prefetch;
 
 impl Background {
-    /// Continues the writes that wait for old history, in groups that have proposed all other
+    /// Continues the writes that wait for old history. It does so only in groups that have proposed all their other
     /// writes.
     #[inline]
     pub(crate) fn prefetch(
