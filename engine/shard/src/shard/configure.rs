@@ -84,8 +84,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
         self.background.snapshots.old.disk_bytes_max = bytes;
     }
 
-    /// Informs a core that it does not listen at `address`, which is its address in the layout.
-    /// Call it before the first turn.
+    /// Tells a core that the cluster's layout gives it the address `address`, although the core listens elsewhere. Call
+    /// it before the first turn.
     ///
     /// If the data folder is a copy and `is_fixed` is true, the core dials no peer until it has
     /// verified that the address leads back to itself. An address that was resolved from a host
@@ -115,15 +115,16 @@ impl<D: Device, T: Transport> Shard<D, T> {
         self.copies.make_machine = Some(Box::new(make));
     }
 
-    /// Marks the empty replicas as vacant (not members), in a cluster where only some nodes store each
-    /// group. Call it before the first turn. A founding node with a new disk would otherwise act as a
-    /// voter of the initial configuration, and no leader would correct that in the groups that the node
-    /// has left.
+    /// Marks the empty replicas as vacant (not members), in a cluster where only some nodes store each group. Call it
+    /// before the first turn.
+    ///
+    /// Otherwise a founding node with a new disk would act as a voter of every group's initial configuration. In the
+    /// groups that the node has left, no leader would correct that.
     pub fn await_announcements(&mut self, now: Time) {
         vacating::vacate_empty(&mut self.shared.context(&mut self.io), now);
     }
 
-    /// Sets the layout with which the cluster was founded, which is passed on to joining nodes.
+    /// Sets the layout with which the cluster was founded, so that it can be passed on to joining nodes.
     pub fn set_founding(&mut self, layout: String) {
         self.members.founding = layout;
     }
@@ -146,8 +147,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
         }
     }
 
-    /// Makes the shard write entries of an old format level, so that a test gets a log whose group
-    /// must raise its level at the next start. Call it before the first turn.
+    /// Makes the shard write entries of an old format level, so that a test can check how the group raises its level at
+    /// the next start. Call it before the first turn.
     #[cfg(feature = "testing")]
     pub fn imitate_level(&mut self, level: u8) {
         self.disk_loss.founders.first_level = level;

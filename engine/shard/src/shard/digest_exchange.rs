@@ -1,11 +1,12 @@
 //! Compares the digests (state hashes) of running replicas. A replica whose digest differs from a
 //! majority's is *outvoted*, and is rebuilt from its peers.
 //!
-//! - A replica sends its newest sample to each member that has not answered it. A member that has a
-//!   sample of the same entry answers with it, so both learn the result. An idle group sends nothing.
+//! - A *sample* is a replica's digest after one entry. A replica sends its newest sample to each member that has not
+//!   yet answered that sample. A member that has its own sample for the same entry sends that back, so both learn the
+//!   result. An idle group sends nothing.
 //! - Only replicas without known damage take part, so a rebuild never outvotes a second replica.
-//! - An outvoted replica stops at once. The core's files are set aside, and the replica then recovers
-//!   like one on a new disk.
+//! - An outvoted replica stops at once. A copy of the core's files is saved (*set aside*), and the replica then
+//!   recovers as if it had a new disk.
 
 use bytes::Bytes;
 use machine::ids::{EntryId, GroupId, Index, NodeId, Term, Time};
@@ -27,9 +28,9 @@ use crate::turn::reply::Status;
 
 /// The minimum time in nanoseconds between two rounds over a core's replicas.
 const ROUND_NS: u64 = 1_000_000_000;
-/// The most replicas that one heartbeat visits.
+/// The maximum number of replicas that are visited at one heartbeat.
 const SHARE: usize = 1024;
-/// The value in a frame's field `number` that marks it as an answer, which gets none in turn.
+/// The value of a frame's field `number` that marks the frame as an answer. An answer is not answered again.
 const IS_ANSWER: u64 = 1;
 
 /// A replica's digest after one entry, as it is sent to a peer. The index 0 means that the sender's
@@ -54,8 +55,7 @@ impl WireSample {
     }
 }
 
-/// One shard's progress in its present pass over its replicas, in which it compares their digests
-/// with the peers'.
+/// One shard's progress in its current pass over its replicas, which compares their digests with those of the peers.
 #[derive(Debug, Default)]
 pub(crate) struct DigestExchange {
     cursor: usize,
@@ -132,8 +132,8 @@ impl DigestExchange {
             let (after, digest) = (EntryId { term, index }, sample.digest.get());
             let (own, replica) = (shared.setup.node, &mut shared.groups[slot]);
             if index == Index(0) {
-                // The peer has discarded its replica. An idle group would not notice that by itself,
-                // whether that replica was its leader or a follower.
+                // The peer has discarded its replica. Tell Raft, because an idle group would not notice the loss of a
+                // leader or a follower by itself.
                 replica.raft.peer_reset(from, now);
                 decide::carry(replica, slot, &mut shared.turn, now);
             } else if takes_part(replica) {
@@ -151,7 +151,7 @@ impl DigestExchange {
         true
     }
 
-    /// Keeps an outvoted replica from applying, answering, leading and voting.
+    /// Stops an outvoted replica, so that it no longer applies entries, answers requests, leads or votes.
     fn stop(&mut self, shared: &mut SharedState, slot: u32, index: Index, now: Time) {
         let (replica, turn) = (&mut shared.groups[slot], &mut shared.turn);
         let group = replica.group;

@@ -1,4 +1,4 @@
-//! Protects the groups from a node whose disk was lost, rolled back or copied, or is another cluster's.
+//! Protects the groups from a node whose disk was lost, rolled back or copied, or belongs to another cluster.
 
 pub(super) mod admission;
 pub(super) mod comparison;
@@ -43,7 +43,8 @@ impl DiskLoss {
     }
 
     /// Returns whether the operator has accepted a loss on this node, and no peer has refused the node as a duplicate.
-    /// The node must then list the cluster's members even if its folder may be a copy, because the replacement disks
+    ///
+    /// If so, the node must list the cluster's members even if its folder may be a copy, because the replacement disks
     /// are formatted from that list.
     pub(super) fn is_of_survivor(&self, groups: &Groups) -> bool {
         let mut slots = 0..groups.replicas.len() as u32;

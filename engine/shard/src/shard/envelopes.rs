@@ -104,9 +104,9 @@ fn step(
     let must_compare = era::is_later(message.term, last_term)
         && !comparisons.may_follow(shared, wal, from, slot, message);
     let replica = &mut shared.groups[slot];
-    // Until a group's configuration has a pool (the nodes over which the groups are spread), all nodes
-    // are members, and the leader sends no announcements. A vacant replica (one that has given up its
-    // data) therefore rejoins as soon as that leader sends it data.
+    // Until a group's configuration has a pool (the nodes over which the groups are spread), every node is a member and
+    // the leader sends no announcements. A vacant replica (one that has given up its data) therefore rejoins as soon as
+    // that leader sends it data.
     if replica.is_vacant()
         && replica.announced.is_none()
         && matches!(message.body, Body::Append(_) | Body::Snapshot { .. })

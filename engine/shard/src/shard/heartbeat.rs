@@ -23,7 +23,8 @@ use crate::turn::{Turn, apply, decide};
 /// The number of heartbeat intervals without a message after which the link to a peer counts as
 /// failed.
 const SILENT_HEARTBEATS: u64 = 4;
-/// The number of heartbeat intervals without a message after which a peer counts towards an outage.
+/// The number of heartbeat intervals without a message after which a peer counts as silent for the detection of
+/// outages.
 const OUTAGE_HEARTBEATS: u64 = 3;
 
 impl<D: Device, T: Transport> Shard<D, T> {
@@ -198,8 +199,8 @@ fn examine(shared: &mut SharedState, late: u64, is_writing: bool, now: Time) {
 /// Evicts applied and durable entries from memory if the transport has run out of receive
 /// buffers.
 ///
-/// An entry that is kept in memory pins the entire buffer in which it arrived, which may be many times
-/// its size. With no buffer free, no newer entry could arrive to evict it.
+/// An entry that is kept in memory pins the entire buffer in which it arrived, which may be many times its size. With
+/// no buffer free, no newer entry could arrive to evict the old one.
 fn free_receive_buffers(groups: &mut Groups, turn: &mut Turn, transport: &dyn Transport) {
     let starved = transport.counters().starved;
     if std::mem::replace(&mut turn.starved, starved) < starved {

@@ -67,8 +67,8 @@ impl<D: Device, T: Transport> Shard<D, T> {
                 self.peer_opened(connection, NodeId(node), incarnation, now);
             }
             Event::Opened(_, Remote::Client) => {}
-            // Only peers can send these kinds, so this core has closed the connection since the frame
-            // arrived. The frame is not malformed, but its sender may no longer be trusted.
+            // Only peers can send these frame kinds, so this frame came from a peer whose connection has since been
+            // closed. The frame is not malformed, but its sender may no longer be trusted.
             Event::Received(connection, frame)
                 if matches!(frame.kind, Kind::ENVELOPE | Kind::FETCH | Kind::PART)
                     && shared.cluster.peers.by_connection(connection).is_none() => {}
@@ -169,7 +169,7 @@ impl<D: Device, T: Transport> Shard<D, T> {
                     .receive(shared, node, connection, &head, bulk, now);
             }
             LOG_END => demands::reply_with_log_end(shared, io.transport, connection, &head, now),
-            // Ignore the request, which the peer repeats, until that peer has been told of all splits.
+            // Ignore the request until the peer has been told of all splits. The peer will repeat it.
             STANDINGS
                 if shared.turn.awaits_other_cores || !self.splits.has_reported_to(connection) => {}
             STANDINGS => {

@@ -44,9 +44,9 @@ struct Leaving {
     until: Time,
     /// True if leaderships were transferred, so that clients must be redirected.
     has_handed_over: bool,
-    /// True once the core has no leadership left that another node could take.
+    /// True once the core leads no group that another node could take over.
     is_done: bool,
-    /// The only operations that may still write, if the core refuses all others.
+    /// If set, the only write operations that the core still accepts.
     operations: Option<&'static [u8]>,
 }
 
@@ -76,7 +76,7 @@ impl Shutdown {
         Some(now.plus(LOOK_NS))
     }
 
-    /// Ends a shutdown that waits only for its snapshots, and returns whether there was one.
+    /// Ends the shutdown if it is waiting only for its snapshots, and returns whether that was the case.
     pub(super) fn give_up_snapshots(&mut self) -> bool {
         let until = self.snapshots_until.as_mut();
         until.is_some_and(|until| std::mem::take(until) > Time(0))

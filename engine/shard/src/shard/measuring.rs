@@ -1,5 +1,5 @@
-//! Passes the requests of clients to the core's measurements: when they arrive, while they are read, and
-//! when their replies have left.
+//! Feeds client requests into the core's metrics at three points: when a request arrives, while a read runs, and when
+//! the reply has left.
 
 use machine::caller::Caller;
 use machine::ids::Time;
@@ -16,7 +16,7 @@ use crate::shard::access::slot_of_request;
 use crate::shard::shared_state::SharedState;
 use crate::turn::receive;
 
-/// The fewest bytes that one call adds to a request, which are those of an id.
+/// The minimum number of bytes that one call adds to a request, which is the size of an id.
 const CALL_BYTES_MIN: usize = 16;
 
 /// Removes the waiting times that a gateway or client has attached to a request, and counts the
@@ -43,7 +43,7 @@ pub(super) fn received(
     let replica = &shared.groups.replicas[slot];
     let claimed = Caller::of_bytes(RequestHead::split_name(&frame.head).1);
     let is_fresh_read = || matches!(Demand::decode(head.group), Some((Demand::Fresh(_), _)));
-    // Any other request is sent on to the leader, which counts it.
+    // Any other request is redirected to the leader, which counts it.
     if replica.raft.role() == Role::Leader
         || head.consistency == Consistency::Local
         || is_fresh_read()
@@ -90,7 +90,7 @@ pub(super) fn have_read(
     }
 }
 
-/// Records the latency of the request whose reply has this token, and has left at the time `at`.
+/// Records the latency of the request whose reply has this token. The reply left at the time `at`.
 #[inline(never)]
 pub(super) fn sent(
     shared: &mut SharedState,

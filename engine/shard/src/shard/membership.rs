@@ -5,8 +5,8 @@
 //!   again.
 //! - Until a group has a target configuration, the peers are the nodes of the layout, and any
 //!   unlisted nodes while they are connected.
-//! - A removed node stays a peer until the groups of all cores have removed it and it has had time to
-//!   learn of that, and while this node may still need to backfill from it.
+//! - A removed node stays a peer until the groups of all cores have removed it, and it has had time to learn of its
+//!   removal. It also stays a peer while this node may still need to backfill from it.
 
 pub(crate) mod assignments;
 mod dry_run;
@@ -59,7 +59,7 @@ pub(crate) struct Members {
     pub(super) founding: String,
     /// The nodes that are dialled because a configuration names them, with their addresses.
     met: BTreeMap<NodeId, SocketAddr>,
-    /// The peers that no group needs, each with the time since which that has been so.
+    /// The peers that no group needs, each with the time at which it was first found to be unneeded.
     needless: BTreeMap<NodeId, Time>,
     /// The nodes that the transport refuses, each with the last time at which all groups were known to
     /// have removed it.
@@ -280,8 +280,8 @@ impl Members {
         let is_alive = peers.on(node).any(|peer| peer.alive);
         let since = *self.needless.entry(node).or_insert(now);
         let has_learned = now.since(since) >= shared.setup.election_timeout;
-        // Keep a connected node for now. An unknown one may be a leader whose entries, or even
-        // whose first heartbeat, have not arrived yet.
+        // Keep a connected node for now. An unknown node may be a leader whose entries, or even first heartbeat, have
+        // not arrived yet.
         if !connections.is_empty()
             && (!has_learned
                 || is_alive && (!is_removed || archived_log.has_gaps(&shared.groups, io.wal)))

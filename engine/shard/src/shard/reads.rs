@@ -34,7 +34,7 @@ pub const IN_PROGRESS: &[u8] = &[1];
 /// Returns the head of a request that probes or cancels the request `read` on the same connection.
 /// `group` is [`PROBE`] or [`CANCEL`], and `id` is the new request's id. The request has no body.
 ///
-/// The request repeats the read's operation, so it needs the same rights.
+/// The request carries the read's operation code, so its sender needs the same permissions as for the read.
 #[must_use]
 pub const fn about(read: &RequestHead, group: u64, id: u64) -> RequestHead {
     RequestHead {
@@ -80,7 +80,7 @@ impl Reads {
             .answer_without_group(connection, head, body, now);
     }
 
-    /// Answers a request to [`CLAIM`]. With certificates, only nodes may send one.
+    /// Answers a request to [`CLAIM`]. If connections use certificates, only nodes may send such a request.
     pub(super) fn handle_lease_request(
         &mut self,
         shared: &mut SharedState,

@@ -1,5 +1,4 @@
-//! Sends the groups' Raft messages, and reads entries from the log for followers that need ones
-//! which are no longer in memory.
+//! Sends the groups' Raft messages. If a follower needs entries that are no longer in memory, reads them from the log.
 
 use machine::ids::{EntryId, NodeId, Time};
 use net::transport::Transport;
@@ -174,8 +173,8 @@ impl Replication {
         decide::carry(replica, slot, &mut shared.turn, now);
     }
 
-    /// Sends the part of a waiting append whose entries were read from the log. Queues its
-    /// remainder, followed by the appends that waited for it.
+    /// Sends the part of a waiting append whose entries were read from the log. Queues the rest of that append,
+    /// followed by the later appends that waited behind it.
     fn caught_up(
         &mut self,
         shared: &mut SharedState,
@@ -228,7 +227,7 @@ impl Replication {
     }
 }
 
-/// Sends the commit updates for which no envelope has come in time.
+/// Sends the delayed commit updates whose deadline has passed before an envelope could carry them.
 pub(super) fn send_due_commit_updates(
     shared: &mut SharedState,
     transport: &mut impl Transport,

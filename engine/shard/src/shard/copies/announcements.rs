@@ -3,10 +3,10 @@
 //!
 //! - A group is announced once a second, and at the next heartbeat if its leader or its
 //!   configuration has changed. A peer gets each configuration only once on a connection.
-//! - While a group has no leader, its voters announce it. Members with new disks thus learn that they
-//!   belong to it, and can take part when an operator accepts a loss of data.
+//! - While a group has no leader, its voters announce it. Members with new disks thus learn that they belong to the
+//!   group, and can take part when an operator accepts a loss of data.
 //! - After an accepted loss, replicas that still have the discarded entries announce nothing once they know that they
-//!   have diverged. The replicas that have continued forget those replicas' earlier announcements.
+//!   have diverged. The other replicas forget the earlier announcements of the diverged ones.
 //! - An announcement may come from a deposed leader or an outdated voter. It therefore never causes a
 //!   deletion by itself; see [`super::vacating`].
 
@@ -36,10 +36,11 @@ const EVERY_NS: u64 = 1_000_000_000;
 /// The bytes of group configurations that are announced at one heartbeat. The remaining configurations
 /// wait for the next heartbeat.
 const CONFIGURATION_BYTES_MAX: usize = 256 << 10;
-/// The size at which a frame is sent, and the next one begun.
+/// The size in bytes at which a frame of announcements is sent and a new frame is begun.
 const FRAME_BYTES: usize = 256 << 10;
 
-/// The announcement of one group, which is followed by `membership_bytes` of its configuration.
+/// The head of one group's announcement. It is followed by the group's configuration, which takes `membership_bytes`
+/// bytes.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(crate) struct Head {
@@ -140,8 +141,8 @@ impl Announcer {
         }
     }
 
-    /// Returns the frames' bodies for a peer that `runs` some of the groups. Unless `is_due` is true,
-    /// they have only the groups whose configuration the peer lacks.
+    /// Returns the bodies of the frames for one peer. `runs` says which groups that peer runs. Unless `is_due` is true,
+    /// the bodies include only the groups whose configuration the peer lacks.
     fn bodies(
         &mut self,
         shared: &SharedState,
@@ -240,8 +241,8 @@ pub(crate) fn parse(mut body: &[u8]) -> Option<Vec<(Head, Option<Membership>)>> 
     Some(all)
 }
 
-/// Records a peer's announcements. Returns whether they have a new configuration, or `None` if the
-/// frame is malformed.
+/// Records a peer's announcements. Returns whether they contain a new configuration, or `None` if the frame is
+/// malformed.
 pub(crate) fn receive(
     shared: &mut SharedState,
     from: NodeId,

@@ -38,7 +38,7 @@ use crate::snapshot::old_history;
 use crate::turn::decide;
 use crate::turn::reply::Status;
 
-/// The most groups of a core whose data is discarded at the same time.
+/// The maximum number of a core's groups whose data is discarded at the same time.
 const DISCARDS_MAX: usize = 64;
 
 enum Stage {
@@ -63,8 +63,7 @@ pub(crate) struct Vacating {
 }
 
 impl Vacating {
-    /// Takes the next step for each group that has left this node or comes back. Call it at every
-    /// heartbeat.
+    /// Takes the next step for each group that is leaving this node or returning to it. Call it at every heartbeat.
     pub(crate) fn tend<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -129,7 +128,7 @@ impl Vacating {
         }
     }
 
-    /// Begins to discard the data of a replica that is to recover from its peers like one on a new disk.
+    /// Begins to discard a replica's data, so that the replica then recovers from its peers as if it had a new disk.
     pub(crate) fn rebuild<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -265,8 +264,9 @@ fn has_data<I: Interfaces>(context: &Context<'_, I>, slot: u32) -> bool {
         || context.io.wal.entries(replica.group.0).is_some()
 }
 
-/// Returns whether the replica has data of a group that has finished moving to other nodes. It returns
-/// false on a node that was removed from the cluster, which keeps its data folder unchanged.
+/// Returns whether the replica has data of a group that has finished moving to other nodes.
+///
+/// Returns false on a node that was removed from the cluster, because such a node keeps its data folder unchanged.
 fn has_needless_data<I: Interfaces>(context: &Context<'_, I>, slot: u32) -> bool {
     let replica = &context.groups[slot];
     let announced = replica.announced.as_ref().filter(|_| replica.is_outside());
@@ -304,7 +304,7 @@ fn request_confirmations<I: Interfaces>(
     }
 }
 
-/// Ends the background work that writes files of the group, and keeps more from starting.
+/// Ends the background work that writes files of the group, and prevents further such work from starting.
 fn stop_work<I: Interfaces>(
     context: &mut Context<'_, I>,
     background: &mut Background,

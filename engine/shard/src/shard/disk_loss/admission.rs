@@ -1,9 +1,9 @@
-//! Keeps a node that was started from a copy of a data folder, for example as a test, out of the
-//! running cluster.
+//! Prevents a node from joining the running cluster if it was started from a copy of a data folder, for example as a
+//! test.
 //!
 //! - Peers refuse a second process with the id of a node that is still sending to them.
-//! - A possible copy that does not listen at its address in the layout dials that address. If the
-//!   original answers there, the copy stays out until it exits.
+//! - If a node may be a copy and does not listen at the address that the layout gives it, the node dials that address.
+//!   If the original answers there, the copy stays out until it exits.
 //! - A possible copy is *withheld* until it has seen a leader. It forwards no requests and reveals
 //!   no addresses of other nodes, because its clients would otherwise reach the real ledger through
 //!   it.
@@ -44,8 +44,7 @@ pub(crate) struct Admission {
     pub(crate) is_withheld: bool,
     /// The duplicate processes that this core has refused, by node id.
     pub(crate) refused: BTreeMap<NodeId, Refusals>,
-    /// The connection attempts of this process that other nodes have refused as those of a
-    /// duplicate.
+    /// This process's connection attempts that other nodes have refused because they regard it as a duplicate.
     pub(crate) was_refused: Option<Refusals>,
 }
 
@@ -108,7 +107,7 @@ impl Admission {
         self.withhold(shared, is_copy);
     }
 
-    /// Forgets old refusals, and lets a possible copy forward client requests again once it knows a
+    /// Forgets old refusals, and lets a node that may be a copy forward client requests again once that node knows a
     /// leader.
     pub(super) fn check(
         &mut self,
@@ -139,8 +138,7 @@ impl Admission {
     }
 }
 
-/// Makes the transport refuse a second process with a peer's id for as long as the connected
-/// one counts as alive.
+/// Makes the transport refuse a second process with a peer's id for as long as the connected process counts as alive.
 pub(crate) fn keep_incumbents(setup: &Setup, transport: &mut dyn Transport) {
     let change = PeerChange::KeepIncumbents(setup.election_timeout);
     transport.change_peers(change);

@@ -51,8 +51,8 @@ pub type SetAside = Box<dyn FnMut() -> Result<(), String> + Send>;
 struct Comparison {
     answers: BTreeMap<NodeId, Standing>,
     acceptance: Option<Acceptance>,
-    /// True if the replica's data folder is a copy, and no member remembers a longer log of this
-    /// node than the copy has.
+    /// True if the replica's data folder is a copy, and the copied log is at least as long as any member remembers this
+    /// node's log to be.
     is_copy: bool,
     /// A leader that was elected after an operator accepted a loss of data, and that leader's term.
     /// This replica ignores the leader's entries until the leader has sent a summary of its log.
@@ -98,13 +98,13 @@ impl Comparisons {
         }
     }
 
-    /// Returns since when a replica is known to have diverged from its group.
+    /// Returns the time since which a replica has been known to have diverged from its group.
     pub(crate) fn diverged_at(&self, slot: u32) -> Option<Time> {
         self.open.get(&slot)?.diverged_at
     }
 
-    /// Returns whether a replica has diverged from its group, and is connected to that group's leader. If there is
-    /// no such leader, the operator may be about to continue the group from this replica's log.
+    /// Returns whether a replica has diverged from its group, and is connected to that group's leader. Without such a
+    /// leader, the operator may still choose to continue the group from this replica's log.
     pub(crate) fn is_overruled(&self) -> bool {
         self.open.values().any(|one| {
             let has_answered = |(leader, _)| one.answers.contains_key(&leader);
@@ -132,8 +132,8 @@ impl Comparisons {
             end.0();
         }
         if self.open.is_empty() {
-            // Keep a recent failure, because a replica that is to be rebuilt may still wait for its
-            // files to be set aside.
+            // Keep a recent failure, because a replica that must be rebuilt may still be waiting for the copy of its
+            // files to be saved.
             (self.failure).take_if(|(at, _)| now.since(*at) > 2 * SET_ASIDE_PAUSE_NS);
             return;
         }

@@ -1,14 +1,16 @@
 //! Agrees on the cluster's founding id with the other nodes, and refuses nodes that have another id.
 //! The *founders* are the nodes with which the cluster was formatted.
 //!
-//! A core sends a *statement* as the first frame of each connection, and again whenever it changes.
+//! A core sends a *statement* (its founding id, and whether it is ready to found a cluster) as the first frame of each
+//! connection, and again whenever the statement changes.
 //!
 //! - A node without an id adopts that of a peer.
-//! - A new cluster gets its id once all founders have stated that they are *blank* (have never taken
-//!   part in a cluster), and that their object stores have no history of it. Until then no founder votes.
-//!   A minority of them may have replaced disks. Of the others, the one with the lowest number draws the id.
-//! - In a cluster from before level 7, the node with the lowest number draws an id once all nodes have
-//!   stated that they have none.
+//! - A new cluster gets its id once all founders have stated that they are *blank* (have never taken part in a
+//!   cluster), and that their object stores hold no backup of the cluster. Until then no founder votes. A minority of
+//!   the founders may have replacement disks. Among the remaining founders, the one with the lowest node id generates
+//!   the random founding id.
+//! - In a cluster from before format level 7, the node with the lowest node id generates a founding id once all nodes
+//!   have stated that they have none.
 
 use std::collections::BTreeMap;
 
@@ -124,7 +126,7 @@ pub(crate) struct Founders {
     /// The times of the first and the latest recent contact with a node that has another founding
     /// id.
     pub(crate) strangers: Option<(Time, Time)>,
-    /// The time at which this node turned out to have founded its cluster a second time.
+    /// The time at which this node discovered that it had founded its cluster a second time.
     pub(crate) refounded_at: Option<Time>,
 }
 
@@ -167,7 +169,7 @@ pub(crate) fn greet(
 }
 
 impl Founders {
-    /// Records a peer's statement, and adopts what this node lacks.
+    /// Records a peer's statement, and adopts the peer's founding id if this node has none.
     pub(super) fn receive(
         &mut self,
         shared: &mut SharedState,
@@ -221,7 +223,7 @@ impl Founders {
             if let Some(peer) = shared.cluster.peers.by_connection(connection) {
                 peer.closed();
             }
-            // The peer draws the same conclusion from this core's statement, so that must get out.
+            // Flush this core's statement, because the peer needs it to reach the same conclusion.
             transport.flush();
             transport.close(connection);
             self.note_stranger(now);
@@ -275,8 +277,8 @@ impl Founders {
             true => own.may_found && self.are_peers_blank(),
             false => {
                 nodes.extend(&setup.nodes);
-                // Wait for stable members. During a change, two nodes could each believe that they
-                // have the lowest number.
+                // Wait until the membership is stable. During a change, two nodes could each believe that they have the
+                // lowest id.
                 first.known_leader().is_some() && !membership.is_joint()
             }
         };
@@ -294,7 +296,7 @@ impl Founders {
         }
     }
 
-    /// Takes note of a handshake that has failed because the other node belongs to another founding.
+    /// Records a handshake that failed because the other node has a different founding id.
     pub(super) fn connection_ended(
         &mut self,
         shared: &mut SharedState,
@@ -323,9 +325,10 @@ impl Founders {
         self.strangers.get_or_insert((now, now)).1 = now;
     }
 
-    /// Stops the groups of a cluster that this node has founded alone, because a node with another
-    /// founding id treats it as a member. That happens if a cluster has grown from one node, and that
-    /// node is then formatted again.
+    /// Stops this node's groups if the node has founded a new cluster alone, but a node with another founding id still
+    /// treats it as a member.
+    ///
+    /// That happens if a cluster began with one node, grew, and the first node was then formatted again.
     fn withdraw_if_alone(
         &mut self,
         shared: &mut SharedState,

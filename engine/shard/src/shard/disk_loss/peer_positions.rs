@@ -15,11 +15,10 @@
 //!   in quorums. If the log is incomplete, every replica of the core recovers as one that may have
 //!   forgotten its votes.
 //! - An election quorum must reply. Without that many nodes, no leader could be elected anyway.
-//! - A *blank* node has never taken part in a cluster, so it cannot know whether another one has. Blank
-//!   nodes confirm each other only as [founders](super::founders), and only if all of them reply.
-//! - A peer whose own disk is newer than the cluster cannot distinguish a first log from the
-//!   replacement of a lost one, so it abstains. If too few peers remain, the log counts as
-//!   incomplete.
+//! - A *blank* node has never taken part in a cluster, so it cannot know whether another node has. Blank nodes confirm
+//!   each other only as [founders](super::founders), and only if all of them reply.
+//! - A peer abstains if its own disk was created after the cluster was founded. Such a peer cannot tell whether this
+//!   node's log is its first log or replaces a lost one. If too few peers remain, the log counts as incomplete.
 //! - A copied log and its watermarks may be outdated even if they match each other. If the peers
 //!   with original logs form the quorums, the copy recovers from them. Otherwise all members must
 //!   reply and compare their logs.
@@ -63,20 +62,18 @@ use crate::turn::{Turn, decide};
 /// The interval at which a node sends its log position to its peers, in nanoseconds.
 const REPORT_INTERVAL_NS: u64 = 250_000_000;
 
-/// The flag, sent in the `group` field, that says that the sender's log is a copy which may be
-/// outdated.
+/// Flag in the `group` field: the sender's log is a copy, and may be outdated.
 const IS_COPY: u64 = 1;
-/// The flag in a position report that says that the sender knows its log to be complete.
+/// Flag in a position report: the sender knows that its log is complete.
 const IS_SURE: u64 = 2;
-/// The flag in a position report that says that the sender is still fetching files of old transfers
-/// (old history) from its peers.
+/// Flag in a position report: the sender is still fetching files of old transfers (old history) from its peers.
 const LACKS_HISTORY: u64 = 8;
 /// Bytes 1 and 2 of the flags in a position report: the highest format level that the sender supports, and
 /// the level that its groups reach without an upgrade command.
 const LEVELS: u64 = u32::from_le_bytes([0, LEVEL_MAX, LEVEL_MIN, 0]) as u64;
-/// The flag in a reply that says that the sender's disk is newer than the cluster.
+/// Flag in a reply: the sender's disk was created after the cluster was founded.
 const IS_YOUNG: u64 = 2;
-/// The flag in a reply that says that the sender has never taken part in a cluster.
+/// Flag in a reply: the sender has never taken part in a cluster.
 const IS_BLANK: u64 = 4;
 
 /// Returns the highest format level that the sender of a position report supports.
@@ -92,7 +89,7 @@ struct PeerPosition {
     /// The log position that the node last reported. In the record for this node itself, a position
     /// only signifies that the disk is newer than the cluster.
     reported: Option<Position>,
-    /// True once the peer has replied with the position that it remembers of this node's log.
+    /// True once the peer has replied with the position of this node's log that it remembers.
     has_answered: bool,
     /// True if the peer's reply stated that its own log is not a possibly outdated copy.
     is_original: bool,
@@ -159,8 +156,10 @@ pub(crate) struct PeerPositions {
 }
 
 impl PeerPositions {
-    /// Creates the record for the nodes of the cluster. `watermarks` has the positions that they
-    /// reported before the restart, and those of this log's predecessors.
+    /// Creates the record for the nodes of the cluster.
+    ///
+    /// `watermarks` has the log positions that those nodes reported before the restart, and the positions of this log's
+    /// predecessors (the logs from before a change of cores).
     pub(crate) fn new(
         trust: Trust,
         mut found: FoundLog,
@@ -236,7 +235,7 @@ impl PeerPositions {
         self.is_blank
     }
 
-    /// Returns whether the core may be about to take its data from its peers.
+    /// Returns whether this core may be about to receive all its data from its peers.
     pub(super) fn is_filled_by_peers(&self) -> bool {
         !self.is_sure && (self.began_blank || self.trust == Trust::Copied)
     }
@@ -245,8 +244,8 @@ impl PeerPositions {
         self.trust
     }
 
-    /// Returns whether the peer has not yet recorded that its log is complete. A power failure
-    /// could then make it count as having lost its disk.
+    /// Returns whether the peer has not yet recorded that its log is complete. A power failure could then make the peer
+    /// count as having lost its disk.
     pub(crate) fn is_unsettled(&self, node: NodeId) -> bool {
         self.peers.iter().any(|one| one.node == node && one.doubts)
     }
@@ -270,7 +269,7 @@ impl PeerPositions {
         (self.running(group)).any(|one| one.node == node && one.has_answered && !one.abstains)
     }
 
-    /// Returns whether enough members have replied without remembering a longer log of this node.
+    /// Returns whether enough members have replied, none of which remembers this node's log as longer than it is.
     fn has_witnesses(&self, group: GroupId, membership: &Membership, own: NodeId) -> bool {
         let agrees = |node: NodeId| node == own || self.agrees(group, node);
         if !self.began_blank || is_planted(Mutant::QuorumFounds) {
@@ -293,7 +292,8 @@ impl PeerPositions {
                 && members.all(|node| agrees(node) || has_nothing(node))
     }
 
-    /// Returns whether the peers with original logs can repair a copied replica without its help.
+    /// Returns whether the peers whose logs are originals can repair a copied replica without needing that replica in a
+    /// quorum.
     fn originals_suffice(&self, group: GroupId, membership: &Membership, own: NodeId) -> bool {
         let is_original = |node| {
             self.running(group)
@@ -305,8 +305,8 @@ impl PeerPositions {
         membership.is_election_quorum(is_original) && membership.is_commit_quorum(is_original)
     }
 
-    /// Returns whether a replica should stop waiting for replies and recover from this leader,
-    /// because the leader has replied and some peer's disk is too new to confirm this node's log.
+    /// Returns whether a replica should stop waiting for replies and recover from this leader. That is the case if the
+    /// leader has replied and some peer's disk is too new to confirm this node's log.
     fn gives_up(&self, group: GroupId, leader: NodeId) -> bool {
         let all = || self.running(group);
         all().any(|one| one.abstains) && all().any(|one| one.node == leader && one.has_answered)
@@ -402,8 +402,8 @@ impl PeerPositions {
         }
     }
 
-    /// Handles a peer's reply with the position that it remembers of this node's log. Returns false
-    /// if the frame is the reply to another request.
+    /// Handles a peer's reply with the position of this node's log that the peer remembers. Returns false if the frame
+    /// is the reply to another request.
     pub(crate) fn record_reply(
         &mut self,
         shared: &mut SharedState,
@@ -516,8 +516,8 @@ impl PeerPositions {
         }
     }
 
-    /// Sends a report to the peers that do not know yet whether this node lacks files of old transfers.
-    /// A leader must learn that before this node acknowledges a snapshot.
+    /// Tells the peers whether this node lacks files of old transfers, unless they already know. A leader must learn
+    /// this before this node acknowledges a snapshot.
     pub(crate) fn report_lacking(
         &mut self,
         shared: &mut SharedState,
@@ -552,7 +552,7 @@ impl PeerPositions {
         let id = peer.request_id;
         let (is_sure, found) = (self.is_sure, &self.found);
         let is_copy = self.trust == Trust::Copied && !is_sure;
-        // A node that is not sure of its log yet reports the position that it found at startup.
+        // A node that has not yet confirmed that its log is complete reports the position that it found at startup.
         let upto = match is_sure {
             true => io.wal.durable().0,
             false => found.upto,

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::replica::Replica;
 
-/// The bytes that mark a request as an assignment of groups to nodes. They stand where other requests
-/// have the number of a target configuration, which is never 0.
+/// The bytes that mark a request as an assignment of groups to nodes. In other requests, these bytes hold the number of
+/// a target configuration, which is never 0.
 pub(super) const MARKER: [u8; 8] = [0; 8];
 
 /// Encodes the body of a request that applies `assignment` to the groups whose numbers are less than
@@ -31,7 +31,7 @@ pub struct GroupVoters {
     pub present: Vec<u32>,
     /// The voters of the group's target configuration, or the present voters if it has no target.
     pub wanted: Vec<u32>,
-    /// The number of voters that are needed both to elect a leader and to commit.
+    /// The number of voters that must be available for the group both to elect a leader and to commit.
     pub needs: usize,
 }
 

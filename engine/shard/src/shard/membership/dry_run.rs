@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::peers::placement::Placement;
 
-/// The start of the request's body. Its first eight bytes stand where an order has the number of groups
-/// to change, which is none here.
+/// The start of the request's body. In a real membership change, the first eight bytes hold the number of groups to
+/// change. A dry run sets them to 0.
 const PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0dry-run:";
 
 /// The result of a membership change, as far as the residency rules depend on it.

@@ -2,9 +2,9 @@
 //! may use.
 //!
 //! - Entries carry the level, so all replicas switch at the same entry. The level never decreases.
-//! - Every new entry carries at least [`machine::levels::LEVEL_MIN`]. A group with older data thus rises
-//!   at the first entry of its leader's term, which precedes every write and every linearizable read.
-//!   A crash cannot leave that half done, because the next leader's first entry does the same.
+//! - Every new entry carries at least [`machine::levels::LEVEL_MIN`]. A group with older data thus reaches that level
+//!   at the first entry of its leader's term, which precedes every write and every linearizable read. A crash cannot
+//!   leave that half done, because the next leader's first entry does the same.
 //! - A group rises further only by an upgrade command, which names the level in its target
 //!   configuration. Until then, the cluster can return to the previous version.
 //! - Once a group of this core has reached a level, nodes whose versions do not support it are

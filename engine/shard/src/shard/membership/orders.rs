@@ -42,7 +42,7 @@ use crate::shard::sites::residency;
 pub struct Nodes {
     /// The number of the newest target configuration, or 0 while the initial layout applies.
     pub order: u64,
-    /// The voters of that target configuration in its order, followed by the other members.
+    /// The voters of that target configuration, in the order in which it lists them, followed by the other members.
     pub nodes: Vec<Node>,
     /// The number of nodes at the front of `nodes` that are voters of the target configuration.
     pub wanted: usize,
@@ -143,7 +143,7 @@ pub enum OrderError {
     /// The target configuration is invalid, either in general or for this group.
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// The target's format level is not one at which this version runs.
+    /// This version does not support the target's format level.
     #[error("the format level must be between {LEVEL_MIN} and {LEVEL_MAX}, but is {0}")]
     Level(u8),
     /// The rules forbid the site of the node with this id.
@@ -317,7 +317,7 @@ impl Members {
             progress,
             pool,
             checks_dry_runs: leader_of_group_0(shared).is_some(),
-            // Only a node in a region has a status annex, which holds its findings about the regions.
+            // A status annex (an extra status document) exists only on a node that belongs to a region.
             is_in_region: shared.metrics.status_annex.is_some(),
             group_voters: group_voters(&shared.groups.replicas),
             peer_sites: sites.map(|(node, site)| (node.0, site.clone())).collect(),
@@ -430,8 +430,8 @@ fn check_dry_run(shared: &SharedState, change: &DryRun) -> Result<(), OrderError
     })
 }
 
-/// Checks a target's voters against the data residency rules, as far as their sites are known.
-/// `stated` has the answers that new nodes have given to the operator's command.
+/// Checks a target's voters against the data residency rules, as far as their sites are known. `stated` has the sites
+/// that the new nodes have reported to the operator's command-line tool.
 fn check_residency(
     shared: &SharedState,
     replica: &Replica,

@@ -1,7 +1,7 @@
 //! Decides whether a group with automatic quorums should commit with fewer copies than a majority.
 //!
-//! A smaller commit quorum needs a larger election quorum, so the group then survives fewer failures. It
-//! is used only if it is measurably faster, and if the group still survives the loss of any one site.
+//! A smaller commit quorum needs a larger election quorum, so the group then survives fewer failures. The smaller
+//! commit quorum is used only if it is measurably faster, and if the group still survives the loss of any one site.
 
 use machine::ids::NodeId;
 use raft::effects::Role;
@@ -52,9 +52,11 @@ fn copy_ns(setup: &Setup, cluster: &Cluster, replica: &Replica, node: NodeId) ->
     Some(trip + u64::from(peer.fitness.delay_ms) * 1_000_000)
 }
 
-/// Returns the largest number of voters at one site. A node that names no site counts as sharing
-/// one with another node if the round trip between them is short. If the group has residency rules
-/// it always counts as sharing, because the rules count only named sites.
+/// Returns the largest number of voters at one site. A node without a named site counts as sharing another node's site
+/// if the round trip between them is short.
+///
+/// If the group has residency rules, such a node always counts as sharing a site, because the rules count only named
+/// sites.
 fn largest_site(setup: &Setup, cluster: &Cluster, replica: &Replica, voters: &[NodeId]) -> usize {
     let (own, trips) = (setup.node, &cluster.balance.distances.trips);
     let site = |node| cluster.placements.named_site_of(own, node);

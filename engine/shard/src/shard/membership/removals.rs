@@ -1,7 +1,8 @@
 //! Lets the cores of a node agree on which other nodes have left the cluster.
 //!
-//! A core must not refuse a node that only its own groups have removed. That node may still lead a group of
-//! another core, and finds that core by the number of cores that it learns in a handshake with this one.
+//! A core must not refuse a node just because the core's own groups have removed it. That node may still lead a group
+//! of another core. To find that other core, the node needs this node's number of cores, which it learns in a handshake
+//! with the first core.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -10,12 +11,12 @@ use machine::ids::NodeId;
 /// The nodes that all groups of a core have removed, or `None` for a core without groups.
 type Removed = Option<Vec<NodeId>>;
 
-/// The removed nodes of each core of a node. Clones share their content.
+/// For each core of this node, the nodes that the core's groups have removed. Clones share their content.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeRemovals(Arc<Mutex<Vec<Removed>>>);
 
 impl NodeRemovals {
-    /// Adds a core, which has removed no node so far.
+    /// Registers a core. It starts with an empty list of removed nodes.
     pub(crate) fn join(&self) -> Removals {
         let mut cores = self.lock();
         cores.push(Some(Vec::new()));

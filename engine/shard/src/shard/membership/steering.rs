@@ -16,16 +16,16 @@ use crate::shard::membership::{Members, quorum_sizes};
 use crate::shard::shared_state::SharedState;
 use crate::turn::decide;
 
-/// One in this many of a core's groups may take a step at one heartbeat, but at least `STEPS_MIN`
-/// groups may.
+/// The divisor for the number of a core's groups that may take a step at one heartbeat. The result is at least
+/// `STEPS_MIN`.
 const SHARE: usize = 100;
 const STEPS_MIN: usize = 4;
 /// The time for which all voters must have been healthy before a commit quorum shrinks
 /// automatically, in nanoseconds.
 const STEADY_NS: u64 = 60_000_000_000;
-/// The longest time for which a leader waits for a joining node to record that its log is complete,
-/// in nanoseconds. The limit is needed because the node never does so while another of its groups
-/// is halted.
+/// The longest time for which a leader waits for a joining node to record that its log is complete, in nanoseconds.
+///
+/// The limit is needed because the node never records this while another of its groups is halted.
 const SETTLING_NS: u64 = 3_000_000_000;
 
 impl Members {

@@ -1,8 +1,8 @@
-//! Read leases, which decide which gateway executes a read that a client has sent to several. The
+//! Read leases. If a client has sent the same read to several gateways, a lease decides which gateway executes it. The
 //! public names in this module call them claims.
 //!
-//! A gateway requests the lease from the leader of group 0 before it begins. While the read lasts,
-//! the gateway renews the lease at all nodes, so that the next leader knows it too.
+//! A gateway requests the lease from the leader of group 0 before it begins the read. While the read lasts, the gateway
+//! renews the lease at all nodes, so that the next leader knows it too.
 //!
 //! - A lease ends when it is released, when its gateway's connection closes, or when it has not
 //!   been renewed for [`CLAIM_NS`].

@@ -22,9 +22,10 @@ use crate::turn::receive::{self, Received};
 use crate::turn::{Turn, decide, held_replies};
 
 impl Reads {
-    /// Handles a request whose group field encodes a consistency option. Refuses it if it encodes
-    /// none, or names no group of the cluster. Returns the slot of the replica that has accepted
-    /// the request, if it must be passed on to its next stage.
+    /// Handles a request whose group field encodes a consistency option. Refuses the request if the field has no valid
+    /// option, or names no group of the cluster.
+    ///
+    /// If a replica has accepted the request for further processing, returns that replica's slot.
     pub(crate) fn demanded(
         &mut self,
         shared: &mut SharedState,
@@ -51,8 +52,7 @@ impl Reads {
         match demand {
             Demand::Fresh(_) => head.consistency = Consistency::Linearizable,
             Demand::Durable(durability) => {
-                // Refuse a write whose demanded copies cannot be made now, rather than execute it
-                // without a reply.
+                // If the demanded copies cannot be made now, refuse the write rather than execute it and never reply.
                 let raft = &replica.raft;
                 let live = raft
                     .peers()
@@ -152,7 +152,8 @@ impl Reads {
     }
 }
 
-/// Returns whether a group's present members can make these copies, or those to which it is changing.
+/// Returns whether the demanded copies can be made by a group's present members, or by the members to which the group
+/// is changing.
 fn is_possible(durability: Durability, membership: &Membership) -> bool {
     let wanted = membership
         .target()
@@ -175,8 +176,8 @@ fn query_voters(shared: &SharedState, transport: &mut dyn Transport, slot: u32, 
     sent
 }
 
-/// Replies to a peer's quorum read with the group's last log index and membership on this node.
-/// The read then waits for the commit of that index, so a leader announces it without delay.
+/// Replies to a peer's quorum read with the group's last log index and membership on this node. The read then waits for
+/// the commit of that index, so a leader sends that commit update without delay.
 pub(crate) fn reply_with_log_end(
     shared: &mut SharedState,
     transport: &mut dyn Transport,

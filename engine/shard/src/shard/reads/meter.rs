@@ -1,7 +1,7 @@
 //! Measures the time that reads take in each turn of the event loop, and decides how much time they
 //! get.
 //!
-//! - While the core writes, reads get a short slice per turn, or a quarter of a long turn.
+//! - While the core handles writes, reads get a short slice per turn, or a quarter of a long turn.
 //! - A single step can take much longer than a slice, for example if it waits for a page from the disk.
 //!   Reads of that kind then pause, so that few such steps delay any one write.
 //! - If other threads compete for the processor, or a CPU quota applies, the core sleeps between
@@ -23,13 +23,13 @@ const LOOK_ROWS: usize = 32;
 const ROW_NS: u64 = 2;
 /// The bytes of a reply that take about as long to send as a row takes to read.
 const REPLY_BYTES_PER_ROW: usize = 8;
-/// The time after its last write for which a core counts as writing, in nanoseconds.
+/// For this many nanoseconds after its last write, a core still counts as handling writes.
 const WRITING_NS: u64 = 1_000_000_000;
 /// The longest pause of reads after a step that overran its budget, in nanoseconds. A step that
 /// would call for a longer pause was probably preempted rather than busy.
 const PAUSE_NS_MAX: u64 = 4_000_000;
 
-/// The gap between two turns from which the core's thread counts as preempted, in nanoseconds.
+/// If the gap between two turns is at least this many nanoseconds, the core's thread counts as preempted.
 const LOST_NS: u64 = 1_000_000;
 /// After being preempted, the core sleeps between slices of reads. It keeps doing so for this
 /// multiple of the time that it lost, but at most for `CROWDED_NS_MAX`.
@@ -41,7 +41,7 @@ const CROWDED_NS_MAX: u64 = 4_000_000_000;
 pub(super) struct Share {
     written: u64,
     writing_until: Time,
-    /// The time at which the reads requested that the next turn follow at once.
+    /// The time at which the reads asked for the next turn to start immediately.
     requested_at: Option<Time>,
     crowded_until: Time,
     /// The time before which the reads get no slice.

@@ -1,12 +1,12 @@
 //! Runs the reads of a core in time slices, after each turn of the event loop has sent its other
 //! replies.
 //!
-//! A read arrives here once its replica is fresh enough for it, so it needs no leader from then on.
-//! The reads of one connection form four *queues*: lookups and scans, each with small and with
-//! large replies. The queues take turns by sender, and so do the running reads within a queue.
+//! A read arrives here once its replica is fresh enough for it, so it needs no leader from then on. The reads of one
+//! connection form four *queues*: lookups and scans, each with small and with large replies. The senders are served
+//! round-robin, and so are the running reads within a queue.
 //!
-//! - A read begins only when its largest possible reply fits into the memory of its queue and of
-//!   its kind of queue. That memory is free again once the transport has sent the reply.
+//! - A read begins only when its largest possible reply fits into two memory limits: that of its queue, and that of all
+//!   queues of the same kind. That memory is free again once the transport has sent the reply.
 //! - Other clients must not hold up the reads that payments depend on. So the lookup of a session is
 //!   never queued, and the memory limits for a kind of queue apply neither to reads from nodes nor to a
 //!   connection's first small lookup.
@@ -72,7 +72,7 @@ struct Read {
     /// The value of `Replica::restores` when the read arrived, to detect a replaced state.
     restores: u64,
     cost: QueryCost,
-    /// The open transactions for which the read waits. If it begins before they have ended, it is refused.
+    /// The open transactions for which the read waits. If the read begins before they have ended, it is refused.
     awaited: Vec<u128>,
     /// The read's progress and reply. It is `Some` once memory is reserved for the reply.
     work: Option<Work>,
@@ -138,7 +138,8 @@ struct Queue {
     finished: VecDeque<Read>,
     /// The token and the counted bytes of each reply that the transport has not sent yet.
     leaving: VecDeque<(u64, usize)>,
-    /// The time at which the transport last sent a reply, or was given one while it had none.
+    /// The time at which the transport last sent one of this queue's replies, or received one while it had none
+    /// pending.
     moved_at: Time,
     request_bytes: usize,
     /// The bytes that are reserved for replies, including `unsent_bytes`.
@@ -178,7 +179,7 @@ impl Queue {
 /// The timers that all queues of one kind share.
 #[derive(Clone, Copy, Default)]
 struct KindTimers {
-    /// The time until which memory counts as short, because a read found none.
+    /// The time until which memory counts as scarce, because a read could not reserve any.
     short_until: Time,
     paused_until: Time,
 }
@@ -218,7 +219,7 @@ pub(crate) struct Reads {
     has_held: bool,
     share: Share,
     pub(super) leases: Claims,
-    /// The long slices since the caller of `serve` last took them.
+    /// The long time slices that reads have used since the caller of `serve` last took this list.
     pub(crate) slices: Vec<Slice>,
 }
 
@@ -277,7 +278,7 @@ impl Reads {
         if is_short || queue.request_bytes + bytes > limits::READ_QUEUE_BYTES_MAX {
             return replies.refuse(connection, &head, Status::Busy, replica.raft.leader());
         }
-        // The body would otherwise pin a larger receive buffer for as long as its client likes.
+        // Otherwise the body would pin a larger receive buffer, for as long as the client chose to delay the read.
         if payload.len() > limits::PAYLOAD_COPY_MAX && !queue.is_of_node() {
             *payload = Bytes::copy_from_slice(payload);
         }
@@ -292,7 +293,7 @@ impl Reads {
         self.has_held |= !queue.held.is_empty();
     }
 
-    /// Lets the held reads begin whose transactions have ended, and those that must be refused.
+    /// Releases the held reads whose transactions have ended, and the held reads that must be refused.
     fn release(&mut self, replicas: &mut [Replica], now: Time) {
         let mut next = None;
         for queue in self.queues.values_mut() {
@@ -359,7 +360,7 @@ impl Reads {
         }
     }
 
-    /// Lets the reads continue that no longer wait for old history. Returns true if there are any.
+    /// Resumes the reads that no longer wait for old history. Returns true if there are any.
     pub(crate) fn unblock(&mut self, replicas: &[Replica]) -> bool {
         let mut is_any = false;
         for queue in self.queues.values_mut() {
@@ -521,7 +522,7 @@ impl Reads {
         true
     }
 
-    /// Returns the status with which a read must be refused now, and the leader to name.
+    /// Returns the status with which a read must be refused now, and the leader to name in the refusal.
     fn refusal(&self, read: &Read, replica: &Replica) -> Option<(Status, Option<NodeId>)> {
         let (head, leader) = (read.request.head, replica.raft.leader());
         let is_lost = replica.is_void || replica.restores != read.restores;
@@ -531,15 +532,15 @@ impl Reads {
         if head.operation != SESSION_OF
             && is_misrouted(head.number, replica.machine.hooks().placement.ownership())
         {
-            // Without a leader, this status would mean that the node lacks the group.
+            // A client would take this status without a leader to mean that the node lacks the group.
             return Some((Status::UnknownGroup, leader.or(Some(replica.raft.id()))));
         }
         let is_unnamed = machine::caller::is_missing(&replica.machine, head.operation);
         (is_unnamed || read.wait(replica) == Wait::Failed).then_some((Status::Busy, leader))
     }
 
-    /// Takes the read of a queue that gets the next slice, and reserves its memory if it is new. A
-    /// read that was cancelled before it began is returned without memory.
+    /// Takes from a queue the read that gets the next slice, and reserves memory for it if it is new. A read that was
+    /// cancelled before it began is returned without memory.
     fn next(&mut self, queue: &mut Queue, kind: usize, now: Time) -> Option<Read> {
         let first = queue.waiting.front();
         if first.is_some_and(|read| self.cancelled.contains(&read.id())) {
@@ -597,7 +598,7 @@ impl Reads {
     }
 }
 
-/// Answers a read without queueing it, because its work and reply cost no more than a refusal.
+/// Answers a read without queueing it, because answering it costs no more than refusing it.
 fn answer_at_once(replica: &Replica, read: &Request, replies: &mut Replies, now: Time) {
     let mut body = Vec::new();
     (replica.machine).query(read.head.operation, &read.payload, &mut body);

@@ -1,11 +1,11 @@
 //! Shares a core's time and memory for reads between senders, however many connections each has.
 //!
-//! A *sender* is the holder of a certificate. All connections without one form a single sender.
+//! A *sender* is the holder of a certificate. All connections without a certificate form a single sender.
 //!
 //! - The senders take turns, and so do the queues of each sender.
-//! - A holder gets more memory only while the amount that stays free is at least the amount that it
-//!   already holds (a dynamic threshold). One holder therefore gets at most half of a limit, a second
-//!   holder half of the rest, and so on.
+//! - A holder gets more memory only while the amount that stays free is at least the amount that it already holds (a
+//!   dynamic threshold). A single holder therefore gets at most half of a limit, a second holder half of the rest, and
+//!   so on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;

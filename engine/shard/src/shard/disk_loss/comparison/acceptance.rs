@@ -5,9 +5,8 @@
 //!   that node keeps sending them requests.
 //! - Nothing happens while the group can still work or repair itself, or while a connected peer has
 //!   not replied.
-//! - Each replica takes the most up-to-date log end that it or any peer knows as its *floor*, and
-//!   votes only for a log that reaches the floor. So no replica is elected over a reachable one
-//!   that has more entries.
+//! - Each replica takes the most up-to-date log end that it or any peer knows as its *floor*, and votes only for a log
+//!   that reaches the floor. So a replica cannot be elected while a reachable replica has more entries.
 
 use std::collections::BTreeMap;
 
@@ -32,15 +31,15 @@ pub(super) struct Acceptance {
     initiators: Vec<(NodeId, u64)>,
     /// The time of the last request from one of the peers in `initiators`.
     requested_at: Time,
-    /// The most up-to-date log end that is known of any replica. It never decreases, so the group
-    /// waits for that replica if it crashes.
+    /// The most up-to-date log end that any replica is known to have. It never decreases, so if that replica crashes,
+    /// the group waits for it.
     floor: EntryId,
     /// The last entry of this replica's log at the last check.
     last: EntryId,
     /// The time since which the group has been halted and no log has grown.
     steady_since: Time,
-    /// The value of `floor` at which the replica accepted the loss and the term that it then
-    /// entered, once it has done so.
+    /// Once the replica has accepted the loss: the value of `floor` at that time, and the term that the replica
+    /// entered.
     pub(super) accepted: Option<(EntryId, Term)>,
     /// True if the replica reaches a quorum but the group cannot work. See [`standing::IS_HALTED`].
     pub(super) is_halted: bool,
@@ -60,9 +59,10 @@ impl Acceptance {
         }
     }
 
-    /// Joins the acceptance of a loss that an operator ordered when starting a peer's process. An
-    /// acceptance from a new process resets `floor`, the log end that a leader must reach. That
-    /// lets the operator give up on the most up-to-date replica if it does not come back.
+    /// Takes part in accepting a loss, after an operator has started a peer's process with that order. An acceptance
+    /// from a new process resets `floor`, the log end that a leader must reach.
+    ///
+    /// That lets the operator give up on the most up-to-date replica if it does not come back.
     pub(super) fn join(own: &mut Option<Self>, process: (NodeId, u64), best: EntryId, now: Time) {
         let is_new = |own: &Self| !own.is_local() && !own.initiators.contains(&process);
         if own.as_ref().is_none_or(is_new) {
@@ -83,12 +83,12 @@ impl Acceptance {
         self.initiators.is_empty()
     }
 
-    /// Returns whether the replica has accepted the loss and need not do so again for the current
-    /// floor, which is the most up-to-date log end known.
+    /// Returns whether the replica has accepted the loss and need not do so again for the current `floor` (the most
+    /// up-to-date log end that is known).
     ///
-    /// A leader that was elected after the acceptance raises the floor with every entry. If an
-    /// undamaged replica accepted again, it would depose that leader and restart the wait of the
-    /// replicas that have yet to accept, so they might never do so.
+    /// A leader that was elected after the acceptance raises the floor with every entry. If an undamaged replica
+    /// accepted again, it would depose that leader and restart the wait of the replicas that have yet to accept, so
+    /// those replicas might never accept.
     fn covers_floor(&self, is_undamaged: bool) -> bool {
         self.accepted.is_some_and(|(floor, term)| {
             floor >= self.floor || is_undamaged && self.floor.term >= term
@@ -103,7 +103,7 @@ pub(super) struct Decision {
     /// The node from whose log the group continues. That log ends at `floor`.
     survivor: NodeId,
     pub(super) floor: EntryId,
-    /// The highest term that is known of any replica.
+    /// The highest term that any replica is known to have.
     highest: Term,
 }
 
@@ -211,8 +211,8 @@ impl Comparisons {
             false => floor,
         };
         replica.raft.accept_loss(term, floor, now);
-        // Forget a base snapshot that lies beyond the log's end, or the next start would report it
-        // as lost. The snapshot of a leader that the others have already elected is not forgotten.
+        // Forget a base snapshot that lies beyond the log's end, or the next start would report it as lost. But keep a
+        // snapshot that came from a leader that the others have already elected.
         replica
             .base
             .take_if(|base| base.last.index > last.index && !is_installing);

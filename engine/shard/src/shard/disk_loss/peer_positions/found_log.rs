@@ -14,8 +14,8 @@ pub(crate) struct FoundLog {
     pub(crate) birth: u64,
     /// The log sequence number of the last record in the log.
     pub(crate) upto: u64,
-    /// True if this log was once known to be complete, or if all the logs from which it was copied
-    /// were. In that case it is no sign of a loss if a peer remembers a still earlier log.
+    /// True if this log was once known to be complete, or if all the logs from which it was copied were complete. In
+    /// that case, a peer that remembers an even earlier log does not indicate a loss.
     pub(crate) was_settled: bool,
     /// The logs from which this one was copied when the node's number of cores changed. They are kept
     /// until the peers have confirmed that this log is complete.

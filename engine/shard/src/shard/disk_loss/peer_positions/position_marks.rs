@@ -1,4 +1,4 @@
-//! Encodes the owner of each log position in the watermarks, the file beside the log that records how
+//! Encodes whose log each position in the watermarks file belongs to. That file lies beside the log, and records how
 //! far this node's and its peers' logs have reached.
 //!
 //! A watermark's field `node` has two halves. A core is encoded as `cores << 16 | core`.
