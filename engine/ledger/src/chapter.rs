@@ -184,7 +184,8 @@ impl Chapter {
         balance_stream::read(position, self.section(1), self.section(2)).unwrap_or_default()
     }
 
-    /// Appends the balances after the row at this position, and after the further rows that are stored with it.
+    /// Appends the balances after the row at this position, and those of the following rows that are stored together
+    /// with that row.
     pub(crate) fn balances_from(&self, position: usize, balances: &mut Vec<Both>) {
         let decoded = balance_stream::read_from(position, self.section(1), self.section(2));
         let count = balance_stream::STRIDE - position % balance_stream::STRIDE;

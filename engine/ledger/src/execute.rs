@@ -1,4 +1,4 @@
-//! The rules of the operations that write: each validates an event and applies it to the tables.
+//! The execution of the write operations. Each operation validates its events and applies them to the tables.
 
 mod amendments;
 mod announcements;

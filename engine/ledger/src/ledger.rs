@@ -7,9 +7,9 @@
 //!   Timestamps therefore increase strictly over the entire log, whatever the leaders' clocks do.
 //! - From format level 3 on, a group uses only the timestamps of its *lane*, which is every n-th
 //!   nanosecond.
-//! - From format level 5 on, a request to reserve or resolve a transaction carries the latest timestamp
-//!   that its coordinator has seen. Only a command that starts after that timestamp executes the
-//!   request. An earlier one answers "busy".
+//! - From format level 5 on, a request to reserve or resolve a transaction carries the latest timestamp that its
+//!   coordinator has seen. A command executes the request only if the command starts after that timestamp. Otherwise it
+//!   answers "busy".
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
@@ -94,7 +94,7 @@ pub struct Ledger {
     books: Books,
     /// The last timestamp that was assigned; 0 before the first.
     timestamp: u64,
-    /// The numbers of the group and of its cluster, on which applying an entry never depends.
+    /// The number of the group, and that of its cluster. Applying an entry never depends on them.
     group: u64,
     cluster: Option<u64>,
     /// The number of groups with which the cluster was formatted.
@@ -104,7 +104,8 @@ pub struct Ledger {
     last_split: Option<(Index, u64)>,
     digest: Digest,
     undo_log: UndoLog,
-    /// True during a request of several batches, if an expiry between two of them could force a later batch to wait.
+    /// True while a request with several batches runs, if an expiry between two batches could force a later batch to
+    /// wait.
     postpones_expiries: bool,
     snapshot: Option<Box<Snapshot>>,
     pub(crate) restore: Option<Box<Restore>>,
@@ -123,13 +124,13 @@ pub struct Ledger {
     growth: Option<TableRows>,
     /// The number of groups that the node knows; see [`Self::share_memory_among`].
     node_groups: Option<Arc<AtomicU64>>,
-    /// A group that is split off pads its inherited rows to a multiple of this number, which is the size of a chapter.
+    /// The number of rows in a chapter. A group that a split creates pads its inherited rows to a multiple of this
+    /// number.
     padded_rows: usize,
     barriers: Marks,
     /// The page cache for old history, if `read_through` has supplied one.
     cache: Option<PageCache>,
-    /// The highest horizon (end of old history) in log entries that are not applied yet, as the
-    /// shard has reported it.
+    /// The highest horizon (end of old history) that the shard has reported for log entries that are not applied yet.
     expected: Horizon,
     /// The secret from which this replica derives keys; see [`Self::encrypt_with`].
     secret: Option<[u8; 16]>,
@@ -264,11 +265,11 @@ impl Ledger {
         self.books.next_expiry()
     }
 
-    /// Returns the number of rows that are not yet in an attached chapter, that is, in a finished file
-    /// of history that the ledger reads from.
+    /// Returns the number of rows that are not yet in an attached chapter (a finished history file from which the
+    /// ledger reads).
     ///
-    /// Once it reaches `unshelved_max`, no new transfers are admitted (backpressure). A follower
-    /// with such a backlog should stop applying entries until it has attached more chapters.
+    /// Once this number reaches `unshelved_max`, no new transfers are admitted (backpressure). A follower with such a
+    /// backlog should stop applying entries until it has attached more chapters.
     #[must_use]
     pub fn unattached(&self) -> usize {
         self.books.transfers.len() - self.books.transfers.rows().attached()
@@ -304,8 +305,8 @@ impl Ledger {
             .starting(time.min(COMMAND_TIME_MAX).max(earliest))
     }
 
-    /// Brings a version of the rules into force if it is due for a command at `time`, which uses one
-    /// timestamp. Returns the timestamps after that.
+    /// Activates the waiting version of the rules if it is due at `time`. The activation uses one timestamp. Returns
+    /// the timestamps that follow.
     fn switch_rules(&mut self, time: u64) -> Timestamps {
         let times = self.times(time);
         let switches = usize::from(self.books.switch_rules(&mut self.digest, times.first));
@@ -493,8 +494,8 @@ impl Ledger {
         reply: &mut Vec<u8>,
         mut execute: impl FnMut(&mut Transacting<'_>, usize) -> Answer,
     ) {
-        // Requests are ordered against the command's first timestamp, before any expiry, because a
-        // restore includes or omits the whole command by that timestamp.
+        // Compare what the senders have seen with the command's first timestamp, before any expiry. A restore uses that
+        // timestamp to include or omit the whole command.
         let start = time.min(COMMAND_TIME_MAX).max(self.timestamp + 1);
         let keeps_order = self.books.features.backup;
         let at = self.begin(time);
@@ -517,7 +518,7 @@ impl Ledger {
         self.timestamp = self.timestamp.max(transacting.at.first - 1);
     }
 
-    /// Returns the next chapter after those in progress, if its rows are complete and the chapters
+    /// Returns the next chapter to write after those in progress. It is due once its rows are complete and the chapters
     /// that it indexes are attached.
     fn next_chapter(&self) -> Option<Name> {
         let rows = self.books.transfers.rows();
@@ -620,8 +621,8 @@ impl Ledger {
     }
 }
 
-/// Returns whether a group with these features can execute a request, and whether the request adds
-/// rows and is therefore subject to backpressure from chapter writing.
+/// Returns two facts about a request: whether a group with these features can execute it, and whether it adds rows. A
+/// request that adds rows is subject to backpressure from chapter writing.
 fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
     let is_local = |head: &Reserve| head.context().has(Context::AT_HOME);
     match request {
@@ -697,7 +698,7 @@ impl StateMachine for Ledger {
         };
         let (is_supported, adds) = demands(&request, &self.books.features);
         if !is_supported {
-            // The group has yet to apply the entry that raises its level.
+            // The group has not yet applied the entry that raises its format level.
             return Err(Refusal::UnknownOperation);
         }
         if let Write::AcceptLoss(records) = request {
@@ -999,7 +1000,8 @@ impl Ledger {
         if cluster.is_some_and(|cluster| self.books.restored_from(cluster).is_some()) {
             return Some((self.time(), SET_ORIGIN));
         }
-        // The next write removes the accounts that a split has moved away. Their keys must go in an idle group too.
+        // The next write removes the accounts that a split has moved away. An idle group gets no writes, but must
+        // discard those accounts' encryption keys too.
         if self.books.ownership.has_foreign_accounts && self.hooks().secrets.discards().is_some() {
             return Some((self.time(), operation::PULSE));
         }
@@ -1168,7 +1170,8 @@ impl hooks::Health for Ledger {
 
     fn tables(&self, each: &mut dyn FnMut(TableFill)) {
         let (used, most) = (self.books.capacity().used, self.grown());
-        // The rows from before a split count in the parent group alone, so that a sum over the groups has each row once.
+        // Only the parent group counts the rows from before a split, so that a sum over all groups counts each row
+        // once.
         let inherited = self.books.ownership.inherited;
         let [used_own, most_own] = [used, most].map(|rows| {
             rows.transfers

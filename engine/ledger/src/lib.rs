@@ -7,15 +7,15 @@
 //! of two accounts. Operations, record layouts and status numbers are those of TigerBeetle 0.17,
 //! and `docs/reference/ledger.md` lists the additions.
 //!
-//! - The ledger uses no clock, disk, network or other group. Its owner may provide the memory in
-//!   which accounts are stored.
+//! - The ledger uses no clock, disk, network or other group. The code that embeds it may provide the memory in which
+//!   accounts are stored.
 //! - [`limits::Limits`] bounds every table. An event that finds a table full is refused with a
 //!   status.
 //! - An invalid event gets a status in the reply, and never causes an error or a panic.
 //!
-//! Each folder imports only from those before it: `records`, `memory`, `chapter`, `volumes`,
-//! `tables`, `execute`, `query`, `replay`, `persist`. The table of operations and the state machine are
-//! on top.
+//! Each folder in this list imports only from the folders before it: `records`, `memory`, `chapter`, `volumes`,
+//! `tables`, `execute`, `query`, `replay`, `persist`. The table of operations and the state machine may import from all
+//! of them.
 
 mod chapter;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests that a ledger which passes 2^32 rows, or nears 2^48, gives the same replies as a ledger that starts empty.
+//! Tests that a ledger with about 2^32 or 2^48 rows gives the same replies as a ledger that starts empty.
 //!
 //! The large ledger is restored from a synthetic snapshot whose chapters contain only footers.
 
@@ -41,7 +41,7 @@ fn raised() -> Ledger {
     ledger
 }
 
-/// Restores a ledger from a snapshot and the chapters from the number `first` on.
+/// Restores a ledger from a snapshot and its chapters, starting with chapter number `first`.
 fn restored(snapshot: &[u8], first: u64, chapters: &[Arc<Vec<u8>>]) -> Ledger {
     let mut ledger = new();
     ledger.begin_restore();
@@ -211,7 +211,7 @@ fn a_group_with_a_horizon_holds_2_to_the_48_rows() {
     go_on(shape.after(first_row >> ROW_BITS), rows, Some(horizon));
 }
 
-/// Compares a ledger that has `rows` rows, and the chapters after `shape`, with an empty one.
+/// Compares an empty ledger with a ledger that has `rows` rows and the chapters that follow `shape`.
 fn go_on(shape: Shape, rows: u64, horizon: Option<HorizonFrame>) {
     let ((mut chapters, chain), first) = (old_chapters(shape, rows), shape.count());
     let old = old_snapshot(rows, first + chapters.len() as u64, chain, horizon);

@@ -81,9 +81,8 @@ macro_rules! describe {
                 }
             }
 
-            /// Returns the two operation numbers that this write has within a client session, which
-            /// executes it exactly once. With the second number, the client's identity follows the
-            /// body.
+            /// Returns the two operation numbers under which this write is sent in a client session, where it is
+            /// executed exactly once. With the second number, the client's identity follows the body.
             #[must_use]
             pub const fn session_numbers(&self) -> Option<[u8; 2]> {
                 match self.number {

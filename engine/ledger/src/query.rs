@@ -40,7 +40,7 @@ fn cursor(advance: impl FnMut(&mut Slice<'_>) -> bool + Clone + Send + 'static) 
     Box::new(advance)
 }
 
-/// Makes a cursor that answers each id of the body with what `find` returns for it, if anything.
+/// Makes a cursor that calls `find` for each id in the body, and appends any result to the reply.
 fn each_id<T: IntoBytes + Immutable>(
     find: impl Fn(&Books, u128) -> Option<T> + Clone + Send + 'static,
 ) -> Box<dyn Cursor> {

@@ -41,8 +41,8 @@ const ROWS_BYTES: usize = 256 - 88;
 struct Folder {
     path: PathBuf,
     bytes: u64,
-    /// True if the rows are left as holes in sparse files. That saves five sixths of the bytes, and
-    /// the indexes alone decide whether an id is new.
+    /// True if the rows are left as holes in sparse files, which saves five sixths of the bytes. The check for a new id
+    /// reads only the indexes.
     is_hollow: bool,
 }
 

@@ -206,8 +206,8 @@ fn measure(case: &Case, transfers: usize) {
     hand.open_accounts(&mut ledger, &mut generator, case.accounts);
     let bytes_before = ledger.bytes();
     if case.chapters {
-        // The transfer table reuses all freed chunks, as in a node, only if it has a source of
-        // prefaulted memory. So it gets a source that supplies nothing.
+        // The transfer table reuses all freed chunks only if it has a source of prefaulted memory, as it has in a node.
+        // So the benchmark gives it an empty source.
         ledger.draw_transfers_from(Arc::new(|_| None));
     } else {
         ledger.reserve(transfers);

@@ -91,7 +91,7 @@ struct Requests {
     draws: u128,
     made: u128,
     holds: [VecDeque<Transfer>; SESSIONS],
-    /// The transfers of the current request, and its legs of exchanges with another group.
+    /// The transfers of the current request, and this group's legs of the request's cross-group currency exchanges.
     transfers: Vec<Transfer>,
     legs: Vec<Transfer>,
 }
@@ -193,7 +193,8 @@ impl Requests {
     }
 }
 
-/// Returns a ledger with the load's accounts. In the mix they have a balance limit, and enough money for the whole run.
+/// Returns a ledger with the load's accounts. In the mixed workload, the accounts have a balance limit and enough money
+/// for the whole run.
 fn open(load: &Load, hand: &mut Hand) -> Ledger {
     let last = u128::from(load.accounts) + 3;
     let limits = Limits {
@@ -222,7 +223,7 @@ fn open(load: &Load, hand: &mut Hand) -> Ledger {
     ledger
 }
 
-/// Moves old rows out of memory, except for the newest ones, which would fill two index volumes.
+/// Moves old rows out of memory. It keeps as many of the newest rows as two index volumes cover.
 fn move_horizon(ledger: &mut Ledger, hand: &mut Hand, id_max: u128, horizon: &mut usize) {
     let attached = ledger.chapters() as usize * CHAPTER_ROWS;
     if attached >= *horizon + 3 * VOLUME_ROWS {

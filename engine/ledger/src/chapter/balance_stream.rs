@@ -97,8 +97,8 @@ fn append_words(
     }
     // All varints are computed before any is stored, so that the compiler can vectorize this step.
     let all = lines.as_flattened();
-    // Usually all pending balances are zero. Each such zero then shares a word with the posted
-    // balance after it.
+    // Usually all pending balances are zero. Each of these zeros is then stored in one word with the posted balance
+    // that follows it.
     let is_settled = any.iter().step_by(2).all(|pending| *pending == 0);
     let (count, least) = if is_settled {
         for (word, pair) in words.iter_mut().zip(all.as_chunks::<2>().0) {

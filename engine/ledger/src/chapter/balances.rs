@@ -147,7 +147,7 @@ impl BalanceLines {
         all.filter_map(move |(row, both)| rows.contains(row).then_some(both))
     }
 
-    /// Shares the balances of a chapter's rows with the thread that writes it; see [`Pages::lend`].
+    /// Shares the balances of a chapter's rows with the thread that writes the chapter; see [`Pages::lend`].
     pub(crate) fn lend(&mut self, rows: Range<usize>) -> LentBalances {
         let first = rows.start as u64;
         let blocks = self.wide.blocks(first..rows.end as u64);
@@ -215,7 +215,7 @@ impl LentBalances {
     }
 }
 
-/// The numbers and the full balances of a block's rows that need more than 64 bits, in ascending order.
+/// The row numbers and full balances of one block's wide rows (rows with a balance above 64 bits), in row order.
 type WideBlock = Arc<Vec<(u64, Both)>>;
 
 /// The rows whose balances need more than 64 bits, keyed by the number of their block. Other threads share whole
@@ -230,7 +230,7 @@ impl Wide {
         Arc::make_mut(block).push((row, both));
     }
 
-    /// Removes the table's newest row, if that is wide.
+    /// Removes the balances of the table's newest row, if that row is in this map.
     fn pop(&mut self, row: u64) {
         if let Some(mut block) = self.0.last_entry() {
             Arc::make_mut(block.get_mut()).pop_if(|last| last.0 == row);

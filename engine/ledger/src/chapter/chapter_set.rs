@@ -76,7 +76,7 @@ impl ChapterSet {
         &self.shape
     }
 
-    /// Sets how many top-tier indexes are single files; see [`Shape::whole`].
+    /// Sets how many top-tier indexes are written as one file instead of being split into parts; see [`Shape::whole`].
     pub(crate) const fn split_after(&mut self, whole: Option<u64>) {
         self.shape.whole = whole;
     }
@@ -120,8 +120,8 @@ impl ChapterSet {
         (self.unmapped, self.rising) = (self.unmapped + count, RisingIds::new());
     }
 
-    /// Makes an empty set begin with the chapter that has this row. `chain` is the checksum of the
-    /// footer before it.
+    /// Makes an empty set begin with the chapter that has this row. `chain` is the checksum of the previous chapter's
+    /// footer.
     pub(crate) fn start_at(&mut self, row: usize, chain: u128) {
         self.shape = self.shape.finished(row, self.row_bits);
         (self.unmapped, self.chain) = (row >> self.row_bits.unwrap_or(0), chain);
@@ -313,15 +313,15 @@ impl ChapterSet {
         self.rising_around(id, end).chain(others)
     }
 
-    /// Returns the tier-0 chapters that may contain this id, among those that start before row
-    /// `end` and whose ids the upper indexes omit.
+    /// Returns the tier-0 chapters that may contain this id. It considers only chapters that start before row `end` and
+    /// are left out of the upper id indexes because their ids increase.
     pub(crate) fn rising_around(&self, id: u128, end: usize) -> impl Iterator<Item = &Chapter> {
         let rising = self.rising.candidates(id);
         let rising = rising.map(|ordinal| &self.tiers[0][ordinal as usize]);
         rising.filter(move |chapter| chapter.spans(id) && chapter.rows().start < end)
     }
 
-    /// Returns the chapters that start before row `end` and have an id index. Of a split index, it
+    /// Returns the chapters that start before row `end` and have an id index. If an index is split into parts, it
     /// returns only the part that is responsible for `key`.
     pub(crate) fn indexing(
         &self,
@@ -379,7 +379,7 @@ impl ChapterSet {
         }
     }
 
-    /// Returns the range of rows that share an index with `row` in a search for this key.
+    /// Returns the range of rows covered by the index that a search for this key uses for `row`.
     pub(crate) fn indexed_with(&self, row: usize, key: Option<Key>) -> Range<usize> {
         let mut spans = self.chapters_to_search(key).map(|chapter| chapter.rows());
         let span = spans.find(|rows| rows.contains(&row));

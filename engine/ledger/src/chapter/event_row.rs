@@ -40,8 +40,8 @@ use crate::records::transfer::{Transfer, TransferFlags};
 /// The bit in the `user_data_64` of a transaction's record that says that it has an [`Ending`].
 const HAS_ENDING: u64 = 1 << 63;
 
-/// A record of the audit trail is split over rows. These are the offset and the size of its bytes
-/// in each row.
+/// An audit record is spread over several rows. These constants give the offset and the size of the record's bytes
+/// within each row.
 const TRAIL_START: usize = size_of::<u128>();
 pub(crate) const TRAIL_BYTES: usize = core::mem::offset_of!(Transfer, flags) - TRAIL_START;
 /// The flag that marks the first row of a record of the audit trail.
@@ -163,8 +163,7 @@ impl EventRow {
         row
     }
 
-    /// Returns the fingerprint and the time in the key row of an audit record, or `None` for any
-    /// other row.
+    /// Returns the fingerprint and the time if this is the key row of an audit record, and `None` otherwise.
     pub(crate) fn as_trail_key(&self) -> Option<(u128, u64)> {
         let is_key = self.is_hidden() && self.has_id();
         is_key.then(|| (self.0.credit_account_id.get(), self.0.user_data_64.get()))
@@ -222,7 +221,7 @@ impl EventRow {
         row
     }
 
-    /// Returns the number of the row after the padding to which this row belongs, or `None` for any other row.
+    /// If this row is padding, returns the number of the first row after the padding.
     pub(crate) fn end_of_padding(&self) -> Option<usize> {
         (self.is_hidden() && self.has(PADDING)).then(|| self.0.user_data_64.get() as usize)
     }

@@ -9,8 +9,8 @@
 //!
 //! - A block's index never changes. Rows are indexed only while no chain is open, so a rollback never
 //!   affects one.
-//! - While clients search, new rows are indexed as long as they are in the processor's cache. Otherwise
-//!   a block is built at its first search, because most rows then move to a chapter file unsearched.
+//! - While clients search, new rows are indexed right away, while they are still in the processor's cache. Otherwise a
+//!   block's index is built at its first search, because most rows move to a chapter file without ever being searched.
 //! - The writer of a chapter takes the keys from the blocks, if all of them are built.
 //! - Hashes can collide, so the caller compares the row.
 //! - The index takes about 20 bytes for a transfer that has all three user-data fields.
@@ -74,7 +74,7 @@ impl KeyField for Field {
     }
 }
 
-/// The keys of consecutive rows of one block in row order, each [`joined`] with its position.
+/// The search keys of consecutive rows of one block, in row order. Each key is [`joined`] with its row's position.
 #[derive(Default)]
 struct Unsorted {
     rows: Range<usize>,
@@ -82,8 +82,8 @@ struct Unsorted {
 }
 
 impl Unsorted {
-    /// Returns the keys of at least these rows of one block. It reads only the rows whose keys are not
-    /// cached yet.
+    /// Returns the search keys of these rows, which lie in one block, and possibly of other rows. It reads only the
+    /// rows whose keys are not cached yet.
     fn of<'a>(&mut self, rows: Range<usize>, row: &impl Fn(usize) -> RowRef<'a>) -> &[u64] {
         for number in self.missing(rows.clone()) {
             // These rows have usually left the processor's cache since they were written.
@@ -97,7 +97,7 @@ impl Unsorted {
         &self.keys
     }
 
-    /// Returns the rows whose keys must still be added, so that the cache covers these rows of one block.
+    /// Returns the rows whose keys must still be added to the cache before it covers `rows`, which lie in one block.
     fn missing(&mut self, rows: Range<usize>) -> Range<usize> {
         let is_same_block = self.rows.start / BLOCK == rows.start / BLOCK;
         if !(is_same_block && (self.rows.start..=self.rows.end).contains(&rows.start)) {
@@ -123,7 +123,7 @@ pub(crate) struct FindBlocks {
     given_up: usize,
     /// The keys of the newest rows that have been indexed.
     newest: RefCell<Unsorted>,
-    /// The block from which new rows are indexed only on demand. Each search moves it further ahead.
+    /// New rows in this block or a later one are indexed only on demand. Each search advances this block number.
     followed_until: Cell<usize>,
 }
 
@@ -149,8 +149,8 @@ impl FindBlocks {
         }
     }
 
-    /// Indexes the newest rows, if there was a search lately. All rows `in_memory` must be final, and
-    /// `slice` returns those of a range within one block.
+    /// Indexes the newest rows, if there was a recent search. All rows in `in_memory` must be final. `slice` returns
+    /// the rows of a range that lies within one block.
     #[inline(always)]
     pub(crate) fn follow<'a>(
         &mut self,
@@ -170,7 +170,7 @@ impl FindBlocks {
         }
     }
 
-    /// Returns the blocks that consist of these rows, or none unless all of them are built.
+    /// Returns the blocks that hold these rows. It returns no blocks if any of their indexes is not built yet.
     pub(crate) fn lend(&self, rows: Range<usize>) -> Vec<Arc<Block>> {
         let built = |block: usize| self.blocks.get(block.checked_sub(self.given_up)?)?.get();
         let is_whole = rows.start.is_multiple_of(BLOCK) && rows.end.is_multiple_of(BLOCK);
@@ -189,8 +189,8 @@ impl FindBlocks {
         })
     }
 
-    /// Prefetches what a search reads in the blocks that follow this one. It finds a group's entries by
-    /// their offset, so the offset is prefetched twice as far ahead.
+    /// Prefetches what a search will read in the following blocks. The search needs a hash group's offset to find that
+    /// group's entries, so offsets are prefetched twice as far ahead as entries.
     fn prefetch_beyond(&self, block: usize, key: Key, reversed: bool) {
         let step = if reversed {
             -BLOCKS_AHEAD
@@ -272,8 +272,8 @@ impl FindBlocks {
     }
 }
 
-/// Passes a row's search keys to `add`: both accounts and each non-zero user-data field. The change of
-/// an attachment has its account, and any other row that moves no money has no keys.
+/// Passes a row's search keys to `add`: both accounts and each non-zero user-data field. A row that changes an
+/// attachment has only its account as a key. Any other row that moves no money has no keys.
 #[inline(always)]
 pub(crate) fn keys(row: &EventRow, mut add: impl FnMut(Key)) {
     let fields = row.fields();

@@ -1,5 +1,5 @@
-//! The packed rows of a chapter, stored in blocks of up to 512 rows that hold their common bytes
-//! only once.
+//! The packed rows of a chapter. They are stored in blocks of up to 512 rows, and bytes that a block's rows have in
+//! common are stored only once.
 //!
 //! ```text
 //! blocks      one after the other, in the format of the crate `rows`

@@ -8,9 +8,9 @@
 //! - If a key has more than a few rows in one tier-0 chapter, a single entry stands for all of
 //!   them. It points to the chapter's first row, and the search continues in that chapter's own
 //!   index.
-//! - Ids that increase over time get no entries, because the id ranges in the footers narrow a search
-//!   to a few chapters. Ids are omitted only if they keep increasing across all of the group's chapters
-//!   with omitted ids, so that no choice of ids can make a search longer.
+//! - Ids that increase over time get no entries, because the id ranges in the footers narrow a search to a few
+//!   chapters. A chapter's ids are omitted only if they continue the increasing order of all ids that were omitted
+//!   before. So no choice of ids can make a search longer.
 
 use crate::chapter::Chapter;
 
@@ -22,7 +22,7 @@ const LAG: usize = 8;
 /// The tier-0 chapters whose ids increase over time and are therefore omitted from the upper
 /// indexes.
 pub(crate) struct RisingIds {
-    /// For each such chapter in order, the largest id up to and including that chapter, and the
+    /// One entry for each of these chapters, in order: the largest id up to and including the chapter, and the
     /// chapter's ordinal.
     chapters: Vec<(u128, u64)>,
 }

@@ -1,9 +1,9 @@
-//! Executes amendments. An amendment sets or removes a mark (a label such as `frozen`) of an account or
-//! an owner. It can also add an amount that a customer has used elsewhere to the running total that a
-//! rule limits.
+//! Executes amendments. An amendment sets or removes a mark (a label such as `frozen`) of an account or an owner.
 //!
-//! Unlike a change of the rules, it needs no approvers' signatures, because a sanction must take
-//! effect at once. Each amendment uses up its id, and is recorded in the audit trail.
+//! It can also add to a customer's running total, which a rule limits, an amount that the customer has used elsewhere.
+//!
+//! Unlike a change of the rules, an amendment needs no approvers' signatures, because a sanction must take effect at
+//! once. Each amendment uses up its id, and is recorded in the audit trail.
 
 use rules::rights::Right;
 use rules::trail::{Change, Event, Subject};
@@ -120,8 +120,8 @@ impl Books {
         Ok(change)
     }
 
-    /// Adds `value` to the customer's total under the named rule, both in the version of the rules
-    /// in force and in the one that awaits activation.
+    /// Adds `value` to the customer's running total for the named rule. It does so both in the active version of the
+    /// rules and in the version that awaits activation.
     fn count(&mut self, row: AccountRow, name: &str, value: u128, at: u64) -> Result<(), S> {
         let mut tables = Vec::from_iter(self.rules.editions().filter_map(|edition| {
             let rules = &edition.policy().rules;

@@ -1,13 +1,14 @@
-//! Lets the group that decides a cross-group transaction lock the transaction's ids before it has validated anything,
-//! so that writes to other groups see them.
+//! Announcements lock the ids of a cross-group transaction in its deciding group before any event is validated, so that
+//! writes to other groups see that the ids are taken.
 //!
 //! A write must announce its ids before it [checks](crate::id_check) them. An *intent* (a prepared part of a two-phase
 //! commit) does that, but must validate its events and hold their amounts. An *announcement* is an intent that holds
 //! only the ids.
 //!
-//! - It counts as failed, so it can only be voided, and no read waits for it.
-//! - The request to reserve its transaction replaces it within one command, so the ids are never free in between.
-//! - A group may decline it for any reason, and the coordinator then asks for an ordinary intent.
+//! - An announcement counts as a failed intent, so it can only be voided, and no read waits for it.
+//! - The transaction's reserve request replaces the announcement within one command, so the ids are never free in
+//!   between.
+//! - A group may decline an announcement for any reason, and the coordinator then asks for an ordinary intent.
 
 use zerocopy::little_endian::{U32, U128};
 
@@ -19,7 +20,7 @@ use crate::tables::books::Books;
 use crate::tables::intents::{IDS_PER_ELEMENT, Intent, IntentHead};
 
 impl Transacting<'_> {
-    /// Executes `announce_ids`. The answer is "reserved" if the announcement stands, and otherwise "unknown".
+    /// Executes `announce_ids`. The answer is "reserved" if the group holds the announcement, and otherwise "unknown".
     pub(crate) fn announce(&mut self, body: &[U128]) -> Answer {
         let (now, announcement) = (self.at.first, Announcement::decode(body));
         let Some(announcement) = announcement.filter(|one| is_number(one.number)) else {
@@ -54,7 +55,7 @@ impl Transacting<'_> {
         }
     }
 
-    /// Removes and returns a transaction's announcement, because its request to reserve has arrived.
+    /// Removes and returns a transaction's announcement. It is called when the transaction's reserve request arrives.
     pub(super) fn take_announcement(&mut self, request: &Reserve) -> Option<Intent> {
         let number = request.number.get();
         let head = self.books.transactions.intents.get(number)?.head;

@@ -1,6 +1,7 @@
 //! Executes `put_attachments`, which replaces the attachments of accounts, defines ledgers, changes their states, and
-//! writes *notes*, which are write-once values under a key. An event's data arrives in *pieces*, which are extra events
-//! directly before it.
+//! writes *notes* (write-once values under a key).
+//!
+//! An event's data arrives in *pieces*, which are extra events directly before it.
 
 use rules::facts::Facts;
 use rules::rights::Right;
@@ -119,7 +120,8 @@ impl Books {
         }
     }
 
-    /// Erases each attachment that is older than an erasure of its account. Returns the number of timestamps used.
+    /// Repeats erasures of accounts' attachments. Each erases the account's attachment only if the attachment is older
+    /// than the erasure. Returns the number of timestamps used.
     pub(crate) fn repeat_erasures(
         &mut self,
         digest: &mut Digest,
@@ -130,7 +132,7 @@ impl Books {
         for erasure in erasures {
             let entry = self.account_details.of(erasure.account.get());
             if entry.position != 0 && entry.changed_at < erasure.time {
-                // Nodes that have erased different accounts must not form a cluster.
+                // The erasure enters the digest, so that replicas that have erased different accounts disagree.
                 digest.answered(erasure.account.as_bytes());
                 self.change_attachment(digest, erasure.account.get(), &[], times.at(count));
                 count += 1;
@@ -142,8 +144,8 @@ impl Books {
         count
     }
 
-    /// Returns the encryption key and the fingerprint that the leader has added to an account's attachment, if it is
-    /// encrypted.
+    /// If an account's attachment is encrypted, returns the encryption key and the fingerprint that the leader has
+    /// added to it.
     pub(crate) fn seal_of<'a>(&self, piece: &'a Transfer) -> Option<&'a Seal> {
         Seal::of(piece).filter(|_| self.features.encrypted_attachments)
     }
@@ -238,7 +240,7 @@ impl Books {
                 self.forbid(digest, trail::Subject::Definition, Right::Open, &facts, at)
             }
             Some(new) => {
-                // Only the ledger's own group can correct a currency. This copies its correction.
+                // Only the group that keeps a ledger can correct its currency. This event copies that correction here.
                 let is_corrected = owner.user_data_64 != 0
                     && (self.ledger_states.of(new.ledger).currency() == new.currency
                         || !self.has_accounts(new.ledger));
@@ -247,7 +249,7 @@ impl Books {
                     (true, false) => OtherCurrency::IsRefused,
                     (true, true) => OtherCurrency::CopiesCorrection,
                 };
-                // The leader has put the scale that the ledger has in another region, plus 1, into the amount.
+                // If another region keeps the ledger, the leader has set `amount` to the ledger's scale there plus 1.
                 let is_stamped = self.features.ledger_states && owner.id == u128::from(new.ledger);
                 let remote_scale = owner.amount.get().checked_sub(1).filter(|_| is_stamped);
                 match remote_scale {

@@ -177,8 +177,8 @@ pub(crate) fn run<C: Creation>(
     }
 }
 
-/// Executes the events as one chain, whatever their flags `linked` say, and rolls them back. Calls
-/// `succeeded` after each event that succeeds, and returns the first that fails.
+/// Executes the events as one chain, ignoring their `linked` flags, and rolls them back. Calls `succeeded` after each
+/// event that succeeds, and returns the first event that fails.
 pub(crate) fn rehearse<C: Creation>(
     creation: &mut C,
     events: &[C::Event],

@@ -53,7 +53,7 @@ pub struct Capacity {
 )]
 #[repr(C)]
 pub struct Reserved {
-    /// The number of open reservations of transactions that the cluster began.
+    /// The number of open reservations that belong to transactions begun by this cluster.
     pub open: U64,
     /// The limit on open reservations, which all clusters share.
     pub most: U64,
@@ -73,8 +73,8 @@ impl Books {
         }
     }
 
-    /// Returns the limits after automatic growth. The limit on accounts or on pending transfers
-    /// rises to `wanted` only if it still has its initial value from `first`.
+    /// Returns the limits after automatic growth. The limit on accounts or on pending transfers rises to `wanted` only
+    /// if it still equals the initial limit in `first`.
     pub(crate) fn grown(&self, first: &Limits, wanted: &TableRows) -> TableRows {
         let most = self.capacity().most;
         let grown = |most: U64, first: usize, wanted: U64| match most.get() == first as u64 {

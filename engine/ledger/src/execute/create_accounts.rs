@@ -28,7 +28,8 @@ pub(crate) struct AccountCreation<'a> {
     events: &'a [Transfer],
     /// The number of pieces of details directly before the current event.
     pieces: usize,
-    /// The pieces and the times of the current chain's accounts, which are stored when the chain has succeeded.
+    /// The attachment pieces and the timestamp of each account in the current chain. The attachments are stored once
+    /// the chain has succeeded.
     attachments: Vec<(&'a [Transfer], u64)>,
 }
 
@@ -66,8 +67,7 @@ impl Creation for AccountCreation<'_> {
         if !self.books.rules.allows(Right::Open, ledger) {
             self.is_import_stopped =
                 event.flags().has(AccountFlags::IMPORTED) && self.books.features.strict_rules;
-            // TigerBeetle has no status for a forbidden ledger, so the client gets its only status for
-            // an invalid ledger.
+            // TigerBeetle has no status for a forbidden ledger, so the client gets the status for an invalid ledger.
             let (facts, status) = (
                 account_facts(id, id, ledger, 0),
                 CreateAccountStatus::LedgerMustNotBeZero,
@@ -112,7 +112,7 @@ impl Creation for AccountCreation<'_> {
             Some(owner) if pieces::are_valid(own, owner) => zerocopy::transmute_ref!(owner),
             _ => return Some(S::ReservedFlag),
         };
-        // A client without the right must not be able to test guesses of the attachment.
+        // A client that lacks the right for this ledger must not be able to test guesses of the attachment.
         let differs = self.books.rules.allows(Right::Open, account.ledger.get())
             && matches!(judge(self.books, account, 0), Err((S::Exists, _)))
             && !self.books.has_attachment(account.id.get(), own);

@@ -7,9 +7,9 @@
 //! 2. Execute the events. Those that surely succeed take the [`short_path`], and all others the general
 //!    code in this file, which alone decides a status.
 //!
-//! An id that is not greater than all earlier ids must also be looked up in the chapters (files of past
-//! transfers), unless the [`Sieve`] has shown that none has it. The first pass prefetches for that lookup
-//! too. The loop does not log or lock, and allocates only when an index needs room.
+//! An id that is not greater than all earlier ids must also be looked up in the chapters (files of past transfers),
+//! unless the [`Sieve`] has shown that no chapter has the id. The first pass prefetches for that lookup too. The loop
+//! does not log or lock, and allocates only when an index needs room.
 //!
 //! - Guesses stay valid because this command does not change the account index. The first pass's
 //!   reads from the other indexes are only hints.
@@ -74,15 +74,15 @@ pub(crate) struct TransferCreation<'a> {
     has_rules: bool,
     /// True once the rules have refused an imported transfer of the command.
     is_import_stopped: bool,
-    /// The length of `rules.releases` (the posts that the audit trail must record) when the open chain began. A
-    /// rollback truncates the list to this length.
+    /// The length that `rules.releases` had when the open chain began. That list holds the posts that the audit trail
+    /// must record, and a rollback truncates it to this length.
     releases_before_chain: usize,
     /// The number of pieces of details directly before the current event.
     pieces: usize,
     /// True if the transfer's id was looked up when its last piece was validated, and was not found. The transfer then
     /// needs no second lookup.
     is_id_new: bool,
-    /// The rows and the value dates of the current chain's transfers that have one.
+    /// The row and the value date of each transfer in the current chain that has a value date.
     dated: Vec<(TransferRow, u64)>,
 }
 
@@ -99,8 +99,9 @@ impl<'a> TransferCreation<'a> {
     }
 
     /// Creates the executor with an empty sieve, which [`Self::prime`] then fills in place.
-    /// Filling it here would require moving its buffers, which costs as much as executing a
-    /// transaction's few events.
+    ///
+    /// Filling the sieve here would require moving its buffers, which costs as much as executing a transaction's few
+    /// events.
     #[inline(always)]
     pub(crate) fn unprimed(
         books: &'a mut Books,
@@ -445,8 +446,8 @@ impl TransferCreation<'_> {
         self.record(&stored, debit, credit);
     }
 
-    /// Adds the newest transfer to the undo log before its accounts change, if a chain is open and
-    /// may have to be rolled back.
+    /// Records the newest transfer in the undo log if a chain is open. It must be called before the transfer changes
+    /// its accounts.
     #[inline(always)]
     fn note(&mut self, resolved: Option<&Reservation>, debit: AccountRow, credit: AccountRow) {
         if self.undo_log.is_open() {

@@ -39,8 +39,9 @@ pub(crate) fn flaw(event: &CreditLimit) -> Option<CreditLimitStatus> {
     }
 }
 
-/// Returns the status of a change whose id is used and, for `Exists`, the timestamp of the original. `known` is the
-/// change that has the id, or `None` if something else has it.
+/// Returns the status of a change whose id is already used. For `Exists`, it also returns the original's timestamp.
+///
+/// `known` is the stored change with that id, or `None` if the id belongs to another kind of row.
 pub(crate) fn compare(
     event: &CreditLimit,
     known: Option<CreditLimit>,
@@ -63,8 +64,8 @@ pub(crate) fn compare(
 }
 
 impl Books {
-    /// Restores the next credit limit of a snapshot whose transfer table has `rows` rows. The
-    /// accounts must have been restored already.
+    /// Restores the next credit limit from a snapshot. `rows` is the number of rows in the snapshot's transfer table.
+    /// The accounts must have been restored already.
     pub(crate) fn restore_limit(
         &mut self,
         element: &[u8],

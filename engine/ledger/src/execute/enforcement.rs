@@ -1,7 +1,7 @@
-//! Evaluates events against the active version of the rules. It also keeps the explanations of
-//! refusals, and the *totals*, which are the running sums that rules limit.
+//! Evaluates events against the active version of the rules. It also keeps the explanations of refusals, and the
+//! *totals*, which are the running sums on which rules set limits.
 //!
-//! - Rules come after all of the ledger's own checks, so they see the amount that would move.
+//! - Rules are evaluated after all of the ledger's own checks, so the rules see the amount that would move.
 //! - A client that is not authorized for a ledger is told that an account or a pending transfer there
 //!   does not exist.
 //! - A refusal's audit record directly follows a row whose id is the key for looking it up. A
@@ -25,8 +25,8 @@ use crate::tables::digest::Digest;
 use crate::tables::pending::{Reservation, Slot};
 use crate::tables::totals::Counted;
 
-/// Returns a transfer's input to the rules, without reading its accounts. The reservation of a
-/// cross-group transaction counts as the single-phase transfer that it becomes.
+/// Returns a transfer's input to the rules, without reading its accounts. The reservation of a cross-group transaction
+/// counts as the single-phase transfer that it will become when it is posted.
 #[inline(always)]
 pub(crate) fn own_facts(event: &Transfer) -> Facts {
     let (mut facts, is_promise) = (Facts::default(), event.flags().has(TransferFlags::PROMISE));
@@ -100,8 +100,8 @@ impl Books {
     /// import that the rules refused must be able to resume after the rules have been changed.
     pub(crate) fn keeps_id(&self, event: &Transfer, is_by_rules: bool) -> bool {
         let acting = self.rules.acting.as_ref();
-        // Pieces of details need no exception here. A piece fails because of its version condition only if the client
-        // may pay in that account's ledger, and such a client may use up the id.
+        // Pieces of details need no exception here. A piece can fail its condition on an account's version only if the
+        // client may pay in that account's ledger, and such a client may use up the id.
         let Some(acting) = acting.filter(|_| self.features.strict_rules && !self.is_piece(event))
         else {
             return false;
@@ -117,8 +117,10 @@ impl Books {
         !may_pay || is_by_rules && event.flags().has(TransferFlags::IMPORTED)
     }
 
-    /// Returns whether this refusal's audit record needs a key row, by whose id it can be looked up. It gets one only
-    /// if no row or open transaction uses that id yet.
+    /// Returns whether the audit record of this refusal needs a key row, which is a row whose id serves to look the
+    /// record up.
+    ///
+    /// The record gets a key row only if no row or open transaction uses that id yet.
     pub(crate) fn is_new_key(&self, refusal: &Refusal) -> bool {
         // These refusals get no key row, because that row would use up the transfer's id. Only
         // `keeps_id` decides whether an id is used up.
@@ -133,8 +135,8 @@ impl Books {
             && !self.transactions.has_promised(key)
     }
 
-    /// Notes the post with this id for the audit trail, if a rule (`released_by`) restricts who may
-    /// post its pending transfer. Such a post is called a release.
+    /// Notes the post with this id for the audit trail, if the post is a *release*. A release posts a pending transfer
+    /// that a rule (`released_by`) allows only certain clients to post.
     #[inline(never)]
     pub(crate) fn note_release(&mut self, id: u128, held: &Reservation) {
         let edition = self.rules.in_force.as_ref();
@@ -152,9 +154,9 @@ impl Books {
         }
     }
 
-    /// Writes the noted releases (posts of transfers that a rule held) to the audit trail, in the
-    /// caller's name. No chain may be open, because its rows cannot be rolled back once an audit
-    /// record follows them.
+    /// Writes the noted releases (posts of transfers that a rule held) to the audit trail, in the caller's name.
+    ///
+    /// No chain may be open, because a chain's rows cannot be rolled back once an audit record follows them.
     #[inline]
     pub(crate) fn record_releases(&mut self, digest: &mut Digest, at: u64) {
         if let Some(caller) = self.rules.acting.as_ref().map(|one| one.caller) {
@@ -189,9 +191,11 @@ impl Books {
         }
     }
 
-    /// Appends an audit record which says that this version of the rules refused an event of
-    /// `caller`. The record is found through the row before it. For a transfer that is the row of
-    /// its spent id. For another event a key row is added, if the key is unused.
+    /// Appends an audit record which says that this version of the rules refused an event of `caller`. A lookup finds
+    /// the record by the id of the preceding row.
+    ///
+    /// For a transfer, that row holds the transfer's spent id. For any other event, a key row is added if the key is
+    /// unused.
     pub(crate) fn append_refusal(
         &mut self,
         digest: &mut Digest,
@@ -260,7 +264,8 @@ impl ActiveRules {
         (self.acting.as_ref()).is_some_and(|acting| acting.rule_decision.is_some())
     }
 
-    /// Keeps the explanation for a refused transfer, or returns the totals in which an allowed one counts.
+    /// If the transfer was refused, keeps the explanation. If it was allowed, returns the running totals that include
+    /// it.
     pub(crate) fn note_verdict(
         &mut self,
         verdict: Result<Allowed, Objection>,

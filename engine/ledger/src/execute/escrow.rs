@@ -6,9 +6,9 @@
 //! intent stays executable after it. Most events are like that, even on a hot account:
 //!
 //! - On an account without a balance limit, plain and pending transfers commute.
-//! - On an account with a limit, a transfer succeeds if it fits even after all intents have taken
-//!   their amounts. It fails if it does not fit even after all have paid theirs in. Only an amount
-//!   between these bounds waits.
+//! - On an account with a limit, a transfer succeeds if it fits even after all intents have taken their amounts. It
+//!   fails if it does not fit even after all intents have paid their amounts in. Only an amount between these bounds
+//!   waits.
 //! - From format level 6 on, an event of a chain may spend what the chain's earlier events have paid
 //!   in.
 //! - Balancing, closing, reopening and a condition on an account's version depend on the exact state,
@@ -33,8 +33,8 @@ use crate::tables::books::Books;
 use crate::tables::intents::AccountEscrow;
 use crate::tables::waiters::WHOLE_GROUP;
 
-/// An intent with this amount or more needs exclusive access to its accounts. The sum of all
-/// smaller amounts that a group can hold stays below [`TOTAL_MAX`].
+/// An intent with this amount or more needs exclusive access to its accounts. Smaller amounts are safe: their sum over
+/// all of a group's intents stays below [`TOTAL_MAX`].
 const LARGE: u128 = 1 << 94;
 /// Once an account's debits or credits reach this value, open intents could make them overflow.
 const TOTAL_MAX: u128 = 1 << 125;
@@ -87,8 +87,8 @@ impl Side {
         ])
     }
 
-    /// Returns the accounts that a piece of details demands to be unchanged. If there is only one such account, it is
-    /// returned twice.
+    /// Returns the accounts whose versions must be unchanged, according to the conditions in a piece of details. If
+    /// there is only one such account, it is returned twice.
     fn of_conditions(piece: &Transfer) -> Option<[Self; 2]> {
         let mut accounts = pieces::terms_of(piece)?
             .accounts
@@ -137,29 +137,29 @@ struct Bounds {
     high: i128,
     /// An upper bound on the account's debits and on its credits, without the intents.
     total: u128,
-    /// The result of [`limits_debits`], which spares later events the lookup of the account.
+    /// The cached result of [`limits_debits`], so that later events need not look the account up.
     limits_debits: Option<bool>,
 }
 
-/// The check of a sequence of events against the open intents.
+/// Checks a sequence of events for conflicts with the open intents.
 pub(crate) struct Escrow<'a> {
     books: &'a Books,
     /// True if each event is reached only when all earlier ones have succeeded.
     is_chain: bool,
-    /// True if the events have been validated, so that a balancing transfer has the amount that it moves.
+    /// True if the events have been validated. A balancing transfer then carries the amount that it really moves.
     has_final_amounts: bool,
     /// True once an event may have moved an amount of [`LARGE`] or more.
     has_large: bool,
     /// True if pending transfers may expire before the events are executed.
     follows_expiries: bool,
     bounds: IdMap<Bounds>,
-    /// While a linked chain of a batch is examined, this has the bounds that its accounts had before the chain began.
+    /// The bounds that the accounts of the current linked chain had before the chain began, or `None` outside a chain.
     before_chain: Option<IdMap<Bounds>>,
     /// The account for which the first blocked event must queue, or `None` if it waits only for an
     /// id.
     pub(crate) line: Option<u128>,
-    /// For each customer's running total that an open intent changes, the most that the events checked so far can add
-    /// to it.
+    /// For each running total that an open intent changes, the most that the events checked so far can add to that
+    /// total.
     added: BTreeMap<(u32, u128), u128>,
 }
 
@@ -237,9 +237,10 @@ impl<'a> Escrow<'a> {
         is_held
     }
 
-    /// Returns whether an open intent could make this event exceed the limit of a rule's total. The
-    /// version of the rules that awaits activation is checked too, because the event's command may
-    /// activate it.
+    /// Returns whether an open intent could make this event exceed a rule's limit on a running total.
+    ///
+    /// The version of the rules that awaits activation is checked too, because it may become active in the event's
+    /// command.
     fn holds_sums(&mut self, event: &Transfer) -> Option<bool> {
         let (books, totals) = (self.books, &self.books.rules.totals);
         if totals.of_intents.is_empty()
@@ -335,8 +336,7 @@ impl<'a> Escrow<'a> {
             Effect::None => (0, 0),
             Effect::Gives => (certain, amount),
             Effect::MayGive => (0, amount),
-            // The upper bound stays, because a later event of the same chain may void the pending
-            // transfer.
+            // The upper bound is not lowered, because a later event of the chain may void the pending transfer.
             Effect::Takes if amount <= bounds.low && is_pending => (-amount, 0),
             Effect::Takes if amount <= bounds.low => (-amount, -certain),
             Effect::Takes if is_planted(Mutant::RefusedForAnIntent) => (0, 0),
@@ -447,7 +447,7 @@ impl Books {
             .collect()
     }
 
-    /// Returns the id of a batch's first event that waits for an account, and that account.
+    /// Finds the first event of a batch that must wait for an account. Returns the event's id and the account.
     pub(crate) fn first_in_line(&self, events: &[Transfer]) -> Option<(u128, u128)> {
         let mut escrow = Escrow::of_batch(self);
         events.iter().find_map(|event| {
@@ -492,8 +492,8 @@ impl Books {
         !self.passes_screening(events) && events.iter().any(|event| escrow.holds_in_batch(event))
     }
 
-    /// Returns the escrows of validated transfers. They depend only on state that cannot change while
-    /// the intent is open, so a replica that restores a snapshot computes the same escrows.
+    /// Returns the escrows of validated transfers. The escrows depend only on state that cannot change while the intent
+    /// is open, so a replica that restores a snapshot computes the same escrows.
     pub(crate) fn escrows_of(&self, events: &[Transfer]) -> Vec<(u128, AccountEscrow)> {
         let mut escrows: IdMap<(AccountEscrow, i128)> = IdMap::with_hasher(self.hasher);
         let sides = events.iter().filter_map(|event| Side::both(self, event));

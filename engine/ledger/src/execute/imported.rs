@@ -7,8 +7,9 @@
 //!
 //! - If the stored event has the flag `imported`, the request may lack that flag, may have
 //!   `linked`, and may have a different timeout for a pending transfer.
-//! - If the stored event is a pending transfer that was still open, the request may differ in
-//!   `linked`, in the balancing flags and in the timeout, provided that [`witness_id`] confirms them.
+//! - If the stored event is a pending transfer that was still open, the request may differ in `linked`, in the
+//!   balancing flags and in the timeout, provided that the import has recorded the request's values in a spent id
+//!   ([`witness_id`]).
 
 use crate::records::account::AccountFlags;
 use crate::records::mutants::{Mutant, is_planted};

@@ -4,9 +4,8 @@
 //! - A group validates the events by executing them and rolling them back, so all flags have the same
 //!   meaning as in a chain within one group. If the result could depend on another intent, the group
 //!   answers "busy".
-//! - If an event violates a rule, the group still creates an intent, which records the *failure*. Only
-//!   the chain's first failure may use up its event's id, and only the coordinator knows which one is
-//!   the first.
+//! - If an event violates a rule, the group still creates an intent, which records the *failure*. Only the chain's
+//!   first failure may use up its event's id, and only the coordinator knows which group's failure is the first.
 //! - A post stores the events as ordinary rows, followed by the transaction's record. Posting cannot
 //!   fail, because the intent has reserved table capacity, and conflicting writes have waited.
 
@@ -128,8 +127,9 @@ impl Transacting<'_> {
         head.answer(now)
     }
 
-    /// Makes an intent that fails because an event's ledger has moved to another group. The deciding
-    /// group records that cause, so that all coordinators route the chain's next attempt alike.
+    /// Creates a failed intent for a chain that names a ledger which has moved to another group.
+    ///
+    /// The deciding group records that cause, so that all coordinators route the chain's next attempt in the same way.
     pub(super) fn intend_moved(&mut self, request: &Reserve, own: &[Transfer]) -> Answer {
         let (context, number, now) = (request.context(), request.number.get(), self.at.first);
         if !self.books.has_rows_for(&context, OBJECTION_ROWS) {
@@ -150,7 +150,7 @@ impl Transacting<'_> {
         head.answer(now)
     }
 
-    /// Adds the transfers of a new intent to the running totals that the rules limit.
+    /// Adds the transfers of a new intent to the running totals on which the rules set limits.
     fn count_in_totals(&mut self, rule_decision: &RuleDecision) {
         for (facts, counted) in &rule_decision.counted {
             let serials = counted.serials.into_iter().filter(|serial| *serial != 0);
@@ -205,7 +205,7 @@ impl Transacting<'_> {
             && books.pendings.has_room(pendings)
     }
 
-    /// Returns the result for valid events that leave too little capacity for their intent.
+    /// Returns the result for events that are valid, but for whose intent the tables have too little capacity.
     fn full(&self, context: &Context, own: &[Transfer]) -> Outcome<u32> {
         let [_, _, pendings] = rows_for(self.books, context, own);
         let status = match self.books.pendings.has_room(pendings) {
@@ -245,8 +245,8 @@ impl Transacting<'_> {
         }
     }
 
-    /// Executes the events and rolls them back. Returns those that succeeded as they would be
-    /// stored, and the first that failed.
+    /// Executes the events and rolls them back. Returns the successful events in the form in which they would be
+    /// stored, and the first event that failed.
     fn rehearse(
         &mut self,
         number: u128,
@@ -361,7 +361,7 @@ impl Transacting<'_> {
         record.answer(ending)
     }
 
-    /// Returns the times for the record of a transaction that ends now.
+    /// Returns the times to store in the record of a transaction that ends now.
     pub(super) fn ending(&self, head: &IntentHead) -> Ending {
         Ending {
             timestamp: self.at.first,
@@ -370,8 +370,8 @@ impl Transacting<'_> {
         }
     }
 
-    /// Writes an ended intent's transfers for other regions to the audit trail. If the intent was
-    /// posted, its releases (posts of transfers that a rule held) are written too.
+    /// Writes to the audit trail the transfers that an ended intent had for other regions. If the intent was posted, it
+    /// also writes the intent's releases (posts of transfers that a rule held).
     fn record_rule_decision(&mut self, decision: RuleDecision, is_posted: bool, now: u64) {
         (self.books).record_outgoing(self.digest, &decision, is_posted, now);
         if is_posted {
@@ -379,10 +379,11 @@ impl Transacting<'_> {
         }
     }
 
-    /// Returns whether this action ends the transaction, and records a delegation or a withdrawal. A
-    /// delegation hands the outcome of a cross-region payment to a decision cluster, and never ends it.
-    /// A withdrawal aborts the payment, but only before any delegation. Both go to the payment's first
-    /// group in the client's region.
+    /// Returns whether this action ends the transaction, and records a delegation or a withdrawal.
+    ///
+    /// A delegation hands the outcome of a cross-region payment to a decision cluster, and never ends the transaction.
+    /// A withdrawal aborts the payment, but only before any delegation. Both are sent to the payment's first group in
+    /// the client's region.
     fn may_end(&mut self, number: u128, action: u32) -> bool {
         let was_undelegated = self.books.transactions.undelegated.remove(&number);
         let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
@@ -461,7 +462,8 @@ impl IntentHead {
     }
 
     /// Records the decision that follows from a request to post, void or withdraw. `held` are the events of the intent.
-    /// `is_checked` is true if coordinators also check events against the other groups.
+    ///
+    /// `is_checked` is true if coordinators also check each event against the state of the other groups.
     fn decide(&mut self, request: &Resolve, held: &[Transfer], is_checked: bool) -> Decision {
         let is_blamed =
             || request.fingerprint() == hash_of(held) || is_planted(Mutant::EveryObjectionSpends);
@@ -507,7 +509,7 @@ impl IntentHead {
         }
     }
 
-    /// Returns the state of the open intent, as an answer at the time `now`.
+    /// Returns the answer that reports the open intent's state at the time `now`.
     pub(crate) fn answer(&self, now: u64) -> Answer {
         let (state, [event, status], first_group) = match self.decision() {
             None => (State::Reserved, self.objection, self.first_group),
@@ -554,7 +556,7 @@ impl Books {
         seal.map_or_else(|| hash_of(own), |seal| seal.events_hash.get())
     }
 
-    /// Returns the index of the first event that is no piece of details, or 0 if there is none.
+    /// Returns the index of the first event that is not a piece of details, or 0 if there is none.
     fn first_event(&self, events: &[Transfer]) -> usize {
         events
             .iter()
@@ -562,9 +564,10 @@ impl Books {
             .unwrap_or(0)
     }
 
-    /// Returns whether `own` is an entire chain of accounts whose first account exists or is
-    /// malformed. Applications often create an account again to ensure that it exists, and that
-    /// must not add a transaction record each time.
+    /// Returns whether `own` is an entire chain of accounts whose first account exists or is malformed. Applications
+    /// often repeat the creation of an account to ensure that it exists.
+    ///
+    /// Such repeats must not each add a transaction record.
     pub(crate) fn never_creates(&self, context: &Context, own: &[Transfer]) -> bool {
         let is_candidate = context.has(Context::ACCOUNTS) && self.features.unique_account_ids;
         let is_hopeless = |first: Account| {
@@ -596,7 +599,7 @@ impl Books {
         }
     }
 
-    /// Enters an intent into the tables, and holds everything that its post will need.
+    /// Enters an intent into the tables, and reserves everything that posting the intent will need.
     pub(crate) fn open_intent(
         &mut self,
         head: IntentHead,
@@ -655,7 +658,7 @@ impl Books {
         intent
     }
 
-    /// Stops or resumes the expiry of the pending transfers that an intent resolves.
+    /// Suspends or resumes the expiry of the pending transfers that an intent posts or voids.
     fn suspend_expiries(&mut self, intent: &Intent, is_suspended: bool) {
         for id in intent.resolved_ids() {
             match self.pendings.find(id, self.hasher.hash(id)) {

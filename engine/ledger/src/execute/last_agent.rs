@@ -5,7 +5,7 @@
 //! asks for this with [`Context::LAST_AGENT`] when it runs all chains of a request as one transaction.
 //!
 //! - A success leaves the same rows as an intent that is posted by the next request.
-//! - A failure is rolled back, and leaves an intent that records it. It never uses up an id, because
+//! - A failure is rolled back, and leaves an intent that records the failure. A failure never uses up an id, because
 //!   the coordinator runs the failed chain again on its own.
 //! - If the result could depend on another intent, the request is treated as an ordinary one.
 

@@ -1,8 +1,9 @@
-//! Closes and reopens the period of a ledger, and corrects its currency.
+//! Closes and reopens the accounting period of a ledger, and corrects the ledger's currency.
 //!
-//! - A closed period lies in the past. A transfer without a value date takes effect when it is booked, so only a
-//!   value date or an imported timestamp can fall into it, and no other transfer is checked.
-//! - An intent is posted without a second validation. So no change is made while an intent could contradict it.
+//! - A closed period lies in the past. A transfer without a value date takes effect when it is booked, so only a value
+//!   date or an imported timestamp can fall into the closed period. Other transfers are not checked.
+//! - An intent is posted without a second validation. So a ledger's state is not changed while an open intent could
+//!   conflict with the new state.
 //! - Only a ledger with accounts can be closed. Such a ledger leaves its group only by a split, which copies the state.
 
 use rules::rights::Right;
@@ -18,8 +19,8 @@ use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 
 impl StateChange<'_> {
-    /// Returns the right that the change needs, and its subject in the audit trail. Closing and reopening a period need
-    /// the same rights as freezing and unfreezing an account.
+    /// Returns the right that the change needs, and the subject under which the audit trail records it. Closing and
+    /// reopening a period need the same rights as freezing and unfreezing an account.
     pub(super) const fn right(self) -> (Right, Subject) {
         match self {
             Self::Close(_) => (Right::Mark, Subject::Closing),
@@ -53,7 +54,7 @@ impl Books {
         S::Created
     }
 
-    /// Returns the state after a change, or the status of one that changes nothing.
+    /// Returns the ledger's state after a change. If the change has no effect, it returns the status for the reply.
     fn changed_state(
         &self,
         mut state: LedgerState,
@@ -106,8 +107,8 @@ impl Books {
             .any(|intent| intent.events.iter().any(|event| event.ledger == ledger))
     }
 
-    /// Returns whether a prepared transaction may still book a transfer in this ledger whose effective date is
-    /// `through` or earlier.
+    /// Returns whether a prepared transaction may still book a transfer in this ledger with an effective date up to and
+    /// including `through`.
     fn intends_transfers(&self, ledger: u32, through: u64) -> bool {
         let is_inside = |run: &[Transfer]| {
             let (transfer, own) = run.split_last().expect("no run is empty");

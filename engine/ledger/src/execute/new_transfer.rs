@@ -141,9 +141,10 @@ fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransfe
     Ok(())
 }
 
-/// Validates and returns the timestamp of an imported transfer, which must be later than the
-/// closed period of its ledger, and than the creation of both accounts in `sides`. A post or a void
-/// passes `None`, because its pending transfer has met that condition already.
+/// Validates and returns the timestamp of an imported transfer. It must be later than the end of the ledger's closed
+/// period, and later than the creation of both accounts in `sides`.
+///
+/// A post or a void passes `None`, because its pending transfer is already later than both accounts.
 #[cold]
 pub(crate) fn imported_timestamp(
     books: &Books,
@@ -193,8 +194,8 @@ fn balanced(
     amount
 }
 
-/// Checks that adding the amount overflows no balance. The sum of pending and posted bounds each of
-/// the two, so one addition per account is enough to detect any overflow.
+/// Checks that adding the amount overflows no balance. The sum of the pending and the posted balance is at least as
+/// large as either, so one addition per account is enough to detect any overflow.
 #[inline(always)]
 fn overflows(
     amount: u128,

@@ -40,8 +40,8 @@ fn omits_ledger(event: &Transfer) -> bool {
 }
 
 impl Books {
-    /// Executes a step at the time `now`. Returns its status, and the version of the directory of
-    /// ledgers as the group has recorded it.
+    /// Executes a step at the time `now`. Returns its status, and this group's version of the directory, which maps
+    /// ledgers to groups.
     pub(crate) fn reassign(
         &mut self,
         step: Step,
@@ -80,11 +80,13 @@ impl Books {
         (StepStatus::Done, next.clone())
     }
 
-    /// Stops using the timestamps that `next` assigns to groups which were split off the same original group. Returns
-    /// `next` with a time after which this group uses none of them.
+    /// Gives up the timestamps that the directory `next` assigns to related groups (those split off the same original
+    /// group).
+    ///
+    /// Returns `next` with the time after which this group uses none of these timestamps.
     fn narrow_lane(&mut self, next: &Directory, now: u64) -> (StepStatus, Directory) {
         let table = &mut self.ownership;
-        // If this group knows of no split, it has lost one, and must repeat that split first.
+        // If this group knows of no split, it has lost a split in a data loss, and must repeat that split first.
         let own = (table.own.as_ref()).filter(|own| own.member.members > 1);
         let Some(own) = own.filter(|_| self.features.exclusive_lanes) else {
             return (StepStatus::Busy, next.clone());
@@ -125,14 +127,14 @@ impl Books {
         }
         let are_parted = |ledgers: &_| next.parts(ledgers);
         // A split that carries a timestamp was committed earlier, and group 0 repeats it after a loss of data. The
-        // rules that allowed it may have been lost too, so only a new split is checked against the rules.
+        // rules that allowed the split may have been lost too, so only a new split is checked against the rules.
         let is_new = next.last().time == 0;
         if is_new
             && (self.rules.editions()).any(|one| one.policy().total_over(are_parted).is_some())
         {
             return StepStatus::PartsTotal;
         }
-        // The proposal names the files that both groups share only if it repeats a split that this group has lost.
+        // A proposal lists the files that both groups share only when it repeats a split that this group has lost.
         let proposed = Some(next.clone().dated(
             now,
             next.last().first_chapter,
@@ -210,8 +212,10 @@ impl Books {
         (StepStatus::Done, next)
     }
 
-    /// Returns the first chapter that a new group does not share with this one, and the number of index volumes before
-    /// it. A repeated split keeps the values of its first execution.
+    /// Returns the number of the first chapter that the new group does not share with this group, and the number of
+    /// index volumes before that chapter.
+    ///
+    /// A repeated split keeps the values of its first execution.
     fn shared_files(&self, split: &Reassignment) -> (u64, u64) {
         let table = self.transfers.rows();
         match split.volumes {
@@ -223,9 +227,10 @@ impl Books {
         }
     }
 
-    /// Completes the restore of a snapshot in this group. If the snapshot comes from the parent from
-    /// which this group was split, the group takes over the reassigned ledgers. The open transactions
-    /// and the payments with other regions stay with the parent.
+    /// Completes the restore of a snapshot in this group. If the snapshot is that of this group's parent in a split,
+    /// this group takes over the reassigned ledgers.
+    ///
+    /// The open transactions and the payments with other regions stay with the parent.
     pub(crate) fn restored_in(&mut self, group: u64, chapter_rows: usize) {
         let is_parent = |own: &Arc<OwnLedgers>| {
             let last = own.directory.last();
@@ -270,9 +275,10 @@ impl Books {
             .max(self.ownership.last_account)
     }
 
-    /// Removes what belongs to the other group after a split, if it is still here. The split's log entry cannot
-    /// do that, because the state after that entry is also the new group's initial state. `first` has the limits
-    /// with which the cluster was formatted.
+    /// After a split, removes whatever still belongs to the other group. The split's own log entry cannot do this,
+    /// because the state after that entry is also the new group's initial state.
+    ///
+    /// `first` has the limits with which the cluster was formatted.
     pub(crate) fn remove_foreign_rows(&mut self, first: &Limits) {
         let follows_split = std::mem::take(&mut self.ownership.has_foreign_accounts);
         let is_lean = self.features.lean_splits && !is_planted(Mutant::ExpiresInBothGroups);
@@ -297,8 +303,10 @@ impl Books {
         }
     }
 
-    /// Lowers the limits on accounts and on pending transfers to the group's share of those that its parent had
-    /// `before` the split, but not below `first`. The two groups' tables are then as full as the parent's were.
+    /// Lowers the limits on accounts and on pending transfers after a split. The group gets its share of the parent's
+    /// limits (`before`), but at least `first`.
+    ///
+    /// Both groups' tables are then as full as the parent's were.
     fn divide_limits(&mut self, first: &Limits, before: [usize; 2], is_parent: bool) {
         // The parent counts one row more than it has, so that it keeps the whole limit if the table is empty.
         let share = |most: usize, kept: usize, before: usize| {
@@ -375,10 +383,10 @@ impl Books {
         self.lacks_any(events.iter().map(|event| self.ledger_of(event)))
     }
 
-    /// Returns whether a transaction with these events must wait for a split, and go to the new group.
+    /// Returns whether a transaction with these events must wait for a split to finish, and then go to the new group.
     ///
-    /// The answer binds only the transaction for which it is recorded. If the split is delayed, the ledgers can
-    /// therefore accept transactions again. Other writes are never refused for this reason.
+    /// The answer applies only to this one transaction. So the ledgers can accept transactions again if the split is
+    /// delayed. Other writes are never refused for this reason.
     #[inline]
     pub(crate) fn is_draining(&self, events: &[Transfer], are_accounts: bool) -> bool {
         let ledger = |event: &Transfer| match are_accounts {
@@ -404,8 +412,8 @@ impl Books {
         }
     }
 
-    /// Returns whether a post or a void that omits its ledger may refer to a pending transfer that only
-    /// another group knows.
+    /// Returns whether this post or void, which names no ledger, might refer to a pending transfer that only another
+    /// group knows.
     pub(crate) fn may_miss_pending(&self, events: &[Transfer]) -> bool {
         let unknown = events
             .iter()
@@ -420,8 +428,8 @@ impl Books {
         !unknown.is_empty()
     }
 
-    /// Returns the ledger of a transfer from before a split that a post or a void names. If the other group has
-    /// that ledger, only that group knows whether the transfer is still open.
+    /// If a post or a void names a transfer from before a split, returns that transfer's ledger. If the other group now
+    /// has that ledger, only that group knows whether the transfer is still open.
     #[cold]
     fn ledger_of_inherited(&self, event: &Transfer) -> Option<u32> {
         (self.features.lean_splits && self.ownership.own.is_some()).then_some(())?;

@@ -148,8 +148,8 @@ pub(crate) fn matches(
     Ok(amount)
 }
 
-/// Returns the amount that the event requests. The full pending amount is written as 2^128 - 1 in a
-/// post, and as 0 in a void.
+/// Returns the amount that the event requests. To request the full pending amount, a client sends 2^128 - 1 in a post,
+/// and as 0 in a void.
 #[inline(always)]
 pub(super) fn requested_amount(event: &Transfer, voids: bool, pending: &Transfer) -> u128 {
     let all = if voids { 0 } else { u128::MAX };

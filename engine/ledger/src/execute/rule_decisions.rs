@@ -1,11 +1,10 @@
 //! Applies the rules to a group's part of a cross-group transaction.
 //!
-//! - A part is judged only when it is reserved, because resolving it must not fail.
-//! - While a part is prepared (an open *intent*), its transfers count in the running totals that the
-//!   rules limit. A void subtracts them again.
-//! - The *home group*, which is the chain's first group in the client's region, also judges
-//!   the *outgoing* transfers, which go to other regions, before any of them is sent. The audit trail
-//!   records each of them.
+//! - A part is judged only when it is reserved, because posting or voiding it must not fail.
+//! - While a part is prepared (an open *intent*), its transfers count in the running totals on which the rules set
+//!   limits. A void subtracts them again.
+//! - The *home group*, which is the chain's first group in the client's region, also judges the *outgoing* transfers
+//!   (those for other regions) before any of them is sent. The audit trail records each of them.
 
 use rules::facts::Facts;
 use rules::judge::Cause;
@@ -38,8 +37,8 @@ impl ActiveRules {
         let Some(acting) = &mut self.acting else {
             return;
         };
-        // Only the home group sees the outgoing transfers. So the chain's other groups in this region
-        // wait for replication to the most sites that any rule on outgoing transfers demands.
+        // Only the home group sees the outgoing transfers. So the chain's other groups in this region assume the
+        // strictest rule on outgoing transfers, and wait for replication to as many sites as it demands.
         let is_blind = context.has(Context::AT_HOME) && context.gate != 0 && !has_outgoing;
         let rules = self
             .in_force
@@ -76,8 +75,8 @@ impl ActiveRules {
 }
 
 impl Books {
-    /// Judges the outgoing transfers of a chain whose first local transfer debits `payer`. Returns
-    /// the index and the status of the first that is refused.
+    /// Judges the outgoing transfers of a chain. `payer` is the debit account of the chain's first local transfer.
+    /// Returns the index and the status of the first transfer that is refused.
     pub(super) fn judge_outgoing(
         &mut self,
         payer: u128,
@@ -148,7 +147,8 @@ impl Books {
         Ok(())
     }
 
-    /// Notes which customers' sums an intent's dry run has changed, before it is rolled back.
+    /// Notes which customers' running totals an intent's dry run has changed. It is called before the dry run is rolled
+    /// back.
     pub(super) fn note_changed_sums(&mut self) {
         if let Some(rule_decision) = self
             .rules
@@ -189,8 +189,8 @@ impl Books {
         Some(rule_decision)
     }
 
-    /// Returns whether a transfer was refused for exceeding a total that another open intent also
-    /// changes, so that the verdict depends on that intent's outcome.
+    /// Returns whether a refusal depends on another open intent. It does if the transfer exceeded the limit on a
+    /// running total that the other intent also changes.
     pub(super) fn is_provisional(&self, rule_decision: &RuleDecision) -> bool {
         let is_open = || {
             let ((refusal, _), edition) = (
@@ -240,7 +240,7 @@ impl Books {
         }
     }
 
-    /// Writes an ended intent's transfers for other regions to the audit trail.
+    /// Writes to the audit trail the transfers that an ended intent had for other regions.
     pub(super) fn record_outgoing(
         &mut self,
         digest: &mut Digest,
@@ -277,9 +277,11 @@ impl Transacting<'_> {
         }
     }
 
-    /// Runs one request about a transaction, and sets to how many sites (such as data centres) the log
-    /// entry must be replicated before a positive answer is sent. That is the number which the rules
-    /// demand for the transaction or, if the group no longer knows that, the highest that any rule demands.
+    /// Runs one request about a transaction, and sets the number of sites (such as data centres) that must have the log
+    /// entry before a positive answer is sent.
+    ///
+    /// The rules determine that number for each transaction. If the group no longer knows it, the group uses the
+    /// highest number that any rule demands.
     #[inline]
     pub(super) fn with_sites(
         &mut self,

@@ -31,8 +31,8 @@ pub(crate) struct Transacting<'a> {
     pub(crate) undo_log: &'a mut UndoLog,
     /// The timestamps for the next events.
     pub(crate) at: Timestamps,
-    /// True if this command has left an earlier request of the same coordinator unfinished, so that the
-    /// following ones must wait.
+    /// True if this command has left an earlier request of the same coordinator unfinished, so that the coordinator's
+    /// later requests must wait.
     pub(crate) is_queued: bool,
     /// The id filter's result for the part that is being reserved. `No` means that no chapter
     /// contains its transaction number or any of its event ids, so lookups can skip the chapters.
@@ -45,7 +45,7 @@ impl Transacting<'_> {
     pub(crate) fn reserve(&mut self, head: &Reserve, all: &[Transfer]) -> Answer {
         let announcement = self.take_announcement(head);
         let answer = self.reserve_unannounced(head, all);
-        // The coordinator repeats the request without checking the ids again.
+        // Announce the ids again, because the coordinator will repeat the request without checking them again.
         if let Some(announcement) = announcement.filter(|_| answer.state == State::Busy as u32) {
             self.books.enter_intent(announcement);
         }
@@ -95,9 +95,9 @@ impl Transacting<'_> {
                 .because(0, CreateTransferStatus::DebitAccountNotFound.number()),
             None => this.store_reservations(head, own),
         });
-        // A chain that was voided or whose ledger has moved may be attempted again, so the request's
-        // later chains wait for it. Otherwise their intents would record results that ignore the new
-        // attempt, and another coordinator of the same request could use those results.
+        // A chain may be attempted again if it was voided or its ledger has moved, so the request's later chains wait
+        // for it. Otherwise their intents would record results that ignore the new attempt, and another coordinator of
+        // the same request could use those results.
         let may_restart = answer.state == State::Void as u32 || answer.status == MOVED;
         self.is_queued |= answer.state == State::Busy as u32
             || may_restart && self.books.features.ordered_restarts;
@@ -107,7 +107,7 @@ impl Transacting<'_> {
         answer
     }
 
-    /// Answers a request to reserve under a number that has a record already.
+    /// Answers a reserve request whose transaction number already has a record.
     fn reserve_again(&self, head: &Reserve, own: &[Transfer], record: &Record) -> Answer {
         let (number, fingerprint) = (head.number.get(), head.context().fingerprint.get());
         let is_checked =
@@ -209,9 +209,11 @@ impl Books {
         }
     }
 
-    /// Returns whether `is_foreign` holds for any of this group's events in a chain, ignoring the events that would
-    /// fail in every group. If an event repeats, posts or voids an earlier event's id in another ledger, the
-    /// coordinator sends it to the earlier event's group, because only that group can tell its status.
+    /// Returns whether `is_foreign` holds for any of this group's events in a chain. Events that would fail in every
+    /// group are ignored.
+    ///
+    /// An event may repeat, post or void the id of an earlier event in another ledger. The coordinator sends such an
+    /// event to the earlier event's group, because only that group can determine its status.
     #[inline]
     fn any_of_own(
         &self,
@@ -243,8 +245,8 @@ impl Books {
         }
     }
 
-    /// Returns, for each request to reserve, whether a chapter file may contain its transaction number
-    /// or one of its events' ids. Many small requests are much cheaper to look up together.
+    /// Returns, for each reserve request, whether a chapter file may contain its transaction number or one of its event
+    /// ids. Looking up many small requests together is much cheaper than one by one.
     pub(crate) fn sift_parts(&self, parts: &[(&Reserve, &[Transfer])]) -> Vec<Sifted> {
         if parts.len() == 1 {
             return vec![Sifted::Maybe];
@@ -266,7 +268,7 @@ impl Books {
         parts.iter().map(of_part).collect()
     }
 
-    /// Returns true if the record was made for these events of the request's chain.
+    /// Returns true if the stored record belongs to the request's chain and to these same events.
     fn is_record_for(&self, head: &Reserve, record: &Record, own: &[Transfer]) -> bool {
         let (number, context) = (head.number.get(), head.context());
         // The record of a refusal stores no events to compare. That is safe, because it reserves
@@ -279,7 +281,7 @@ impl Books {
         has_same_events && !differ(context.fingerprint.get(), record.fingerprint)
     }
 
-    /// Returns the state of a transaction that has a record, as an answer at the time `now`.
+    /// Returns the answer that reports, at the time `now`, the state of a transaction that has a record.
     fn state_of(&self, number: u128, record: &Record, now: u64) -> Answer {
         if let Some(intent) = self.transactions.intents.get(number) {
             return intent.head.answer(now);
@@ -299,9 +301,8 @@ impl Books {
         self.state_of_reservations(number, record, now)
     }
 
-    /// Returns the state that a transaction had when the transfer table had `end` rows, as an
-    /// answer at the time `now`. An intent's earlier states are not stored, so its current state is
-    /// returned.
+    /// Returns the state that a transaction had when the transfer table had `end` rows. The answer is dated `now`. For
+    /// an intent it returns the current state, because earlier states are not stored.
     pub(crate) fn state_before(&self, number: u128, end: usize, now: u64) -> Answer {
         let is_later = |id| end < self.transfers.len() && !self.transfers.has_before(id, end);
         let record = self.record_of(number);
@@ -318,13 +319,13 @@ impl Books {
     }
 }
 
-/// Returns whether a request to reserve gets an intent. Coordinators below format level 5 send no
-/// `Context`, so their requests do not.
+/// Returns whether a reserve request is prepared as an intent. It is not if the request has no `Context`, which
+/// coordinators below format level 5 do not send.
 fn makes_intent(books: &Books, head: &Reserve) -> bool {
     books.features.intents && head.context().fingerprint != 0
 }
 
-/// Returns true if both fingerprints are known, and they are those of different chains.
+/// Returns true if both fingerprints are known and they differ, which means that they belong to different chains.
 pub(super) const fn differ(one: u64, other: u64) -> bool {
     one != 0 && other != 0 && one != other
 }

@@ -1,8 +1,8 @@
 //! The undo log, which rolls back the transfers of a linked chain if one of its events fails.
 //!
 //! - Steps are undone in reverse order, and each restores the exact previous balances and flags.
-//! - A step stores no balances. They follow from the amount in the transfer's row, which keeps the
-//!   log of a chain with thousands of events in the processor's cache.
+//! - A step stores no balances. They can be computed from the amount in the transfer's row. So the undo log is small
+//!   enough for the processor's cache, even for a chain with thousands of events.
 //! - The log is empty outside a chain, and never has more steps than a request has events.
 
 use crate::records::account::AccountFlags;
@@ -24,7 +24,7 @@ pub(crate) struct UndoLog {
     open: bool,
     /// One step for each transfer that the current chain has added. These are the newest transfers in the table.
     steps: Vec<UndoStep>,
-    /// The pending transfer of each post and void among those rows.
+    /// The pending transfer of each post and void in the current chain.
     resolved: Vec<Reservation>,
 }
 
@@ -76,8 +76,8 @@ impl UndoLog {
         self.open = false;
     }
 
-    /// Removes the newest transfer from the tables of transfers and of pending transfers. Returns
-    /// what it has added to the pending and to the posted balances, modulo 2^128.
+    /// Removes the newest transfer from the tables of transfers and of pending transfers. Returns the amounts that the
+    /// transfer had added to the pending and to the posted balances, modulo 2^128.
     fn take_back_newest(&mut self, books: &mut Books) -> (u128, u128) {
         let transfer = (books.transfers).row(books.transfers.newest_transfer());
         let (id, amount, flags) = (transfer.id.get(), transfer.amount.get(), transfer.flags());

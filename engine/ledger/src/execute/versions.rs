@@ -1,7 +1,7 @@
 //! Accepts versions of the rules, and brings each into force at its activation time.
 //!
 //! - Every replica verifies the signatures itself, when it applies the entry.
-//! - A version comes into force between two commands, so each event is judged by exactly one.
+//! - A version comes into force between two commands, so each event is judged by exactly one version.
 //! - A later version replaces one that still awaits its activation.
 
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::tables::active_rules::{ActiveRules, Edition};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 
-/// The check that a version may follow the newest one, which returns the names of its approvers.
+/// A function that checks whether a version may follow the newest version, and returns the names of its approvers.
 type Approval = fn(&Version, Option<&Policy>) -> Result<Vec<String>, Rejection>;
 
 impl Books {
@@ -38,9 +38,9 @@ impl Books {
         )
     }
 
-    /// Executes `adopt_rules`, which copies a version from group 0. It skips the checks of the
-    /// approvers' keys that format level 6 adds, because group 0 may have accepted the version at a
-    /// lower level.
+    /// Executes `adopt_rules`, which copies a version from group 0. Format level 6 adds checks of the approvers' keys.
+    ///
+    /// They are skipped here, because group 0 may have accepted the version at a lower level.
     pub(crate) fn adopt_rules(
         &mut self,
         digest: &mut Digest,
@@ -168,9 +168,8 @@ impl ActiveRules {
         Entry::new(acting.map_or("", |acting| acting.caller.as_str()), event)
     }
 
-    /// Returns the serial number of the table that holds the customers' sums for a rule of a new
-    /// version, or 0 if the rule limits no total. A rule that keeps its name and its way of summing
-    /// keeps its table.
+    /// Returns the serial number of the table of running totals for a rule in a new version, or 0 if the rule limits no
+    /// total. A rule keeps its table if its name and its way of summing are unchanged.
     fn table_for(&mut self, rule: &Rule) -> u32 {
         let Some(total) = rule.total else {
             return 0;

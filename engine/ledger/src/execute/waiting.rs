@@ -15,8 +15,8 @@ fn is_plain(context: &Context, own: &[Transfer]) -> bool {
 }
 
 impl Books {
-    /// Returns an account of these events for which an older event is already waiting. The chain must then
-    /// wait behind it.
+    /// If an older event is already waiting for one of these events' accounts, returns that account. The chain must
+    /// then queue behind the older event.
     pub(super) fn barring_line(
         &self,
         context: &Context,

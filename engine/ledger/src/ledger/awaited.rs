@@ -1,7 +1,7 @@
 //! Finds the *intents* (prepared parts of two-phase commits) for which a read must wait.
 //!
 //! Another group may have posted its part of such a transaction, and a client may have seen that part. A read that
-//! passed the intent would then show half a chain. Payments between regions are left out, because their intents stay
+//! ignored the intent would then show half a chain. Payments between regions are left out, because their intents stay
 //! open for as long as a region is down.
 
 use machine::caller;
@@ -23,7 +23,8 @@ enum Subject {
 }
 
 impl Subject {
-    /// Returns `None` if no row after the time `now` can change the read's reply, or if the read need not wait.
+    /// Returns the data that a read depends on. Returns `None` if the read need not wait, or if no row after the time
+    /// `now` can change its reply.
     fn of(read: &Read<'_>, now: u64) -> Option<Self> {
         let is_open = |end: u64| end == 0 || end > now;
         let of_account = |id: u128, end: u64| is_open(end).then(|| Self::Accounts(vec![id]));
@@ -51,7 +52,7 @@ impl Subject {
             Read::GetAccountSums(filter) => {
                 of_account(filter.account_id.get(), filter.timestamp_max.get())
             }
-            // The bounds of this filter are times of creation, and its results have the present balances.
+            // This filter selects accounts by their creation time, but the results show the current balances.
             Read::QueryAccounts(filter) => Some(Self::Ledger(filter.ledger.get())),
             Read::GetTrialBalance(ref page) => {
                 is_open(page.head.time.get()).then(|| Self::Ledger(page.head.ledger.get()))
@@ -84,7 +85,7 @@ impl Subject {
 }
 
 impl Ledger {
-    /// Returns the numbers of the open transactions whose posts would change the reply to a read.
+    /// Returns the numbers of the open transactions that would change a read's reply if they were posted.
     pub(super) fn intents_before(&self, operation: u8, payload: &[u8]) -> Vec<u128> {
         let intents = &self.books.transactions.intents;
         if intents.is_empty() {

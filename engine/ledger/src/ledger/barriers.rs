@@ -75,7 +75,7 @@ impl Ledger {
         self.write(request, command, reply);
         let has_changed = match request {
             Write::MarkMoment(_) => false,
-            // These change the tables only by an expiry or by activating rules, and both add a row.
+            // These writes change the tables only if a transfer expires or new rules are activated. Both add a row.
             Write::Pulse(()) | Write::CloseTime(_) => self.books.transfers.len() > rows,
             _ => true,
         };

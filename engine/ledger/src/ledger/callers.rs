@@ -1,4 +1,4 @@
-//! Decides which requests must name their caller, and which a caller may send at all.
+//! Decides which requests must name their caller, and which requests a caller may send.
 //!
 //! Once a group has rules, a write that names no caller does nothing. Such a write was admitted before
 //! the leader knew of the rules, and the leader tells the client to send it again.
@@ -32,8 +32,8 @@ const IMPERSONAL: [u8; 15] = [
     operation::GET_UNIQUE_IDS,
 ];
 
-/// Returns whether a caller may send a read. The reads that cannot leave out the rows of some ledgers
-/// need the right to read all of them.
+/// Returns whether a caller may send a read. A read that cannot filter its results by ledger needs the right to read
+/// all ledgers.
 pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
     match read {
         Read::LookupAccounts(_)
@@ -100,7 +100,7 @@ impl Ledger {
         }
     }
 
-    /// Refuses a read that the caller may not send, and a new version of the rules that is not for this
+    /// Refuses a read that the caller may not send. Also refuses a new version of the rules that is not meant for this
     /// group.
     pub(super) fn screen(
         &self,

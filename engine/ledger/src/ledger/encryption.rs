@@ -1,8 +1,8 @@
 //! Encrypts the attachments of accounts in a request before it enters the log.
 //!
-//! The entry has each attachment's key too, so that a backup is complete in itself. After an erasure, a
-//! [redaction](crate::redaction) zeroes that key. If a request must fail because of an earlier erasure, its key is not
-//! written at all.
+//! The log entry also contains each attachment's encryption key, so that a backup is complete in itself. After an
+//! erasure, a [redaction](crate::redaction) zeroes that key. If a request must fail because of an earlier erasure, its
+//! key is not written at all.
 
 use std::sync::Arc;
 
@@ -18,23 +18,23 @@ use crate::records::transaction::{Context, Framed, Reserve, Reserves, hash_of};
 use crate::records::transfer::Transfer;
 
 impl Ledger {
-    /// Sets the random secret from which this replica derives the keys of attachments while it leads. Each replica
-    /// has its own, which must not be stored.
+    /// Sets the random secret from which this replica derives the keys of attachments while it leads. Each replica has
+    /// its own secret, which must not be stored.
     ///
-    /// Without it, a key is derived from the client's secret. If two clients then send the same attachment at once,
-    /// it counts as two different ones.
+    /// Without this secret, a key is derived from the client's secret. If two clients then send the same attachment at
+    /// once, their copies count as two different attachments.
     pub const fn encrypt_with(&mut self, secret: [u8; 16]) {
         self.secret = Some(secret);
     }
 
-    /// Tells this replica about erased attachments of accounts that a split has moved away, because its log still has
-    /// their keys.
+    /// Tells this replica when the attachment of an account that a split has moved away is erased. The replica must
+    /// know, because its log still contains the attachment's key.
     pub fn follow_erasures(&mut self, moved: Arc<MovedErasures>) {
         self.moved_erasures = Some(moved);
     }
 
-    /// Returns a counter of the erasures of accounts that splits have moved away, or 0 if no account has left the
-    /// group.
+    /// Returns how many erasures of moved accounts this replica has learned of, or 0 if no split has moved an account
+    /// out of the group.
     pub(super) fn moved_discards(&self) -> u64 {
         let count = self.moved_erasures.as_ref().map_or(0, |all| all.count());
         let own = self.books.ownership.own.as_ref().filter(|_| count > 0);
@@ -42,7 +42,8 @@ impl Ledger {
         u64::from(splits.any(|split| split.parent == self.group)) * count
     }
 
-    /// Returns a payload with the attachments in these parts encrypted, or `None` if there are none.
+    /// Returns a copy of the payload in which the attachments of these parts are encrypted, or `None` if the parts have
+    /// no attachments.
     #[inline]
     pub(super) fn encrypted(&self, payload: &[u8], parts: Vec<Part<'_>>) -> Option<Vec<u8>> {
         let mut copy = None;
@@ -100,7 +101,7 @@ pub(crate) struct Attachment<'a> {
     pub(crate) version: u64,
 }
 
-/// Adjacent events of a request, which may have the attachments of accounts.
+/// A run of adjacent events in a request, which may contain attachments of accounts.
 pub(crate) struct Part<'a> {
     operation: u8,
     /// The position of the events in the request's body.

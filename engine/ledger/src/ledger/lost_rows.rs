@@ -1,6 +1,6 @@
 //! The operations with which an operator learns of lost rows, and accepts their loss.
 //!
-//! - Only rows that the leader has looked for everywhere and has not found can be accepted.
+//! - An operator can accept the loss of rows only after the leader has searched everywhere for them without success.
 //! - An accepted loss changes no balance or timestamp, and deletes no file.
 
 use journal::lost_rows::LostRows;
@@ -19,8 +19,8 @@ impl Ledger {
     }
 
     pub(super) fn accept_loss(&mut self, records: &[LostRows], index: Index) {
-        // Request a snapshot, because readers of the backup learn only from a snapshot after this
-        // entry that they do not need the lost files.
+        // Request a snapshot. Only a snapshot taken after this entry tells readers of the backup that they do not need
+        // the lost files.
         self.barriers.snapshot_at.set(index.0);
         if self.books.features.origins {
             (self.books.transfers.rows_mut().old_mut()).accept_loss(records);

@@ -7,9 +7,10 @@ use crate::ledger::Ledger;
 use crate::persist::gathering::Pool;
 
 impl Ledger {
-    /// Makes the limits of [`Self::grow_to`] and on the rows in memory shrink as `groups` grows beyond
-    /// the cluster's initial number of groups. Replicas may see different numbers, because no entry's
-    /// result depends on those limits.
+    /// Makes two limits shrink as `groups` grows beyond the cluster's initial number of groups: the targets of
+    /// [`Self::grow_to`], and the number of rows in memory.
+    ///
+    /// Replicas may see different values of `groups`, because no entry's result depends on these limits.
     pub fn share_memory_among(&mut self, groups: Arc<AtomicU64>) {
         self.node_groups = Some(groups);
     }
@@ -35,8 +36,8 @@ impl Ledger {
         }
     }
 
-    /// Frees the memory that a new group has needed for its inherited rows, once the last of them is in a chapter. A
-    /// group usually keeps such memory for its next rows, but this one may stay idle.
+    /// Frees the memory of a new group's inherited rows, once all of them are in chapters. A group usually keeps such
+    /// memory for its next rows, but a new group may stay idle.
     pub(super) fn release_inherited_rows(&mut self) {
         let rows = self.books.transfers.rows_mut();
         if rows.attached() as u64 == self.books.ownership.inherited.rows {

@@ -1,6 +1,7 @@
-//! The ledger's part in keeping old history out of memory. It applies the entries that move the
-//! horizon (the end of old history) or carry prefetched old rows. It also connects the shard to the
-//! upkeep and the readers of index volumes.
+//! The ledger's part in keeping old history out of memory. It applies the entries that move the horizon (the end of old
+//! history) or carry prefetched old rows.
+//!
+//! It also lets the shard maintain and read the index volumes (indexes of old history).
 
 use journal::PageCache;
 use journal::chapter::Attached;
@@ -37,7 +38,8 @@ impl Ledger {
         self.limits.chapter_rows > 0 && self.books.features.horizon
     }
 
-    /// Returns the highest end of old history that any known log entry sets, even one that is not applied yet.
+    /// Returns the highest horizon (end of old history) that any known log entry sets, including entries that are not
+    /// applied yet.
     fn horizon_ahead(&self) -> Horizon {
         let applied = self.books.transfers.rows().old().horizon;
         core::cmp::max_by_key(applied, self.expected, |horizon| horizon.rows.get())
@@ -56,7 +58,7 @@ impl Ledger {
         }
     }
 
-    /// Applies an entry that only leaders propose. One that is malformed changes nothing.
+    /// Applies an entry that only leaders propose. A malformed entry changes nothing.
     pub(super) fn apply_own(&mut self, command: Command<'_>) {
         let payload = command.payload;
         match (command.operation, payload) {
@@ -113,8 +115,8 @@ impl Ledger {
         prefetch
     }
 
-    /// Runs a function that may read old history from its files, and not only the rows that the leader has copied into
-    /// the log.
+    /// Runs a function with access to the files of old history. Otherwise the only old rows that can be read are those
+    /// that the leader has copied into the log.
     pub(super) fn reading<T>(&self, read: impl FnOnce() -> T) -> T {
         let old = self.books.transfers.rows().old();
         let was_reading = old.is_reading.replace(true);

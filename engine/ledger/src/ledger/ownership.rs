@@ -55,7 +55,7 @@ impl Ledger {
         (group, next.founding_groups()) == (self.group, self.founding_groups)
     }
 
-    /// Applies `set_unique_ids`. Any body but a setting leaves the setting as it is.
+    /// Applies `set_unique_ids`. If the body is not a valid value of the setting, nothing changes.
     pub(super) fn set_unique_ids(&mut self, body: &[u8], reply: &mut Vec<u8>) {
         let setting = UniqueIds::decode(body).filter(|_| self.books.features.unique_transfer_ids);
         self.books.unique_ids = setting.unwrap_or(self.books.unique_ids);
@@ -109,9 +109,8 @@ impl Ownership for Ledger {
 
     fn refuses_in_session(&self, operation: u8, events: &[u8]) -> bool {
         match operation {
-            // Refuse a plain request to create accounts, because it does not check that the ids are
-            // unused in other groups. Its coordinator evidently does not know that there are other
-            // groups.
+            // Refuse a plain request to create accounts, because such a request does not check that the ids are unused
+            // in other groups. Its coordinator evidently does not know that there are other groups.
             operation::CREATE_ACCOUNTS => !events.is_empty(),
             operation::CREATE_TRANSFERS => {
                 let events = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Creates the cursor of each read operation, and keeps it from one time slice to the next.
 //!
-//! If a slice needs a page of old history that is not cached, it is rolled back to its first cache
-//! miss, and the read waits until the page is loaded.
+//! If a slice needs a page of old history that is not cached, the slice is rolled back to its first cache miss, and the
+//! read waits until the page is loaded.
 
 use core::any::Any;
 
@@ -36,7 +36,7 @@ enum Paused {
     /// The `u32` counts how often splits have renumbered the account rows. If it has changed, the read starts again.
     Cursor(Index, u32, Box<dyn Cursor>),
     Parked(Index, Table, Ticket),
-    /// The read needs several slices, but this table has its maximum of paused cursors. The read starts
+    /// The read needs several slices, but this table already has the maximum number of paused cursors. The read starts
     /// again when one of those cursors is removed.
     Waits(Table),
     /// Creating the read's cursor needs a page of old history that was not in the cache.
@@ -53,8 +53,8 @@ pub(super) fn missed(progress: &(dyn Any + Send)) -> Option<&Missed> {
         .map(|progress| &progress.1)
 }
 
-/// Returns the largest reply that a read can have, and whether its work grows with the tables. A
-/// request that is no valid read has the default cost.
+/// Returns the size of the largest reply that a read can have, and whether the read's work grows with the size of the
+/// tables. An invalid read gets the default cost.
 #[must_use]
 pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
     let (unknown, (_, operation, body)) = (QueryCost::default(), caller::split(operation, body));
@@ -118,8 +118,8 @@ impl Ledger {
     /// Returns which ledgers a read may show, or `None` if it shows nothing.
     fn permit_for(&self, read: &Read<'_>, caller: Option<Caller>) -> Option<Permit> {
         let books = &self.books;
-        // An item of the change stream stays with the group that made it even if its ledger moves, so
-        // that the readers' positions stay valid.
+        // An item of the change stream stays in the group that created it, even if the item's ledger moves. This keeps
+        // the readers' positions valid.
         let is_of_stream = matches!(
             read,
             Read::GetChangeEvents(_)
@@ -292,8 +292,8 @@ impl Ledger {
         }
     }
 
-    /// Runs a read for one slice. Returns the log index as of which the finished reply holds, or
-    /// the state in which the read pauses.
+    /// Runs a read for one slice. If the read finishes, returns the log index of the state that the reply shows.
+    /// Otherwise returns the state in which the read pauses.
     fn run_slice(
         &mut self,
         began: Index,
@@ -347,7 +347,7 @@ impl Ledger {
         };
         *cursor = before;
         slice.reply.truncate(start);
-        // The cache has not changed since the first attempt, so these steps miss nothing again.
+        // The cache has not changed since the first attempt, so repeating these steps causes no miss.
         good_steps > 0
             && old.reader.afresh(|| {
                 advance(&mut **cursor, slice.reply, &mut |_| {

@@ -1,9 +1,9 @@
-//! Finds the keys of erased attachments in a ledger's log entries and snapshots.
+//! Finds the encryption keys of erased attachments in a ledger's log entries and snapshots, so that they can be zeroed.
 //!
 //! - In a log, an erasure applies to the entries before its own index. The time of an entry is the leader's clock,
 //!   which may run backwards, so a bound by time could zero a live key.
-//! - It also applies to a later entry that must fail, because it creates the account again or expects an earlier
-//!   version of the attachment.
+//! - An erasure also applies to a later entry that is certain to fail because that entry creates the account again or
+//!   expects an earlier version of the attachment.
 //! - In a snapshot, an erasure applies to the keys from before its timestamp, because timestamps only rise.
 //! - Below format level 7 nothing is redacted, because applying an entry there needs the texts and the keys. Such
 //!   entries are reported if their account has any erasure, and their texts can be zeroed in a log that nobody replays.
@@ -32,22 +32,29 @@ use crate::tables::intents::IntentHead;
 /// The erasures of any number of groups, as a [`Redactor`].
 #[derive(Clone, Debug, Default)]
 pub struct Redaction {
-    /// For each group and account, the index before which its keys are erased, and the fingerprint of the attachment
-    /// whose key stays in the last of these entries.
+    /// For each group and account, a log index and a fingerprint. The account's keys are erased in the entries before
+    /// that index.
+    ///
+    /// In the last of those entries, the attachment with this fingerprint keeps its key.
     indexes: BTreeMap<(u64, u128), (u64, Fingerprint)>,
     /// For each account and each of the cluster's original groups, the timestamp before which the account's keys are
-    /// erased. It holds for all groups that were split off that one, because a new group's first snapshot has all
-    /// accounts of its parent.
+    /// erased.
+    ///
+    /// The timestamp also applies to all groups that were split off that group, because a new group's first snapshot
+    /// has all accounts of its parent.
     times: BTreeMap<(u64, u128), u64>,
     /// For each group, the original group of the cluster from which it was split off, directly or indirectly.
     founders: BTreeMap<u64, u64>,
 }
 
 impl Redaction {
-    /// Adds erasures that `get_erasures` has returned for a group. They also cover the logs of its ancestors in the
-    /// `directory`, and the snapshots of all groups that share an ancestor with it.
+    /// Adds erasures that `get_erasures` has returned for a group.
     ///
-    /// The lists in the backup cannot be used here, because they do not say in which log their indexes count.
+    /// The erasures also apply to the logs of the group's ancestors in the `directory`, and to the snapshots of all
+    /// groups that share an ancestor with the group.
+    ///
+    /// The backup's lists of erasures cannot be used here, because they do not say to which group's log their indexes
+    /// refer.
     pub fn add(&mut self, group: u64, directory: &Directory, erasures: &[Erasure]) {
         let founder_of = |group| (group, directory.ancestor_at(group, 0));
         let groups = (0..directory.groups()).chain([group]);
@@ -62,7 +69,7 @@ impl Redaction {
         }
     }
 
-    /// Adds the erasures after the time `after` of the accounts that have left a group.
+    /// Adds the erasures that happened after the time `after` and concern accounts that have left a group.
     pub(super) fn add_moved(&mut self, group: u64, moved: &MovedErasures, after: u64) {
         let times = moved.times();
         for (&(_, account), &time) in times.range((group, 0)..=(group, u128::MAX)) {
@@ -103,8 +110,8 @@ fn ancestors_of(group: u64, directory: &Directory) -> Vec<u64> {
     ancestors
 }
 
-/// The erasures of accounts that splits have moved. The ledgers of a node share them, because a group learns nothing
-/// of them from its own log.
+/// The erasures of accounts that splits have moved to other groups. All groups on a node share this list, because a
+/// group's own log has no erasures of accounts that have left it.
 #[derive(Debug, Default)]
 pub struct MovedErasures {
     /// The number of erasures that were added, which can be read without waiting.
@@ -342,7 +349,8 @@ impl Frames<'_> {
         has_changed
     }
 
-    /// Zeroes a key that an account has had since this time, if it was erased later. Returns whether that changed it.
+    /// If the account's attachment was erased after this time, zeroes the key that the account has had since this time.
+    /// Returns whether any byte changed.
     fn zero(&mut self, account: u128, since: u64, key: &mut [u8]) -> bool {
         let erased_at = self.redaction.times.get(&(self.founder, account));
         if !self.is_redactable {

@@ -1,7 +1,9 @@
-//! Makes the scale that a ledger has in its own region hold for the definitions in every other region.
+//! Ensures that every region defines a ledger with the same scale (number of decimal places) as the region that keeps
+//! the ledger.
 //!
-//! The nodes learn those scales from the regions' reports, at different times. So the leader writes what it knows into
-//! the event of a definition, and all replicas decide by that. A read shows what the answering node knows.
+//! The nodes learn those scales from the regions' reports, at different times. So the leader writes the scale that it
+//! knows into the event that defines the ledger, and all replicas validate the event against that value. A read shows
+//! the scale that the answering node knows.
 
 use zerocopy::FromBytes;
 
@@ -16,8 +18,11 @@ impl Ledger {
         self.remote_scales = Some(scales);
     }
 
-    /// Sets the `amount` of each definition in a body of `put_attachments` to the ledger's remote scale plus 1, or to 0,
-    /// whatever the client has sent. `copy` is the changed payload, which begins with the body.
+    /// Sets the `amount` of each ledger definition in a body of `put_attachments`, overwriting what the client has
+    /// sent.
+    ///
+    /// The value is the ledger's scale in its own region plus 1, or 0 if that scale is unknown. `copy` is the changed
+    /// payload, which begins with the body.
     pub(super) fn stamp_scales(&self, payload: &[u8], body: &[u8], copy: &mut Option<Vec<u8>>) {
         let events = <[Transfer]>::ref_from_bytes(body).unwrap_or_default();
         for (nth, event) in events.iter().enumerate() {

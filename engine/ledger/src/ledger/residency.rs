@@ -17,7 +17,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::Edition;
 
 impl Ledger {
-    /// Estimates how many sites the reply to a request would wait for.
+    /// Estimates how many sites must have a request's log entry before the reply is sent.
     pub(super) fn sites_of_request(&self, operation: u8, payload: &[u8]) -> u8 {
         let (Some(caller), CREATE_TRANSFERS, events) = caller::split(operation, payload) else {
             return 0;
@@ -31,7 +31,8 @@ impl Ledger {
         sites.max().unwrap_or(0)
     }
 
-    /// Returns the most sites that a rule demands for an event. It ignores the earlier events of the request, and old history.
+    /// Returns the highest number of sites to which any rule demands that an event be replicated. It ignores old
+    /// history and the request's earlier events.
     fn sites_of_event(&self, caller: &Caller, event: &Transfer) -> Option<u8> {
         let (books, flags) = (&self.books, event.flags());
         if books.transfers.find_mapped(event.id.get()).is_some() {

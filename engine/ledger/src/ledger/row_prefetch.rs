@@ -147,7 +147,7 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
     }
 }
 
-/// Returns whether a write has transfers with details, and the sorted ids of the pending ones.
+/// Returns whether a write has transfers with details, and the sorted ids of the pending transfers among them.
 fn details_in(request: &Write<'_>) -> (bool, Vec<u128>) {
     let (mut has_any, mut holds) = (false, Vec::new());
     let mut look = |events: &[Transfer]| {
@@ -221,8 +221,7 @@ struct Item {
 #[derive(Default)]
 pub(super) struct Search {
     items: Vec<Item>,
-    /// A bitmap that tells for which of the write's `Need`s an `Item` exists, in the order of
-    /// [`needs`].
+    /// One bit for each of the write's `Need`s, in the order of [`needs`]. A bit is set if that `Need` has an `Item`.
     listed: Vec<u64>,
     /// The ids that were added to the search because a found row refers to them.
     followed: BTreeSet<(u128, bool)>,
@@ -317,7 +316,7 @@ impl Search {
         }
     }
 
-    /// Adds the ids to which this row refers to the search.
+    /// Extends the search to the ids that this row refers to.
     fn follow_row(&mut self, event: &EventRow) {
         let number = event.fields().id.get();
         if event.kind() == RowKind::Transfer {
@@ -422,9 +421,10 @@ impl Search {
         }
     }
 
-    /// Adds the open pending transfer with this id to the found rows if it is below the horizon.
-    /// Returns false if the old history must be searched. An earlier, unapplied log entry may end the transfer,
-    /// and then the write needs its row.
+    /// Adds the open pending transfer with this id to the found rows if it is below the horizon. Returns false if the
+    /// old history must be searched.
+    ///
+    /// The row is needed because an earlier, unapplied log entry may end the transfer before the write runs.
     fn copy_open(&mut self, books: &Books, at: usize, id: u128) -> bool {
         let Some(slot) = books.pendings.find(id, books.hasher.hash(id)) else {
             return false;
@@ -437,8 +437,8 @@ impl Search {
             if self.detailed_holds.binary_search(&id).is_ok() && !books.transfers.is_lost(row) {
                 return false;
             }
-            // Remember the row number, by which the search must look up the outcome if the transfer
-            // ends and its post, void or expiry becomes old history too.
+            // Remember the row number. The transfer may end, and the row that ends it may become old history too. The
+            // search then needs the row number to look up the outcome.
             self.items[at].row = Some(row);
             self.note(row, EventRow::of(&reservation.transfer), 0);
         }
@@ -542,7 +542,7 @@ impl Search {
         }
     }
 
-    /// Adds the old pieces of a transfer's details to the found rows, if the write may compare them.
+    /// If the write may compare a transfer's details, adds their pieces from old history to the found rows.
     fn note_pieces(&mut self, books: &Books, row: usize, event: &EventRow) {
         if !self.has_pieces || !event.is_detailed() {
             return;

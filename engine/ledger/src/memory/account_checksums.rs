@@ -1,11 +1,12 @@
-//! Checksums of the account rows, which find a row that has changed without a write.
+//! Checksums of the account rows. They detect corruption, that is, a row that has changed although nothing wrote to it.
 //!
-//! The checksum of a block of rows is the sum of all its 64-bit words, each multiplied by a constant of
-//! its field and by a weight of its row, modulo 2^64.
+//! The checksum of a block of rows is the sum of all its 64-bit words, modulo 2^64. Each word is first multiplied by
+//! one factor for its field and another for its row.
 //!
-//! - All factors are odd, so damage within one word always shows.
-//! - A write adds only its difference to the checksum. That is cheap, and it never hides earlier damage.
-//! - The checksums are no part of the replicated state, and stay in memory.
+//! - All factors are odd, so damage within one word is always detected.
+//! - A write only adds the difference between the new and the old value to the checksum. That is cheap, and it never
+//!   hides earlier damage.
+//! - The checksums are not part of the replicated state, and stay in memory.
 
 use core::cell::Cell;
 use core::mem::offset_of;
@@ -13,8 +14,8 @@ use core::ops::Range;
 
 use crate::memory::account_state::AccountState;
 
-/// The base-2 logarithm of the number of rows in a block in memory. With this size, the checksums of a million accounts
-/// fit into the processor's cache.
+/// The base-2 logarithm of the number of rows per block, for rows in memory. With this size, the checksums of a million
+/// accounts fit into the processor's cache.
 const MEMORY_BLOCK_BITS: u32 = 5;
 /// The base-2 logarithm of the number of rows in a block of a spill file. Each access verifies its whole block.
 const SPILLED_BLOCK_BITS: u32 = 1;
@@ -47,7 +48,7 @@ impl AccountChecksums {
         }
     }
 
-    /// Forgets all rows, but not the damage that was found in them.
+    /// Forgets all rows, but keeps the record of any damage that was found.
     pub(crate) fn clear(&mut self, is_spilled: bool) {
         *self = Self {
             is_damaged: self.is_damaged.clone(),
@@ -95,7 +96,7 @@ impl AccountChecksums {
         self.add(row, combine(&differences));
     }
 
-    /// Verifies the blocks with these rows of a table that has `len` rows, and records any damage.
+    /// Verifies the blocks that contain these rows, and records any damage. The table has `len` rows.
     #[inline(never)]
     pub(crate) fn verify<'a>(
         &self,

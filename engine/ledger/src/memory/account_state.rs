@@ -98,9 +98,11 @@ impl AccountState {
     }
 }
 
-/// The number of bits for a pending balance in the compact copy that a snapshot keeps of a changed
-/// account. The debit side and the credit side each take 128 bits: the posted balance in the lowest
-/// 64, then the pending balance, then one byte of the flags.
+/// The number of bits for a pending balance in an account's compact copy. A snapshot keeps such a copy of each account
+/// that changes while the snapshot is written.
+///
+/// The debit side and the credit side each take 128 bits: the posted balance in the lowest 64, then the pending
+/// balance, then one byte of the flags.
 const PENDING_BITS: u32 = 56;
 
 /// A snapshot does not store the `credit_limit` index, so its copy of a changed account needs only

@@ -3,8 +3,8 @@
 //!
 //! - Beginning a snapshot copies nothing. A row is copied before its first change, unless the
 //!   snapshot has already read it.
-//! - Single rows are copied, and not pages. A few commands touch every page of a million accounts,
-//!   and would have to wait for all those copies.
+//! - Single rows are copied, and not pages. A few commands touch every page of a million accounts, and would have to
+//!   wait until all those pages were copied.
 //! - If the mutable fields of a row are small, only they are copied, because faulting in fresh
 //!   memory costs more than copying.
 //! - Rows that are added after the snapshot began are not part of it.
@@ -47,7 +47,7 @@ pub(crate) struct Freezing<T> {
     copies: Vec<u32>,
     narrow: Pages<Narrow>,
     whole: Pages<T>,
-    /// The table as it was before [`Self::retain`], while the snapshot still reads it.
+    /// The table as it was before [`Self::retain`]. It is kept as long as the snapshot still reads it.
     replaced: Option<Box<Self>>,
 }
 

@@ -1,5 +1,6 @@
-//! A direct-mapped cache from the row numbers of one table to those of another, which spares a
-//! lookup in a hash index. A hint may be missing or wrong, so its user must verify it.
+//! A direct-mapped cache that maps the row numbers of one table to those of another, to save a lookup in a hash index.
+//!
+//! An entry is only a *hint*: it may be missing or wrong, so the caller must verify it.
 
 use memmap2::{Advice, MmapMut};
 

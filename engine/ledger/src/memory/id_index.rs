@@ -126,8 +126,8 @@ impl Part {
         let (old, count) = (self.first as usize, self.mask as usize + 1);
         self.first = u32::try_from(buckets.take(count * 2)).expect("rows outnumber buckets");
         self.mask = self.mask * 2 + 1;
-        // The lengths are counted separately, because reading one from a bucket's tags would stall the
-        // CPU on the preceding store.
+        // The buckets' lengths are counted separately. Reading a length from a bucket's tags would stall the CPU on the
+        // preceding store.
         let mut lengths = vec![0_u8; 2 * count];
         for bucket in old..old + count {
             let moved = *buckets.get(bucket);
@@ -195,8 +195,8 @@ impl IdIndex {
         }
     }
 
-    /// Changes the expected number of rows. An index that is already in use keeps its number of
-    /// partitions, which then grow larger.
+    /// Changes the expected number of rows. If the index is already in use, the number of its partitions stays the
+    /// same, and each partition grows larger.
     pub(crate) const fn expect(&mut self, rows_max: usize) {
         self.rows_max = rows_max;
     }

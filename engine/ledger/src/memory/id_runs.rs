@@ -14,8 +14,8 @@
 //! - After many out-of-order ids, a short run is moved into the hash index, so that its slot can be
 //!   reused. No new run starts while the ids look random, because it would span nearly all ids and
 //!   every lookup would search it.
-//! - A long run is never moved into the hash index. It normally refuses ids far beyond its range,
-//!   because a run with such a wide range would be searched by every lookup.
+//! - A long run is never moved into the hash index. A long run normally refuses ids far beyond its range, because a run
+//!   with such a wide range would be searched by every lookup.
 //! - No result depends on where an id is recorded.
 //! - A search starts where the previous search in that run ended. When one client lags behind
 //!   another, its next id usually falls into the same gap of the other's run, or into the following
@@ -55,7 +55,7 @@ const STEPS: usize = 4;
 struct IdRun {
     rows: Rows<u64, CHUNK>,
     samples: Rows<u128, SAMPLES>,
-    /// The position of the first entry that was not released. The rows of earlier ones may be gone.
+    /// The position of the first entry that has not been released. The rows of earlier entries may have been freed.
     live: usize,
     first: u128,
     last: u128,
@@ -105,7 +105,7 @@ impl IdRun {
         }
     }
 
-    /// Returns whether the run's range has an id in common with that from `least` to `most`.
+    /// Returns whether the run's range of ids overlaps the range from `least` to `most`.
     #[inline(always)]
     fn overlaps(&self, least: u128, most: u128) -> bool {
         (self.rows.len() > 0) & (most >= self.first) & (least <= self.last)
@@ -187,7 +187,7 @@ impl IdRun {
         (after == id).then_some(row)
     }
 
-    /// Drops the entries for rows before `row`, and frees the chunks that have no others.
+    /// Drops the entries for rows before `row`, and frees the chunks that hold only such entries.
     fn release_before(&mut self, row: u64, id_of: impl Fn(u64) -> u128) {
         if self.rows.last().is_none_or(|last| *last < row) {
             *self = Self::new();
@@ -246,8 +246,8 @@ pub(crate) struct IdRuns {
     is_scattered: bool,
     /// True if the ids look random and all runs are empty, so that no run has or accepts any id.
     is_idle: bool,
-    /// The run that accepted the last id. It remains the best run for larger ids up to
-    /// `nearest_until`, unless they are far beyond it.
+    /// The run that accepted the last id. Larger ids up to `nearest_until` go to the same run, unless they are far
+    /// beyond its range.
     current: usize,
     nearest_until: u128,
 }
@@ -284,8 +284,8 @@ impl IdRuns {
         self.runs.iter().find_map(|run| run.find(id, &id_of))
     }
 
-    /// Predicts which rows a search for a similar id will read after `searches` more searches, and
-    /// passes them to `hint` for prefetching.
+    /// Predicts which rows will be read by a search for a similar id that comes `searches` searches later. Passes those
+    /// rows to `hint` for prefetching.
     #[inline]
     pub(crate) fn coming(&self, id: u128, searches: usize, mut hint: impl FnMut(u64)) {
         for run in &self.runs {
@@ -313,8 +313,8 @@ impl IdRuns {
         self.record_elsewhere(id, row)
     }
 
-    /// Appends `count` new, increasing ids to the current run, for the rows from `first` on. If any
-    /// does not belong to that run, it records none and returns false.
+    /// Appends `count` new, increasing ids to the current run, for the rows from `first` on. If any of the ids does not
+    /// belong to that run, it records none of them and returns false.
     #[inline(always)]
     pub(crate) fn record_rising(
         &mut self,
@@ -337,8 +337,8 @@ impl IdRuns {
 
     fn record_elsewhere(&mut self, id: u128, row: u64) -> Recorded {
         let mut nearest: Option<usize> = None;
-        // If all runs are long, none can be freed for increasing ids that jump far ahead, so an
-        // existing run must accept them.
+        // Ids that increase but jump far ahead need a new run. If all runs are long, none can be freed, so an existing
+        // run must accept those ids.
         let may_be_far = !self.is_scattered && self.runs.iter().all(IdRun::is_long);
         for (index, run) in self.runs.iter().enumerate() {
             let nearer = nearest.is_none_or(|other| run.last >= self.runs[other].last);
@@ -372,7 +372,7 @@ impl IdRuns {
         Recorded::Stray
     }
 
-    /// Returns whether so many consecutive ids were out of order that [`Self::dissolve`] has work.
+    /// Returns whether enough consecutive ids were out of order for [`Self::dissolve`] to act.
     #[inline(always)]
     pub(crate) const fn is_stuck(&self) -> bool {
         self.strays >= STRAYS_MAX

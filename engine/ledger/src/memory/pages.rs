@@ -5,8 +5,8 @@
 //!
 //! - Unless memory was reserved, a table of up to [`HEAD_BYTES`] is an ordinary `Vec`, so a
 //!   small group needs little memory and no system call.
-//! - The rows of a larger table are in chunks of [`CHUNK_BYTES`] of anonymous memory. All but the table's first
-//!   [`HUGE_PAGE_BYTES`] request huge pages. Without them the table still works, only more slowly.
+//! - The rows of a larger table are in chunks of [`CHUNK_BYTES`] of anonymous memory. Huge pages are requested for all
+//!   memory after the table's first [`HUGE_PAGE_BYTES`]. Without huge pages the table still works, only more slowly.
 //! - A chunk is mapped when its first row is written, and its pages are committed as they are
 //!   written.
 //! - Single rows are removed only at the end. Complete chunks are freed at the front and reused at
@@ -43,7 +43,7 @@ const SPARE_CHUNKS_MIN: usize = 2;
 /// mapping of the requested size that nothing else writes to, or `None` if it has no space.
 pub type ChunkSource = Arc<dyn Fn(usize) -> Option<MmapMut> + Send + Sync>;
 
-/// Consecutive rows of a table, which any thread may read whatever happens to the table.
+/// Consecutive rows that a table has lent. Any thread may read them, even if the table grows or is dropped.
 pub(crate) type Loan<T> = Box<dyn AsRef<[T]> + Send + Sync>;
 
 /// A growable array of rows of type `T`, whose size must be a power of two.
@@ -246,8 +246,8 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         chunk.map_or(&[], |chunk| &chunk.rows()[row % Self::CHUNK..])
     }
 
-    /// Returns the unused memory after the last row for writing. It has `wanted` rows or more, unless a chunk
-    /// ends before. The next call must be [`Self::extend`].
+    /// Returns the unused memory after the last row for writing. It has room for at least `wanted` rows, unless the
+    /// chunk ends earlier. The next call must be [`Self::extend`].
     #[inline(always)]
     pub(crate) fn unused(&mut self, wanted: usize) -> &mut [T] {
         let row = self.len;

@@ -1,11 +1,11 @@
-//! A secondary index that is built lazily by searches, so that it costs a write at most one store to memory.
+//! A secondary index that searches build lazily. A write pays at most one store to memory for it.
 //!
-//! Each segment of 2,048 rows has a sorted list of entries, which consist of 21 bits of a key's hash and
-//! a row's position. A write discards the list of its segment. The next search leaves that segment to its
-//! caller's scan, and the one after it builds the list again, unless another write came between.
+//! Each segment of 2,048 rows has a sorted list of entries, which consist of 21 bits of a key's hash and a row's
+//! position. A write discards the list of its segment. The next search tells its caller to scan that segment. The
+//! search after that rebuilds the list, unless another write came in between.
 //!
 //! - Hashes can collide, and a removed row keeps its entries, so the caller compares the rows.
-//! - The index takes 4 bytes for each key of a table that is searched, and nothing otherwise.
+//! - The index takes 4 bytes per key if the table is searched, and no memory otherwise.
 
 use core::cell::RefCell;
 use core::ops::Range;
@@ -28,7 +28,7 @@ enum Segment {
 pub(crate) struct SegmentIndex(RefCell<Vec<Segment>>);
 
 impl SegmentIndex {
-    /// Notes that a row has got new keys.
+    /// Notes that a row's keys have changed.
     #[inline(always)]
     pub(crate) fn changed(&mut self, row: usize) {
         if let Some(segment) = self.0.get_mut().get_mut(row / SEGMENT_ROWS) {
@@ -36,9 +36,11 @@ impl SegmentIndex {
         }
     }
 
-    /// Returns the rows of the segment around `row` that may have the key with this hash, in ascending order, and
-    /// the number of rows that were read to build its list. Returns `None` if the caller must scan the segment.
-    /// The table has `rows` rows, and `hashes` returns the hashes of a row's keys.
+    /// Searches the segment that contains `row` for the key with this hash. Returns the rows that may have the key, in
+    /// ascending order, and the number of rows that were read to build the segment's list.
+    ///
+    /// Returns `None` if the caller must scan the segment. The table has `rows` rows, and `hashes` returns the hashes
+    /// of a row's keys.
     pub(crate) fn search<H: IntoIterator<Item = u64>>(
         &self,
         row: usize,

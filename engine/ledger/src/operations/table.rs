@@ -9,14 +9,13 @@
 //! ()         no body, or no reply                {T}   a transaction request with its own parser
 //! ```
 //!
-//! A row generates the operation's constant, its parser, the variant that the ledger executes, its
-//! access rights and its exactly-once variants. Its routing follows from the row too: the events of
-//! a write with `once` go to the groups of their ledgers, an array of a read goes to all groups,
-//! and a filter goes to the groups that can match it.
+//! A row generates the operation's constant, its parser, the variant that the ledger executes, its access rights and
+//! its exactly-once variants. Its routing follows from the row too: the events of a write with `once` go to the groups
+//! of their ledgers, a read with an array goes to all groups, and a filter goes to the groups that can match it.
 //!
 //! - Numbers below 176 are TigerBeetle's operations, with plain arrays as bodies.
-//! - `shard::operations` lists the numbers that shards handle themselves. The gateway checks at
-//!   compile time that no number of the two lists is used twice.
+//! - `shard::operations` lists the numbers that shards handle themselves. The gateway checks at compile time that no
+//!   number occurs twice in the two lists.
 
 /// Invokes a macro with the table of operations, after any further tokens that are given.
 #[macro_export]
@@ -42,15 +41,14 @@ macro_rules! operation_table {
                 /// All later events of the group have greater timestamps. An auditor's timestamp is
                 /// ignored.
                 207 CLOSE_TIME CloseTime {Seen} => (U64) {} by [Client Auditor];
-                /// Advances the group's clock, and has its log uploaded up to this entry for a
-                /// backup.
+                /// Advances the group's clock, and makes the leader upload the log up to this entry for a backup.
                 224 MARK_MOMENT MarkMoment {BarrierBody} => (Marked) {} by [];
                 /// Sets the credit limits of accounts.
                 208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)
                     {set_credit_limits, quorate_set_credit_limits} by [Client] once [248 249];
                 /// Raises the limits of the group's tables.
                 211 RAISE_LIMITS RaiseLimits [TableRows; RAISES_MAX] => (Capacity) {} by [Operator];
-                /// Marks payments that another region no longer has, or dismisses such marks.
+                /// Marks cross-region payments that the other region has lost, or removes such marks.
                 216 MARK_PARTNER_PAYMENTS MarkPartnerPayments [PartnerPayment; EVENTS_MAX] => () {}
                     by [Operator];
                 /// Gives group 0 the next version of the rules; see `rules::version`.
@@ -60,7 +58,7 @@ macro_rules! operation_table {
                 /// Sets or removes marks of accounts and owners, and adds to their totals.
                 230 AMEND_ACCOUNTS AmendAccounts [Amendment; EVENTS_MAX] => (CreateResult) {}
                     by [Client];
-                /// Accepts the loss of old rows that no node and no store has.
+                /// Accepts the loss of old rows that are neither on any node nor in the object store.
                 235 ACCEPT_LOSS AcceptLoss [LostRows; LOSSES_MAX] => () {} by [Operator];
                 /// Gives group 0 the next version of the directory, which says which group has each ledger.
                 222 PROPOSE_REASSIGNMENT ProposeReassignment {NextVersion} => (u8) {} by [Operator];
@@ -69,9 +67,10 @@ macro_rules! operation_table {
                 /// Replaces the attachments of accounts, defines ledgers and writes notes.
                 192 PUT_ATTACHMENTS PutAttachments [AttachmentEvent; EVENTS_MAX] => (CreateResult) {}
                     by [Client] once [193 194];
-                /// Tells group 0 which transfers' ids are checked against all groups, and returns the setting.
+                /// Sets, in group 0, which transfer ids must be checked for uniqueness across all groups. Returns the
+                /// setting.
                 185 SET_UNIQUE_IDS SetUniqueIds [u8; SETTING_BYTES] => (u8) {} by [Operator];
-                /// Holds the ids of a transaction that this group will decide; see [`crate::id_check`].
+                /// Locks the ids of a transaction that this group will decide; see [`crate::id_check`].
                 188 ANNOUNCE_IDS AnnounceIds [U128; ANNOUNCEMENT_MAX] => (Answer) {} by [Client];
             }
             reads {
@@ -124,8 +123,8 @@ macro_rules! operation_table {
                 198 GET_ERASURES GetErasures [U64; ERASURE_BOUNDS] => (u8) {} by [];
                 /// Returns the usage and the limits of the group's tables.
                 212 GET_LIMITS GetLimits () => (Capacity) {} by [Client Auditor Operator];
-                /// Returns, for each given cluster, the number of open reservations of the
-                /// transactions that it began.
+                /// Returns, for each given cluster, how many open reservations belong to transactions that this cluster
+                /// began.
                 213 GET_RESERVED GetReserved [U64; EVENTS_MAX] => (Reserved) {} by [Client Auditor];
                 /// Returns the state of cross-group transactions without changing them.
                 214 GET_TRANSACTION_STATES GetTransactionStates {Resolves} => (Answer) {}
@@ -142,12 +141,12 @@ macro_rules! operation_table {
                     by [Client Auditor];
                 /// Returns this group's parts of the payments with the given numbers.
                 219 LOOKUP_PAYMENTS LookupPayments {Numbers} => (PaymentPart) {} by [Client Auditor];
-                /// Returns this group's transfers of payments, each in the form of a reservation and
-                /// under that reservation's id; see [`crate::transaction::reservation_id`].
+                /// Returns this group's transfers in cross-region payments. Each transfer is looked up by its
+                /// reservation id, and is returned as a reservation; see [`crate::transaction::reservation_id`].
                 220 LOOKUP_PAYMENT_TRANSFERS LookupPaymentTransfers [U128; EVENTS_MAX] => (Transfer)
                     {} by [Client Auditor];
-                /// Returns the times of this group's part of the transaction that has the given number,
-                /// or whose posted or open transfer has the given id.
+                /// Returns the times of this group's part of a transaction. The given id is the transaction's number,
+                /// or the id of one of its posted or open transfers.
                 234 TRACE_PAYMENT TracePayment {EventId} => (PaymentTrace) {}
                     by [Client Auditor Operator];
                 /// Returns those of the given ids that belong to a transfer or are used up.
@@ -158,13 +157,13 @@ macro_rules! operation_table {
                 232 GET_TRAIL GetTrail {Trail} => (u8) {} by [Auditor];
                 /// Returns the records that explain the refusals of events with the given id.
                 233 GET_REFUSALS GetRefusals {EventId} => (u8) {} by [Auditor];
-                /// Returns the old rows that are lost, both the accepted ones and the others.
+                /// Returns the old rows that are lost, whether or not an operator has accepted their loss.
                 236 GET_LOST_ROWS GetLostRows () => (u8) {} by [Client Auditor Operator];
                 /// Returns one byte for each of the given account ids: 0 if the id is free,
                 /// [`crate::transaction::ID_INTENDED`] or [`crate::transaction::ID_EXISTS`].
                 238 CHECK_ACCOUNT_IDS CheckAccountIds [U128; EVENTS_MAX] => (u8) {} by [Client];
-                /// Returns the ids, accounts and holds of another group's write that may conflict with this group; see
-                /// [`crate::id_check`].
+                /// Checks a write to another group against this group. Returns the write's ids, accounts and holds that
+                /// may conflict; see [`crate::id_check`].
                 183 CHECK_TRANSFER_IDS CheckTransferIds [U128; QUESTION_MAX] => (U128) {} by [Client];
                 /// Returns what the group knows of each transfer's id, accounts and pending transfer.
                 184 EXAMINE_TRANSFERS ExamineTransfers [Transfer; EVENTS_MAX] => (Finding) {}
@@ -174,14 +173,15 @@ macro_rules! operation_table {
                 /// Returns what the group knows of the id and the account of each change of a credit limit.
                 189 EXAMINE_CREDIT_LIMITS ExamineCreditLimits [CreditLimit; EVENTS_MAX] => (Finding) {}
                     by [Client];
-                /// Returns which transfers' ids are checked against all groups. Only group 0 has the setting.
+                /// Returns which transfer ids must be checked for uniqueness across all groups. Only group 0 has this
+                /// setting.
                 186 GET_UNIQUE_IDS GetUniqueIds () => (u8) {} by [Client Auditor Operator];
                 /// Returns a page of the accounts or the owners that have a mark; see
                 /// [`crate::customers`].
                 239 GET_MARKED GetMarked {WhoHas} => (u8) {} by [Client Auditor];
-                /// Returns how much of each total an account or an owner has used.
+                /// Returns the running totals of an account or an owner, with the limits that the rules set on them.
                 242 GET_TOTALS GetTotals {Customer} => (u8) {} by [Client Auditor];
-                /// Returns what the rules demand of a copy of the data; see `rules::residency`.
+                /// Returns the rules' restrictions on where copies of the data may be stored; see `rules::residency`.
                 243 GET_RESIDENCY GetResidency () => (u8) {} by [Client Auditor Operator];
                 /// Returns the directory, which says which group has each ledger. Only group 0 has all of it.
                 223 GET_DIRECTORY GetDirectory () => (u8) {} by [Client Auditor Operator];
@@ -191,7 +191,8 @@ macro_rules! operation_table {
                 /// Returns the open pending transfers of one account.
                 196 GET_OPEN_HOLDS GetOpenHolds (AccountFilter) => (Transfer)
                     {open_holds, quorate_open_holds} by [Client Auditor];
-                /// Returns those of the transfers with the given ids that need no old history to be found.
+                /// Returns the transfers with the given ids, but only those that can be found without reading old
+                /// history.
                 197 LOOKUP_LOCAL_TRANSFERS LookupLocalTransfers [U128; EVENTS_MAX] => (Transfer) {}
                     by [Client Auditor];
             }

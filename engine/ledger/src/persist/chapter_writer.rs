@@ -23,11 +23,11 @@ use self::room::Room;
 use crate::chapter::balance_stream;
 use crate::persist::gathering::{Gathered, Pool};
 
-/// The number of rows, or of rows' balances, that one step writes. Either usually makes about 50 KB.
+/// The number of rows that one step writes, or whose balances it writes. A step usually produces about 50 KB.
 const STEP_ROWS: usize = 2 * BLOCK_ROWS;
 const STEP_BALANCES: usize = 4 * BLOCK_ROWS;
 
-/// The number of bytes that each step costs the budget, besides its output.
+/// The fixed cost in bytes that each step is charged against the budget, in addition to its output.
 const STEP_COST_BYTES: usize = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,7 +224,7 @@ impl ChapterWriter {
                 balance_stream::append(&balances.get(position), position, out, starts);
             }),
         }
-        // The new offsets count from the start of this step's output, but must count from the section's.
+        // The new offsets are relative to this step's output. Make them relative to the start of the section.
         let before = (self.written - self.section) as u32;
         for start in starts[known..].as_chunks_mut().0 {
             *start = (u32::from_le_bytes(*start) + before).to_le_bytes();

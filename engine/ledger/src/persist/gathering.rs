@@ -14,8 +14,8 @@ use crate::replay::index_merge::IndexMerge;
 use crate::tables::books::Books;
 use crate::tables::event_rows::LentRows;
 
-/// Free buffers for the next chapters, returned from any thread. They hold megabytes, which would take
-/// longer to allocate than to fill.
+/// A pool of free buffers for chapter writers, to which any thread may return buffers. The buffers hold megabytes, and
+/// allocating them would take longer than filling them.
 #[derive(Clone, Default)]
 pub(crate) struct Pool(Arc<Mutex<Vec<Room>>>);
 
@@ -45,7 +45,7 @@ pub(crate) struct Gathered {
     pub(crate) previous: Previous,
     /// The rows of a tier-0 chapter. Chapters of higher tiers have none.
     pub(crate) rows: Option<LentRows>,
-    /// The indexes of all those rows by account and user data, or none if some were not built.
+    /// The in-memory indexes of those rows by account and user data. The list is empty unless all of them were built.
     pub(crate) blocks: Vec<Arc<Block>>,
     pub(crate) merge: IndexMerge,
 }

@@ -322,8 +322,10 @@ impl Restore {
         Some(())
     }
 
-    /// Validates the snapshot's row and chapter counts, and prepares the tables for its rows. It must
-    /// be known by then what the table limits are, and which top-tier indexes are split into parts.
+    /// Validates the snapshot's row and chapter counts, and prepares the tables for its rows.
+    ///
+    /// The caller must already have restored the table limits, and the record of which top-tier indexes are split into
+    /// parts.
     fn begin_rows(&self, books: &mut Books, head: &Head) -> Result<(), RestoreError> {
         let chapter_set = books.transfers.rows().chapter_set();
         let row_bits = chapter_set.row_bits();
@@ -423,7 +425,8 @@ impl Restore {
     }
 }
 
-/// Restores a frame of one of the sections about zones. Returns `None` if it is malformed.
+/// Restores a frame from one of the sections with zones (summaries of transfers with distant value dates). Returns
+/// `None` if the frame is malformed.
 fn restore_zones(books: &mut Books, section: Section, elements: &[u8]) -> Option<()> {
     let zones = &mut books.account_details.zones;
     match section {

@@ -1,7 +1,7 @@
 //! The part of a snapshot that holds a group's versions of the rules and the end of its audit trail.
 //!
-//! It is an rkyv archive of [`SavedRules`]. The customers' running sums, which the rules limit, follow
-//! in a section of their own, table by table.
+//! It is an rkyv archive of [`SavedRules`]. The customers' running totals, on which the rules set limits, follow in a
+//! section of their own, table by table.
 
 use std::sync::Arc;
 
@@ -35,9 +35,9 @@ pub(crate) struct SavedRules {
     /// The number of the audit trail's rows that have no id.
     pub(crate) trail_rows: u64,
     serial_last: u32,
-    /// The serial number and the length of each table of sums. The second value is the number of
-    /// pending-transfer slots for which the snapshot records the running totals that the transfer was
-    /// added to.
+    /// The serial number and the length of each table of sums. The second value is a number of pending-transfer slots.
+    ///
+    /// For each of these slots, the snapshot records which running totals include the transfer.
     pub(crate) sizes: (Vec<(u32, u64)>, u64),
 }
 

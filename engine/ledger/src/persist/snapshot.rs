@@ -37,8 +37,8 @@
 //! - A snapshot depends only on the state and on the number of chapters that were attached when it
 //!   began. Replicas that agree on both produce the same bytes, however the output is cut into
 //!   pieces.
-//! - Commands continue while a snapshot is written. Copy-on-write preserves the state from its
-//!   beginning.
+//! - Commands continue while a snapshot is written. Copy-on-write preserves the state as it was when the snapshot
+//!   began.
 
 use std::sync::Arc;
 use std::vec::IntoIter;
@@ -317,7 +317,7 @@ pub(crate) struct HorizonFrame {
     pub(crate) first_row: U64,
 }
 
-/// The number of accounts in one packed block, which fits into a frame even if packing gains nothing.
+/// The number of accounts in one packed block. Such a block fits into a frame even if packing saves nothing.
 const PACKED_ACCOUNTS: usize =
     (FRAME_BYTES_MAX - 1 - rows::HEADER_BYTES - rows::SLACK) / rows::ROW_BYTES;
 
@@ -653,7 +653,7 @@ fn intents(books: &Books) -> Vec<Transfer> {
     elements
 }
 
-/// Appends a section that has one frame, and returns false, because no more follows.
+/// Appends a section that consists of one frame. Returns false, which means that no further frame follows.
 fn whole(bytes: &[u8], out: &mut Vec<u8>) -> bool {
     out.extend_from_slice(bytes);
     false

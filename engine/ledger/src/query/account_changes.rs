@@ -1,7 +1,7 @@
 //! Lets a reader of the change stream skip the rows that do not name its account.
 //!
-//! The index of accounts finds transfers, expiries and the changes of an attachment. The changes of a credit limit link
-//! to each other.
+//! The index by account finds transfers, expiries and changes of an attachment. Changes of a credit limit are found by
+//! following the link from each change to the previous one.
 
 use core::ops::{ControlFlow, Range};
 
@@ -16,8 +16,7 @@ use crate::tables::books::Books;
 use crate::tables::cursors::Slice;
 use crate::tables::limit_table::NO_CHANGE;
 
-/// The maximum number of changes of a credit limit that are found through their links. The rows before them are
-/// scanned.
+/// The maximum number of credit-limit changes that are found by following their links. Older rows are scanned instead.
 const LINKS_MAX: usize = 64;
 
 #[derive(Clone)]
@@ -27,7 +26,7 @@ pub(super) struct OfAccount {
     is_known: bool,
     /// The rows before this one must be scanned, because no index or link finds the account's changes there.
     scanned_end: usize,
-    /// The rows of the credit limit's changes from `scanned_end` on, newest first.
+    /// The rows that change the account's credit limit, from `scanned_end` on, newest first.
     limits: Vec<usize>,
 }
 

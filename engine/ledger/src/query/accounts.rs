@@ -30,7 +30,7 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// Begins `check_account_ids`. It shows no more than any client learns by trying to create the accounts.
+/// Begins `check_account_ids`. The reply reveals no more than any client could learn by trying to create the accounts.
 pub(crate) fn check_ids() -> Box<dyn Cursor> {
     crate::query::each_id(|books, id| {
         Some(match books.present_or_former(id) {
@@ -41,9 +41,10 @@ pub(crate) fn check_ids() -> Box<dyn Cursor> {
     })
 }
 
-/// A lookup of accounts. If commands were applied between its slices, its last slice copies the
-/// accounts again. That is quick, because their rows and the reply are in the CPU cache by then.
-/// This most common read thus need not be notified of each change to an account.
+/// A lookup of accounts. If commands were applied between its slices, its last slice copies the accounts again. That is
+/// quick, because their rows and the reply are in the CPU cache by then.
+///
+/// So this read, which is the most common one, need not be notified of each change to an account.
 struct Lookup {
     permit: Permit,
     /// The row of each id that was searched for.
@@ -171,12 +172,12 @@ struct Query {
     walk: Walk,
     /// The number of results that may still be returned.
     left: usize,
-    /// The matching accounts that changed before the scan reached them, as they were when the read
-    /// began. Only the first `left` of them in scan order are kept, because the reply has no room for
-    /// more.
+    /// Copies of the matching accounts that changed before the scan reached them, as they were when the read began.
+    ///
+    /// Only the first `left` of them in scan order are kept, because the reply has no room for more.
     copies: BTreeMap<usize, AccountState>,
-    /// The segment of rows for which the index of user data was last consulted. The rest of that segment must be
-    /// scanned.
+    /// The segment of rows for which the index of user data was last consulted. If the search is still in this segment,
+    /// it must scan the segment's remaining rows.
     searched_segment: Option<usize>,
 }
 

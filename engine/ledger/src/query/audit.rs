@@ -200,13 +200,14 @@ pub(crate) fn begin(books: &Books, timestamp: u64, digest: u128) -> Box<dyn Curs
     })
 }
 
-/// An audit in progress. An account that is about to change before the scan has reached it is
-/// counted at once, so that no account needs to be copied.
+/// An audit in progress. If an account is about to change and the scan has not reached it yet, the account is counted
+/// at once, so that no account needs to be copied.
 struct Auditing {
     audit: Audit,
     walk: Walk,
     totals: Totals,
-    /// A bit for each account that was counted ahead of the scan. It is empty until there is one.
+    /// One bit for each account, which is set if the account was counted ahead of the scan. The vector stays empty
+    /// until the first such account.
     counted: Vec<u64>,
     own: Option<Arc<OwnLedgers>>,
 }

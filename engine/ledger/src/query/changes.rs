@@ -3,8 +3,8 @@
 //! - Every row of the transfer table is one change. Its sequence number is the row number, so it is the
 //!   same on every replica. Rows of the audit trail and of details appear as placeholders, and so does the record that
 //!   ends an intent (a prepared part of a transaction).
-//! - The stream of a group that was split off another begins after the rows that it has inherited. A reader of those
-//!   rows is not shown the padding that follows them.
+//! - If a split created the group, its stream begins after the rows that it inherited. A reader who asks for the
+//!   inherited rows does not see the padding that follows them.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
 use std::collections::BTreeMap;
@@ -66,9 +66,10 @@ pub(crate) fn of_period(
     })
 }
 
-/// A run of at least `LONG_RUN` rows that a reader may not see is long. It gives the reader a bookmark (an empty change
-/// that only advances the cursor), and is cached if all its rows are internal. The cache is cleared when it holds more
-/// than `RUNS_MAX` runs.
+/// A run of rows that a reader may not see counts as long if it has at least `LONG_RUN` rows. After a long run, the
+/// reader gets a bookmark (an empty change that only advances the cursor).
+///
+/// A long run of internal rows is also cached. The cache is cleared when it holds more than `RUNS_MAX` runs.
 const LONG_RUN: usize = 256;
 const RUNS_MAX: usize = 1_024;
 /// After skipping this many rows, a scan ends its reply with a bookmark, so that the request does not time out.
@@ -94,8 +95,10 @@ fn is_placeholder(event: &EventRow) -> bool {
     event.ends_intent() || event.is_hidden() && !event.is_attachment_change()
 }
 
-/// Returns a bookmark (an empty change that only advances the reader's cursor) at this row. Only a row with a timestamp
-/// of its own can have one, and only from format level 6 on, because an older leader would not understand it.
+/// Returns a bookmark (an empty change that only advances the reader's cursor) at this row. A bookmark needs a row with
+/// a timestamp of its own.
+///
+/// It also needs format level 6, because an older leader would not understand bookmarks.
 fn bookmark(books: &Books, row: usize) -> Option<Change> {
     books.features.details.then_some(())?;
     let event = books.transfers.event(TransferRow::new(row));
@@ -110,7 +113,7 @@ fn bookmark(books: &Books, row: usize) -> Option<Change> {
     Some(Change::bookmark(row as u64, time))
 }
 
-/// Returns a bookmark at the last of these rows that can have one, if that row is near their end.
+/// Returns a bookmark at the last of these rows that is suitable for a bookmark. Only the last few rows are considered.
 fn last_bookmark(books: &Books, rows: Range<usize>) -> Option<Change> {
     let near = rows.rev().take(2 * PIECES_MAX);
     near.take_while(|row| !books.transfers.is_lost(*row))
@@ -168,14 +171,14 @@ struct Scan {
     /// The rows that are still to be read, and the first row of the whole scan.
     rows: Range<usize>,
     start: usize,
-    /// The number of changes that the reply may still take.
+    /// The number of changes that still fit into the reply.
     left: usize,
     skips_lost_rows: bool,
     skips_placeholders: bool,
     wants_bookmarks: bool,
     /// The first row of the present run of skipped placeholders.
     placeholders_from: Option<usize>,
-    /// The first rows and the ends of the long runs of placeholders that this slice has found.
+    /// The long runs of placeholders that this time slice has found, as a map from each run's first row to its end.
     long_runs: BTreeMap<usize, usize>,
     /// The row after the last one that is in the reply.
     unshown_from: usize,
@@ -199,9 +202,11 @@ impl Scan {
         is_done
     }
 
-    /// Returns the row at which the scan continues after the placeholder at `row`, whose run begins at `first`. For a long
-    /// run, it skips to the cached end. A reader of one group keeps no bookmark, and without the cache it would scan the
-    /// whole run again at every poll.
+    /// Returns the row at which the scan continues after the placeholder at `row`, whose run begins at `first`. For a
+    /// long run, it skips to the cached end.
+    ///
+    /// A client that reads only one group keeps no bookmark, so without the cache it would scan the whole run again at
+    /// every poll.
     fn skip_placeholder(&mut self, books: &Books, first: usize, row: usize) -> usize {
         if row - first < LONG_RUN {
             return row + 1;
@@ -246,7 +251,7 @@ impl Scan {
         true
     }
 
-    /// Returns what the reader is shown of a row.
+    /// Returns the change that the reader sees for a row, if any.
     fn read(&mut self, books: &Books, row: usize, ahead: &mut BalancesAhead) -> Option<Change> {
         let event = books.transfers.event(TransferRow::new(row));
         if let Some(end) = event.end_of_padding() {
@@ -266,7 +271,7 @@ impl Scan {
             ledger @ 1.. if !is_internal => self.permit.shows(ledger),
             _ => self.permit.shows_all(),
         };
-        // The reader's cursor may rest at the first row, so that row is shown whichever account it names.
+        // The reader's cursor may point at the first row, so that row is shown even if it names another account.
         let is_foreign = |account: &OfAccount| row > self.start && !account.is_named_by(&event);
         let is_shown = is_shown && !self.account.as_ref().is_some_and(is_foreign);
         let is_at_cursor = self.wants_bookmarks && row == self.start && (is_internal || !is_shown);
@@ -275,7 +280,7 @@ impl Scan {
             .or_else(|| is_shown.then(|| numbered(books, TransferRow::new(row), &event, ahead)))
     }
 
-    /// Returns the bookmark with which the reply ends after this skipped row, if it ends there.
+    /// Returns a bookmark if the reply must end after this skipped row.
     fn final_bookmark(&self, books: &Books, row: usize) -> Option<Change> {
         let run = self.unshown_from..self.rows.start;
         match self.rows.is_empty() {
@@ -323,8 +328,10 @@ fn change(
     }
 }
 
-/// Returns the pending transfer that an expiry row refers to. If the loss of that transfer's row was accepted, it has only
-/// the fields that the expiry repeats. A reader of recent changes could otherwise never get past the expiry.
+/// Returns the pending transfer that an expiry row refers to. If that transfer's row is lost and an operator has
+/// accepted the loss, the result has only the fields that the expiry row repeats.
+///
+/// Without this fallback, a reader of recent changes could never get past the expiry.
 fn ended(books: &Books, event: &EventRow) -> Transfer {
     let (row, expiry) = (event.ended(), event.fields());
     if (row.0 as usize) >= books.transfers.len() {

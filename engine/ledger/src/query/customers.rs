@@ -51,8 +51,10 @@ pub(crate) fn marked(books: &Books, filter: &MarkedFilter, permit: &Permit) -> V
     [page.as_bytes(), Vec::from_iter(found).as_bytes()].concat()
 }
 
-/// Answers `get_totals` in a group whose last timestamp is `timestamp`. For an account, it lists
-/// the totals of the rules that can match its ledger and code, including those of its owner.
+/// Answers `get_totals`. `timestamp` is the group's last timestamp.
+///
+/// For an account, the reply lists the running totals of all rules that can match the account's ledger and code,
+/// including the totals of the account's owner.
 pub(crate) fn totals(
     books: &Books,
     filter: &TotalsFilter,

@@ -78,7 +78,7 @@ fn candidates(books: &Books, time: u64, permit: Permit) -> Box<dyn Cursor> {
     cursor(move |slice| scan.advance(slice))
 }
 
-/// Returns whether the rows before this one end with a transfer that is linked to a further one.
+/// Returns whether this row lies inside a chain, that is, whether the last transfer before it has the flag `linked`.
 fn ends_within_chain(books: &Books, row: usize) -> bool {
     let mapped = books.transfers.rows().chapter_set().first_row();
     let mut earlier = (mapped..row)
@@ -150,8 +150,10 @@ fn span_of(record: &Record) -> Option<Span> {
     Some(Span::new(ending.timestamp, ending.timestamp + length))
 }
 
-/// Lists the transactions of which the reader may see a transfer within a span. The record of a transaction follows
-/// its rows, so the scan goes on to the first record after the span, if that is near enough.
+/// Lists the transactions that have a transfer within `span` that the reader may see.
+///
+/// A transaction's record follows its rows, so the scan continues to the first record after the span, if that record is
+/// near enough.
 fn posted(books: &Books, span: Span, permit: Permit) -> Box<dyn Cursor> {
     let last = span.last.get().min(TIMESTAMP_MAX);
     let first = span.first.get().min(last);
@@ -214,8 +216,8 @@ fn parts() -> Box<dyn Cursor> {
     })
 }
 
-/// Returns accounts as they were at `time`, plus the effects of the later transactions that other groups had committed
-/// by then.
+/// Returns accounts as they were at `time`, plus the effects of transactions that this group posted later but that
+/// another group had already committed by `time`.
 fn accounts(books: &Books, time: u64, permit: Permit) -> Box<dyn Cursor> {
     let (first, mut done) = (rows_after(books, time).start, 0);
     let mut current: Option<(Account, Walk)> = None;

@@ -77,7 +77,8 @@ pub(crate) fn lookup(
 /// The rows of the table of erasures that one page covers.
 const ERASURE_PAGE_ROWS: usize = 8_192;
 
-/// Answers `get_erasures`. A row never changes its position, so the pages miss no erasure that precedes the first page.
+/// Answers `get_erasures`. A row never changes its position, so paging misses no erasure that happened before the first
+/// page was read.
 pub(crate) fn erasures(books: &Books, request: &[U64]) -> Vec<u8> {
     let [after, first] = [0, 1].map(|at| request.get(at).map_or(0, |number| number.get()));
     let (table, newest) = (
@@ -103,8 +104,8 @@ pub(crate) fn erasures(books: &Books, request: &[U64]) -> Vec<u8> {
     reply
 }
 
-/// The result for one key. For a hold that has ended, `end` is the search for the row that ended it, which must finish
-/// before the result is sent.
+/// The result for one key. If the key names a pending transfer that has ended, `end` searches for the row that ended
+/// it. That search must finish before the result is sent.
 #[derive(Clone)]
 struct Found {
     part: DetailPart,
@@ -113,7 +114,8 @@ struct Found {
 }
 
 impl Found {
-    /// If another region keeps the ledger, replaces the definition's scale by the one that the ledger has there.
+    /// If another region keeps the ledger, replaces the scale (number of decimal places) in the ledger's definition
+    /// with that region's scale.
     fn take_remote_scale(&mut self, scale_of: &RemoteScales) {
         let subject = Subject::of(self.part.key.subject.get());
         if matches!(subject, Some(Subject::Ledger | Subject::NthLedger))
@@ -153,7 +155,7 @@ impl Found {
                 }
                 attachment
             }
-            // A change stays with the group that has made it, even if its ledger moves.
+            // A change stays in the group that created it, even if the change's ledger moves.
             Subject::Change if id < books.transfers.len() as u128 => {
                 found.read_transfer(books, TransferRow(id as u64), |ledger| {
                     permit.allows(Right::Read, ledger)
@@ -250,8 +252,8 @@ impl Found {
         Some(books.transfers.pieces_at(row.0 as usize + 1).1)
     }
 
-    /// Returns an account's closed zones. The end of the last one tells a reader whether they have changed between two
-    /// of its requests.
+    /// Returns an account's closed zones (summaries of transfers with distant value dates). By comparing the end of the
+    /// last zone, a reader can tell whether the zones have changed between two requests.
     fn read_zones(
         &mut self,
         books: &Books,
@@ -263,8 +265,10 @@ impl Found {
         shows(ledger_of(books, id)?).then(|| zones.as_bytes().to_vec())
     }
 
-    /// Copies into the result when an account's attachment last changed, and how far the account's near value dates lie
-    /// from their booking times. Returns the decrypted attachment.
+    /// Returns an account's decrypted attachment, and copies two facts into the result: when the attachment last
+    /// changed, and how far the account's value dates lie from their booking times.
+    ///
+    /// Distant value dates are tracked separately and do not count.
     fn read_account(
         &mut self,
         books: &Books,

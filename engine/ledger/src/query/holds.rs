@@ -1,4 +1,5 @@
-//! The reads about pending transfers (holds): the open ones of an account, and the row that has ended one.
+//! The reads about pending transfers (holds). One lists an account's open holds, and the other finds the row that ended
+//! a hold.
 
 use core::ops::ControlFlow;
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ struct OpenHolds {
     account: AccountRow,
     period: Period,
     slots: Walk,
-    /// The matching holds that sort first among those scanned so far, up to the limit and in the order of the reply.
+    /// The best matches so far, in the order of the reply. At most the filter's limit of them is kept.
     found: BTreeMap<u64, Transfer>,
 }
 
@@ -142,7 +143,7 @@ impl EndSearch {
         }
     }
 
-    /// Continues the search. Returns true once it has written the end into `part`.
+    /// Continues the search. Returns true once it has written how the hold ended into `part`.
     pub(super) fn advance(&mut self, slice: &mut Slice<'_>, part: &mut DetailPart) -> bool {
         let transfers = &slice.books.transfers;
         let is_done = self.found.is_some()

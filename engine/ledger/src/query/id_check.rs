@@ -1,8 +1,8 @@
-//! The reads by which a coordinator learns what a group knows about the events of a write to another group; see
+//! The reads with which a coordinator checks a write to one group for conflicts with another group; see
 //! [`crate::id_check`].
 //!
 //! - Each result holds at the instant at which it is computed, because a used id never becomes free again.
-//! - They show no more than a client learns by sending the events, and so need no right to read.
+//! - These reads reveal no more than a client could learn by sending the events, so they need no read permission.
 
 use journal::volumes::sift::TOGETHER;
 use rules::rights::Right;
@@ -83,7 +83,8 @@ fn check_step(slice: &mut Slice<'_>, ids: &[u128], done: &mut usize) -> bool {
     true
 }
 
-/// Returns a bitmap of those of up to [`TOGETHER`] ids that old history certainly lacks. It reads no page.
+/// Checks up to [`TOGETHER`] ids without reading a page. Returns a bitmap of the ids that are certainly not in old
+/// history.
 fn not_in_old_history(books: &Books, ids: &[u128]) -> u64 {
     let old = books.transfers.rows().old();
     let is_above = |(at, id): (usize, &u128)| u64::from(*id > old.horizon.id_max.get()) << at;
@@ -102,7 +103,7 @@ fn is_used(books: &Books, id: u128, is_recent: bool) -> bool {
     }
 }
 
-/// Looks an id up, and reads old history only if that may have it.
+/// Looks an id up. It reads old history only if the id may be there.
 fn find(books: &Books, id: u128) -> Option<Known> {
     let is_recent = not_in_old_history(books, &[id]) == 1;
     is_used(books, id, is_recent).then(|| books.transfers.find(id).unwrap_or(Known::Spent))
@@ -217,7 +218,7 @@ pub(crate) fn examine_credit_limits(permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// Makes a cursor that answers each event of the body with its finding.
+/// Makes a cursor that appends one result (a finding) to the reply for each event in the body.
 fn each_event<T: FromBytes + Immutable + KnownLayout + 'static>(
     examine: impl Fn(&Books, &T) -> Finding + Clone + Send + 'static,
 ) -> Box<dyn Cursor> {

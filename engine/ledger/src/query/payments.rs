@@ -72,8 +72,9 @@ pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
     })
 }
 
-/// If this row ends an intent (a prepared part of a transaction) or posts a transaction's first
-/// reservation, returns the transaction's number and record, and the time of that end.
+/// If this row ends a transaction, returns the transaction's number, its record and the time at which it ended.
+///
+/// Such a row either ends an intent (a prepared part of a transaction) or posts the transaction's first reservation.
 fn ended_by(books: &Books, row: &EventRow) -> Option<(u128, Record, u64)> {
     let fields = row.fields();
     if row.ends_intent() {
@@ -208,8 +209,8 @@ fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     }
     let transfer = match books.transactions.intents.get(number) {
         Some(intent) => {
-            // `index` refers to the order of stored rows, where a transfer comes before its pieces of details. In the
-            // intent it comes after them, so each transfer is reversed together with its pieces.
+            // `index` counts in the order of stored rows, where a transfer precedes its pieces of details. In an
+            // intent, the transfer follows its pieces. So reverse each transfer together with its pieces.
             let event = pieces::runs(intent.transfers())
                 .flat_map(|run| run.iter().rev())
                 .nth(index)?;

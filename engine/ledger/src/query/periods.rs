@@ -60,14 +60,14 @@ pub(super) struct LastChange {
     walk: Walk,
     /// The timestamp of the account's creation.
     created: u64,
-    /// A search for a change of the account after that time, and the account's current balances. It
-    /// runs first. If it finds no change, the current balances are the answer.
+    /// A search for any change of the account after that time, together with the account's current balances. This
+    /// search runs first. If it finds no change, the current balances are the answer.
     later: Option<(Walk, [u128; 4])>,
 }
 
 impl LastChange {
-    /// Begins the search among the given numbers of accounts and rows. Returns `None` if the
-    /// request is invalid, or the account is hidden or did not exist at the requested time.
+    /// Begins the search, which considers only the given number of accounts and of rows. Returns `None` if the request
+    /// is invalid, or the account is hidden or did not exist at the requested time.
     fn of(
         books: &Books,
         instant: &Moment,
@@ -163,8 +163,8 @@ impl LastChange {
     }
 }
 
-/// Returns whether it is better to search the rows from this one on than the earlier ones, because these are on this
-/// node or the earlier ones are lost.
+/// Returns whether the search should use the rows from this row on, instead of the earlier rows. It should if the later
+/// rows are stored on this node, or if earlier rows are lost.
 pub(super) fn is_near(books: &Books, row: usize) -> bool {
     let table = books.transfers.rows();
     row >= table.chapter_set().first_row() || table.old().is_after_all_losses(row)

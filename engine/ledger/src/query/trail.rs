@@ -1,5 +1,5 @@
-//! The reads of the audit trail. They return its records from the newest on, one version of the rules,
-//! or the refusals of events with a given id.
+//! The reads of the audit trail. They return its records (newest first), one version of the rules, or the refusals of
+//! events with a given id.
 
 use rules::trail::{Event, Head, Record};
 use zerocopy::IntoBytes;
@@ -11,7 +11,7 @@ use crate::records::regime::{
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 
-/// The most rows that the record of a refusal has.
+/// The maximum number of rows in the audit record of a refusal.
 const REFUSAL_ROWS_MAX: usize = 8;
 
 /// The progress of copying one audit record to the reply. A record with a version of the rules can

@@ -50,8 +50,10 @@ fn shows_ids(permit: &Permit, ledger: u32) -> bool {
         || permit.allows(Right::Pay, ledger) && permit.is_own(ledger)
 }
 
-/// Begins `lookup_local_transfers`, which finds the open pending transfers and the transfers above the horizon. A
-/// caller who may pay in a ledger but not read it gets only the id, the ledger and the flag `pending`.
+/// Begins `lookup_local_transfers`, which finds the open pending transfers and the transfers that are not yet old
+/// history.
+///
+/// A caller who may pay in a ledger but not read it gets only the id, the ledger and the flag `pending`.
 pub(crate) fn lookup_local(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let end = books.transfers.len();
     crate::query::each_id(move |books, id| {
@@ -70,8 +72,8 @@ pub(crate) fn lookup_local(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// Returns an open pending transfer whose row is in the old history, from its copy in memory. A post that leaves out its
-/// ledger is routed by a lookup, and must not depend on the object store.
+/// Returns an open pending transfer whose row is in the old history, from its copy in memory. A post that names no
+/// ledger is routed with this lookup, and routing must not depend on the object store.
 fn old_open_pending(books: &Books, id: u128) -> Option<(TransferRow, Transfer)> {
     let old_rows = Some(books.transfers.rows().old().rows()).filter(|rows| *rows > 0)?;
     let held = books
@@ -96,8 +98,8 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
             .reply
             .reserve((ids.len() - done) * size_of::<Transfer>());
         for id in ids.iter().skip(done).map(|id| id.get()) {
-            // After a cache miss the next row is unknown, so each further id would load pages of the
-            // indexes. That pays only if the ids turn out to have no order.
+            // After a cache miss the next row is unknown, so each further id would load pages of the indexes. Those
+            // loads are useful only if the ids are not in the order of their rows.
             let may_be_in_order = ids.len() > LONG_LOOKUP && searches < SEARCHES_IN_ORDER;
             reader.limit_misses(may_be_in_order.then_some(1));
             let (held, misses) = (old_open_pending(books, id), reader.misses());
@@ -144,10 +146,10 @@ pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// The number of ids above which a lookup is long. It then needs many rounds of loading in any case.
+/// A lookup with more ids than this counts as long. A long lookup needs many rounds of page loads in any case.
 const LONG_LOOKUP: usize = 1_024;
 
-/// The number of consecutive searches in the indexes from which a lookup's ids count as having no order.
+/// After this many consecutive index searches, a lookup assumes that its ids are not in the order of their rows.
 const SEARCHES_IN_ORDER: usize = 4;
 
 /// The transfer that a lookup has found last.
@@ -155,11 +157,11 @@ const SEARCHES_IN_ORDER: usize = 4;
 struct Match {
     id: u128,
     row: usize,
-    /// True if its row directly follows that of the match before it.
+    /// True if this transfer's row directly follows the row of the previous match.
     is_in_order: bool,
 }
 
-/// Consecutive rows of a chapter. Unpacking them together saves finding and parsing their block for each.
+/// Consecutive rows of a chapter, which are unpacked together so that their block is found and parsed only once.
 #[derive(Default)]
 struct RowsAhead<'a> {
     first: usize,
@@ -169,8 +171,8 @@ struct RowsAhead<'a> {
 }
 
 impl<'a> RowsAhead<'a> {
-    /// The maximum number of rows that are unpacked together. A packed block has a multiple of this number, unless the
-    /// whole chapter is smaller.
+    /// The maximum number of rows that are unpacked together. The number of rows in a packed block is a multiple of it,
+    /// unless the whole chapter is smaller.
     const ROWS: usize = 64;
 
     /// Returns the transfer in a row, unless the row is of another kind, is lost or is not cached. With

@@ -1,8 +1,8 @@
 //! A page of the trial balance; see [`crate::records::trial`].
 //!
 //! The read copies the posted sums of the page's accounts, undoes the transfers after the requested instant (the
-//! *cut*), and adds up the results. Each copy records the length of the history when it was made, so writes need not
-//! notify the read, and keep their fast path.
+//! *cut*), and adds up the results. Each copy records how many rows the history had when the copy was made. So writes
+//! need not notify the read, and can keep using their fast path.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ pub(crate) fn begin(books: &Books, page: &TrialPage<'_>, permit: Permit) -> Box<
     })
 }
 
-/// An account's posted sums, and the number of the history's rows when they were copied.
+/// A copy of an account's posted sums, and the number of rows that the history had when the copy was made.
 struct Posted {
     debits: u128,
     credits: u128,
@@ -67,7 +67,8 @@ struct Posted {
 enum WayBack {
     /// These rows are still to be subtracted.
     Undo(Walk),
-    /// Each account's past balances are searched for. The fields are the index of the next copy, and its search.
+    /// Search the history for each account's past balances. The fields are the index of the next copy, and the search
+    /// for that account.
     Search(usize, Option<LastChange>),
 }
 
@@ -82,11 +83,11 @@ struct Trial {
     /// The rows of the accounts that were copied, in ascending order, and their copies.
     rows: Vec<u32>,
     copies: Vec<Posted>,
-    /// The number of the history's rows up to the time of the cut.
+    /// The number of rows that the history had at the time of the cut.
     cut_rows: usize,
     way_back: Option<WayBack>,
-    /// The rows after the cut that are still to be examined. Those of transactions that another group had committed by
-    /// then count too.
+    /// The rows after the cut that are still to be examined. Such a row belongs to the cut if another group had
+    /// committed its transaction by the time of the cut.
     late: Walk,
     /// The number of copied accounts that have been added to the result.
     summed: usize,
@@ -198,7 +199,7 @@ impl Trial {
         is_done
     }
 
-    /// Adds an amount to the copies of a row's two accounts, as far as the page has them.
+    /// Adds an amount to the copies of a row's two accounts. An account that is not on this page is skipped.
     fn post(&mut self, books: &Books, event: &EventRow, amount: impl Fn(&Posted) -> u128) {
         let (fields, ledger) = (event.fields(), self.request.ledger);
         if ledger != 0 && fields.ledger != ledger {
@@ -258,8 +259,10 @@ impl Trial {
     }
 }
 
-/// Passes each row of a walk that has changed posted sums to `take`, with its number. Returns true if none is left and
-/// the slice may go on. The walk stays at the first step with a cache miss.
+/// Passes each row of the walk that changed a posted balance to `take`, with the row's number. Returns true if no row
+/// is left and the time slice is not used up.
+///
+/// After a cache miss, the walk stays at the step that missed.
 fn each_posting(
     slice: &mut Slice<'_>,
     walk: &mut Walk,

@@ -22,7 +22,7 @@ use crate::volumes::old_chapter::OldEvents;
 /// The number of adjacent rows that one step of a scan reads.
 pub(super) const STEP_ROWS: usize = 128;
 
-/// The number of results that a search may still return, which is never 0 at first.
+/// The number of results that a search may still return. The initial value is never 0.
 #[derive(Clone)]
 pub(super) struct Left {
     results: usize,
@@ -86,8 +86,8 @@ impl Walk {
         }
     }
 
-    /// If the next row is in old history, returns the next old chapter that may meet the
-    /// conditions, and its rows. If no chapter matches, the range has all remaining old rows.
+    /// If the next row is in old history, returns the next old chapter that may contain a match, and that chapter's
+    /// range of rows. If no chapter can match, the range covers all remaining old rows.
     fn next_old<'a>(
         &self,
         books: &'a Books,
@@ -122,9 +122,9 @@ impl Walk {
 
     /// Acts as [`Self::by_key`], but ends once `take` has returned true for as many rows as are `left`.
     ///
-    /// A search goes on after a cache miss, to find further pages that can be loaded in parallel. The
-    /// rows that it misses are no results yet, so without a limit on its misses it would load the key's
-    /// whole history for the sake of a few rows.
+    /// A search goes on after a cache miss, to find further pages that can be loaded in parallel. A missed row is not a
+    /// result yet, so misses have their own limit. Otherwise the search would load the key's whole history to return a
+    /// few rows.
     pub(super) fn first_by_key(
         &mut self,
         slice: &mut Slice<'_>,
@@ -250,7 +250,7 @@ impl BlockWalk {
         }
     }
 
-    /// Consults the next index, and queues the blocks of the first tier-0 chapter that it names.
+    /// Consults the next index, and queues the candidate blocks of the first tier-0 chapter that the index points to.
     fn find_blocks(&mut self, books: &Books) {
         let (walk, table) = (&mut self.walk, books.transfers.rows());
         let (chapters, reversed) = (table.chapter_set(), walk.reversed);

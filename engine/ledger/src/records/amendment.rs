@@ -1,6 +1,8 @@
-//! The wire format of an amendment. It sets or removes a *mark* (a label such as `frozen`) on an
-//! account or an owner. Or it is a *count*, which adds a customer's usage elsewhere to a running total
-//! that a rule limits.
+//! The wire format of an amendment. An amendment sets or removes a *mark* (a label such as `frozen`) on an account or
+//! an owner.
+//!
+//! It can also be a *count*, which adds an amount that a customer has used elsewhere to one of the rules' running
+//! totals.
 //!
 //! ```text
 //! offset  bytes  field
@@ -38,7 +40,7 @@ const KINDS: [Subject; 5] = [
 pub struct Amendment {
     /// The idempotency key, which the client chooses. Amendments and transfers share one id space.
     pub id: U128,
-    /// The id of the account, or the owner.
+    /// The id of the account or of the owner.
     pub account_id: U128,
     /// For a mark, a case number that only the audit trail keeps. For a count, the value to add to
     /// the total.

@@ -67,7 +67,7 @@ impl ChangeKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AttachmentChange {
-    /// The account has got another attachment.
+    /// The account's attachment was replaced.
     Replaced = 1,
     /// The account's attachment was erased.
     Erased = 2,
@@ -254,20 +254,21 @@ impl ChangesFilter {
     /// was split off its parent.
     pub const WITH_INHERITED_ROWS: u8 = 2;
 
-    /// Set the first reserved byte to this value to skip all placeholders after the first change, and to get a
-    /// [bookmark](Change::bookmark) after a long run of skipped rows. The reply ends with that bookmark, even if more
-    /// changes follow.
+    /// Set the first reserved byte to this value to skip placeholders (unless one is the reply's first change), and to
+    /// get a [bookmark](Change::bookmark) after a long run of skipped rows.
+    ///
+    /// The reply ends with that bookmark, even if more changes follow.
     pub const WITHOUT_PLACEHOLDERS: u8 = 3;
 
-    /// Set the first reserved byte to this value to get only a bookmark near the end of the stream. The reply is empty if
-    /// none of the last rows can be one.
+    /// Set the first reserved byte to this value to get only a bookmark near the end of the stream. The reply is empty
+    /// if none of the last rows is suitable for a bookmark.
     pub const LAST_BOOKMARK: u8 = 4;
 
     /// The first reserved byte of a filter from [`Self::set_account`].
     const OF_ACCOUNT: u8 = 5;
 
-    /// Acts as [`Self::WITHOUT_PLACEHOLDERS`], and also skips the changes after the first one that do not name this
-    /// account.
+    /// Acts as [`Self::WITHOUT_PLACEHOLDERS`], and also skips the changes that do not name this account. The first
+    /// change is returned whichever account it names.
     pub fn set_account(&mut self, id: u128) {
         self.reserved[0] = Self::OF_ACCOUNT;
         self.reserved[4..20].copy_from_slice(&id.to_le_bytes());

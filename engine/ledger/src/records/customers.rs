@@ -1,6 +1,5 @@
-//! The wire formats of the reads that report what the rules know of customers: who has a *mark* (a
-//! label such as `frozen`), and how much a customer has used of each *total* (a running sum that a rule
-//! limits).
+//! The wire formats of two reads about customers. One lists who has a *mark* (a label such as `frozen`). The other
+//! returns a customer's *totals* (the running sums on which rules set limits).
 
 use rules::limits::NAME_BYTES_MAX;
 use zerocopy::little_endian::{U32, U64, U128};
@@ -95,7 +94,7 @@ pub struct MarkedPage {
 #[repr(C)]
 #[non_exhaustive]
 pub struct Marked {
-    /// The id of the account, or the owner.
+    /// The id of the account or of the owner.
     pub id: U128,
     /// The account's ledger, or 0 for an owner.
     pub ledger: U32,
@@ -106,7 +105,7 @@ pub struct Marked {
 #[repr(C)]
 #[non_exhaustive]
 pub struct TotalsFilter {
-    /// The id of the account, or the owner.
+    /// The id of the account or of the owner.
     pub customer: U128,
     /// The caller's current time. It is needed because an idle group's clock may still be in an earlier
     /// period of a total.
@@ -127,14 +126,14 @@ impl TotalsFilter {
     }
 }
 
-/// The use of one total by one customer. The reply to `get_totals` consists of these.
+/// One customer's running total for one rule. The reply to `get_totals` is an array of these.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 #[non_exhaustive]
 pub struct TotalUsage {
-    /// The rule that has the total.
+    /// The name of the rule that limits this total.
     pub rule: Name,
-    /// The id of the account, or the owner.
+    /// The id of the account or of the owner.
     pub customer: U128,
     /// The customer's sum, which includes its open pending transfers.
     pub used: U128,
@@ -144,7 +143,7 @@ pub struct TotalUsage {
     pub since: U64,
     /// The next time at which old transfers stop counting in the sum.
     pub until: U64,
-    /// The first ledger whose transfers count. The group of that ledger keeps the sums of an owner.
+    /// The first of the ledgers whose transfers count in the sum. An owner's sums are stored in that ledger's group.
     pub ledger: U32,
     /// It is 1 if the sum is that of an owner.
     pub is_of_owner: u8,
@@ -155,7 +154,7 @@ pub struct TotalUsage {
 }
 
 impl TotalUsage {
-    /// Returns what the customer has used and what it may still use, unless that is withheld.
+    /// Returns how much the customer has used and how much is left, or `None` if the client may not see the sum.
     #[must_use]
     pub fn used_and_left(&self) -> Option<[u128; 2]> {
         let used = self.used.get();

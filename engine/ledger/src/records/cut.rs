@@ -1,9 +1,9 @@
 //! The wire format of `get_cut`, with which a reader finds a consistent cut through all groups, and reads the
 //! balances at that cut.
 //!
-//! A cut has each group's rows up to one time. A chain over several groups is posted at another time in each, so
-//! the cut also has the *late parts*: the later rows of those chains that some group has posted by that time.
-//! `transaction::cut` finds a cut with these steps:
+//! A cut contains each group's rows up to one time. But each group posts its part of a cross-group chain at a different
+//! time. If any group has posted its part by the time of the cut, the cut also contains the chain's later rows in the
+//! other groups (the *late parts*). `transaction::cut` finds a cut with these steps:
 //!
 //! ```text
 //! step         after the head           reply
@@ -12,7 +12,7 @@
 //! accounts     Spans, then account ids  an Account for each id that the group has
 //! ```
 //!
-//! A reader of changes finds the other parts of the transactions on its page with three more:
+//! A reader of the change stream uses three more steps to find the other parts of the transactions on its page:
 //!
 //! ```text
 //! posted       one Span                 the numbers of the transactions that have transfers in it
@@ -54,9 +54,10 @@ fn body(step: u32, time: u64, spans: &[Span], numbers: &[u128]) -> Vec<u8> {
     [head.as_bytes(), spans.as_bytes(), numbers.as_bytes()].concat()
 }
 
-/// Returns the request for the transactions that this group may commit after this time, although another group has
-/// committed them before it. The time 0 asks only for the group's last timestamp, and that of its last transfer or
-/// expiry.
+/// Returns the body that asks for the *candidates*: the transactions that this group may commit after `time`, although
+/// another group may have committed them before `time`.
+///
+/// If `time` is 0, it asks only for the group's last timestamp, and for the timestamp of its last transfer or expiry.
 #[must_use]
 pub fn candidates(time: u64) -> Vec<u8> {
     body(CANDIDATES, time, &[], &[])
@@ -75,14 +76,16 @@ pub fn ended_parts(numbers: &[u128]) -> Vec<u8> {
     body(ENDED_PARTS, 0, &[], numbers)
 }
 
-/// Returns the body that asks for the transactions which have posted transfers with these timestamps.
+/// Returns the body that asks which transactions have posted transfers with timestamps in this span.
 #[must_use]
 pub fn posted(span: Span) -> Vec<u8> {
     body(POSTED, 0, &[span], &[])
 }
 
-/// Returns the body that asks for the transactions which have created these accounts, if they have a chain over several
-/// groups. The accounts must be in the order of their creation.
+/// Returns the body that asks which transactions have created these accounts. Only transactions with a chain that spans
+/// several groups are reported.
+///
+/// The accounts must be in the order of their creation.
 #[must_use]
 pub fn creators(accounts: &[u128]) -> Vec<u8> {
     body(CREATORS, 0, &[], accounts)
@@ -106,7 +109,7 @@ impl Span {
     /// The answer for a transaction whose intent may still be posted.
     pub const OPEN: Self = Self::new(u64::MAX, u64::MAX);
 
-    /// Returns the span with these ends, which it includes.
+    /// Returns the span from `first` to `last`, inclusive.
     #[must_use]
     pub const fn new(first: u64, last: u64) -> Self {
         Self {
@@ -115,7 +118,7 @@ impl Span {
         }
     }
 
-    /// Returns whether one of these ascending spans has the timestamp.
+    /// Returns whether one of these spans contains the timestamp. The spans must be in ascending order.
     #[must_use]
     pub fn any_has(spans: &[Self], timestamp: u64) -> bool {
         let at = spans.partition_point(|span| span.last < timestamp);
@@ -140,7 +143,7 @@ impl GroupCut {
         body(ACCOUNTS, self.time, &self.late, ids)
     }
 
-    /// Returns the timestamp of the cut's last row, or a later one.
+    /// Returns an upper bound on the timestamps of the cut's rows.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.late.last().map_or(self.time, |span| span.last.get())

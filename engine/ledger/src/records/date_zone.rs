@@ -1,14 +1,17 @@
-//! A *zone* sums up consecutive transfers of an account that have distant value dates, as in a database's zone map.
+//! A *zone* summarizes consecutive transfers of one account whose value dates are far from their booking times.
 //!
-//! A statement by value date skips the zones whose dates do not concern it, and takes its opening balance from the sums
-//! of those that lie wholly before it. After an import in the order of its dates, it thus reads only its own part.
+//! It holds their range of value dates and their sums, like an entry of a database's zone map.
+//!
+//! An account statement that is ordered by value date skips the zones outside its period. It takes its opening balance
+//! from the sums of the zones that lie entirely before that period. If the transfers were imported in date order, the
+//! statement therefore reads only the transfers of its own period.
 
 use std::ops::RangeInclusive;
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// All of an account's transfers with distant value dates that were booked from `first` to `last`.
+/// A summary of all of an account's transfers that have distant value dates and were booked from `first` to `last`.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Zone {
@@ -45,8 +48,10 @@ impl Zone {
         }
     }
 
-    /// Returns the factor with which the zone's sums turn the balance that was booked until `time` into the one by value
-    /// date. Returns `None` if its transfers differ in that, or if some were booked after `until`.
+    /// Returns the factor by which to multiply the zone's sums, in order to convert the booked balance at `time` into
+    /// the balance by value date.
+    ///
+    /// Returns `None` if the zone's transfers need different factors, or if some of them were booked after `until`.
     pub(crate) fn factor(&self, time: u64, until: u64) -> Option<i128> {
         let has_passed = |least: U64, greatest: U64| {
             (greatest <= time || least > time).then_some(i128::from(greatest <= time))
@@ -56,7 +61,7 @@ impl Zone {
     }
 }
 
-/// Returns the first part of a period that lies outside of these ranges, whose starts must not fall.
+/// Returns the first part of a period that lies outside these ranges. The ranges must be sorted by their start.
 pub(crate) fn first_outside(
     period: RangeInclusive<u64>,
     excluded: impl Iterator<Item = RangeInclusive<u64>>,

@@ -13,7 +13,7 @@ use crate::records::details::{HoldState, StoredDetails};
 use crate::records::pieces::Subject;
 use crate::records::value_dates::Spread;
 
-/// The most keys in one request, whose results fit into one reply.
+/// The maximum number of keys in one request. That many results fit into one reply.
 pub(crate) const DETAIL_KEYS_MAX: usize = 2_000;
 /// The bytes of an attachment that one result holds.
 pub(crate) const PART_BYTES: usize = 300;
@@ -74,7 +74,7 @@ impl DetailKey {
     }
 }
 
-/// A result of `lookup_details`. The fields mean what they do in [`StoredDetails`].
+/// A result of `lookup_details`. The fields have the same meaning as in [`StoredDetails`].
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct DetailPart {

@@ -1,5 +1,6 @@
-//! The *details* of a transfer or an account are what TigerBeetle's 128 bytes have no room for: an
-//! attachment, a value date, and the condition that an account is unchanged. They need format level 6.
+//! The *details* of a transfer or an account, which are the data that does not fit into TigerBeetle's 128-byte record.
+//!
+//! They are an attachment, a value date, and the condition that an account is unchanged. Details need format level 6.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::records::account::{Account, AccountBalance};
 /// The size limit of an attachment.
 pub const ATTACHMENT_BYTES_MAX: usize = 4096;
 
-/// Returns the scale that a ledger has in the other region that keeps it, as far as this node knows.
+/// A function that returns the scale (number of decimal places) of a ledger that another region keeps, if this node
+/// knows that scale.
 pub type RemoteScales = Arc<dyn Fn(u32) -> Option<u8> + Send + Sync>;
 
 /// Returns the id that a name stands for: the first 16 bytes of its BLAKE3 hash, big-endian. The commands and
@@ -69,8 +71,10 @@ pub struct StoredDetails {
     pub ended_at: u64,
     /// The balances of the debit account and of the credit account directly after the transfer.
     pub balances: Option<[AccountBalance; 2]>,
-    /// The furthest that a value date on this account lies before its booking, and after it, in nanoseconds. Value
-    /// dates that are more than a few days away are tracked separately.
+    /// The largest distance by which a value date on this account lies before its booking time, and the largest by
+    /// which one lies after it, in nanoseconds.
+    ///
+    /// Value dates that are more than a few days away are tracked separately.
     pub value_date_spread: [u64; 2],
 }
 
@@ -144,7 +148,7 @@ impl AccountBalance {
 pub struct LedgerDefinition {
     /// The ledger's number, which is not 0.
     pub ledger: u32,
-    /// A name for people, of up to [`Self::NAME_BYTES_MAX`].
+    /// A human-readable name of at most [`Self::NAME_BYTES_MAX`] bytes.
     pub name: String,
     /// A code such as `EUR`, of up to [`Self::CURRENCY_BYTES_MAX`].
     pub currency: String,
@@ -157,7 +161,7 @@ impl LedgerDefinition {
     pub const NAME_BYTES_MAX: usize = 200;
     /// The size limit of a currency.
     pub const CURRENCY_BYTES_MAX: usize = 32;
-    /// The highest scale, with which one whole unit still fits into an amount.
+    /// The highest scale at which one whole unit of the currency still fits into an amount.
     pub const SCALE_MAX: u8 = 38;
 
     /// Returns a definition, or `None` if a value is out of its bounds.
@@ -175,7 +179,8 @@ impl LedgerDefinition {
         })
     }
 
-    /// Returns the number, the scale, the lengths of the currency and of the name, and those two texts.
+    /// Encodes the definition: the ledger number, the scale, the lengths of the currency and the name, and then those
+    /// two texts.
     #[must_use]
     pub(crate) fn encode(&self) -> Vec<u8> {
         let sizes = [self.scale, self.currency.len() as u8, self.name.len() as u8];

@@ -1,9 +1,8 @@
-//! The directory, which says which group has each ledger.
+//! The directory, which maps each ledger to its group.
 //!
-//! A ledger is in the group `ledger mod groups`, where `groups` counts the *founding* groups with which
-//! the cluster was formatted, unless the ledger was *reassigned*. The directory is the list of all
-//! reassignments, and its *version* is their number. The list only grows, so it contains all earlier
-//! versions.
+//! A ledger is in the group `ledger mod groups`, unless it was *reassigned*. `groups` is the number of *founding*
+//! groups, with which the cluster was formatted. The directory is the list of all reassignments, and its *version* is
+//! the length of that list. The list only grows, so it contains all earlier versions.
 
 pub(crate) mod family;
 
@@ -16,7 +15,7 @@ use rules::numbers::Numbers;
 
 use crate::records::transaction::Framed;
 
-/// The most reassignments of a cluster.
+/// The maximum number of reassignments in a cluster.
 pub const REASSIGNMENTS_MAX: usize = machine::ownership::SPLITS_MAX as usize;
 
 /// The most ledgers that all reassignments may name together. The directory must fit into one request.
@@ -39,7 +38,8 @@ pub struct Reassignment {
     pub to: u64,
     /// True if `to` is a new group, which begins as a clone of `from`. Otherwise the ledgers are empty.
     pub is_split: bool,
-    /// The timestamp at which `from` has released the ledgers, and until then that of the proposal.
+    /// The timestamp at which the group `from` released the ledgers. Before the release, it is the timestamp of the
+    /// proposal.
     pub time: u64,
     /// See [`Split::first_chapter`].
     pub(crate) first_chapter: u64,
@@ -47,7 +47,7 @@ pub struct Reassignment {
     pub(crate) volumes: u64,
 }
 
-/// The reason why ledgers cannot be reassigned, whatever they contain.
+/// A reason to refuse a reassignment that does not depend on the ledgers' contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each message documents its variant")]
 pub enum Flaw {
@@ -82,7 +82,7 @@ pub struct Directory {
     by_ledger: BTreeSet<(u32, u32)>,
     /// A pair `(group, version)` for each version that has changed a group's ledgers.
     by_group: BTreeSet<(u64, u32)>,
-    /// The version that has created each group after the founding ones.
+    /// For each group that a split has created, the directory version of that split.
     births: Vec<u32>,
 }
 
@@ -151,8 +151,8 @@ impl Directory {
         versions.map(|(_, version)| self.reassignments[*version as usize - 1].to)
     }
 
-    /// Returns the group that held this group's data in an earlier version: the group itself if it existed then, and
-    /// otherwise the one from which it was later split off.
+    /// Returns the group that held this group's data in an earlier version. That is the group itself if it already
+    /// existed, and otherwise the ancestor from which it was later split off.
     #[must_use]
     pub fn ancestor_at(&self, mut group: u64, version: u32) -> u64 {
         while (self.groups_at(version)..self.groups()).contains(&group) {
@@ -221,8 +221,9 @@ impl Directory {
     /// Returns whether these ledgers are in more than one group.
     #[must_use]
     pub fn parts(&self, ledgers: &Numbers) -> bool {
-        // Ledgers that were never reassigned are in the group `ledger mod groups`, so two consecutive
-        // ones already differ if any do. It is therefore enough to check the first few of each range.
+        // A ledger that was never reassigned is in the group `ledger mod groups`. If there are several founding groups,
+        // two consecutive ledgers are in different groups. So it is enough to check the first few ledgers of each
+        // range.
         let reassigned = self.by_ledger.iter().map(|(ledger, _)| *ledger);
         let samples = ledgers
             .ranges()
@@ -236,7 +237,7 @@ impl Directory {
             .is_some_and(|first| groups.any(|other| other != first))
     }
 
-    /// Returns the next version, in which these ledgers are in the group `to`, or in a new one.
+    /// Returns the next version, in which these ledgers are in the group `to`, or in a new group.
     ///
     /// # Errors
     /// Fails if the reassignment is invalid for this directory, whatever the ledgers contain.
@@ -278,8 +279,7 @@ impl Directory {
                     self.group_of(ledger),
                 ));
             }
-            // A ledger must never return to a former group, because coordinators treat a group's answer
-            // that the ledger has moved as final.
+            // A ledger must never return to a former group, because coordinators treat the answer "moved" as final.
             let mut groups = self
                 .destinations(ledger, u32::MAX)
                 .chain([self.group_at(ledger, 0)]);
@@ -325,8 +325,10 @@ impl Directory {
             .is_some_and(|(own, other)| (&own.ledgers, own.to) == (&other.ledgers, other.to))
     }
 
-    /// Returns the next version as `later` has it, if `later` continues this directory. The times in the
-    /// two may differ, because a reassignment that is repeated after a loss gets a new one.
+    /// If `later` continues this directory, returns the next version as `later` records it.
+    ///
+    /// The two directories may have different times for a reassignment, because a reassignment that is repeated after a
+    /// data loss gets a new time.
     #[must_use]
     pub fn continued_by(&self, later: &Self) -> Option<Self> {
         let mut pairs = self.reassignments.iter().zip(&later.reassignments);
@@ -443,14 +445,14 @@ pub enum Step {
     Propose,
     /// The group that has the ledgers gives them up. This is the commit point of the reassignment.
     Release,
-    /// The group that gets the ledgers learns of them. A new group knows them already, so the step only
-    /// proves that it can commit entries.
+    /// The group that gets the ledgers records the reassignment. A group that a split has created knows its ledgers
+    /// already, so for it the step only proves that the group can commit entries.
     Adopt,
-    /// Group 0 lets requests be routed by the version.
+    /// Group 0 publishes the new version, so that requests are routed by it.
     Publish,
     /// Group 0 drops a version whose ledgers can never be released.
     Withdraw,
-    /// Any group learns that a repeated split shares fewer files of old history than the original did.
+    /// Tells a group that a repeated split shares fewer files of old history than the original split did.
     ShareLess,
     /// A group gives half of its lane (its set of timestamps) to a new group; see [`Directory::lane_donors`]. This step
     /// comes before `Release`, which gets a later timestamp.
@@ -469,7 +471,7 @@ pub enum StepStatus {
     /// A rule sums each owner's transfers over several ledgers, which the reassignment would put into
     /// different groups.
     PartsTotal,
-    /// The group is to repeat a split, but has lost old history that it shares with the new group.
+    /// The group must repeat a split, but has lost old history that it shares with the new group.
     LacksSharedHistory,
 }
 

@@ -12,7 +12,8 @@
 //!    104      8  the hash of the clear events of a transaction's part, or 1 outside a transaction
 //! ```
 //!
-//! Applying an entry only copies the key. No reply to a write and no digest depends on it, so it can be zeroed.
+//! Applying an entry only copies the key. Neither the reply to a write nor the digest depends on the key, so the key
+//! can be zeroed.
 
 use std::mem::offset_of;
 use std::ops::Range;
@@ -64,7 +65,7 @@ pub(crate) fn zero_key(event: &mut Transfer) {
     }
 }
 
-/// Returns the successor of a leader's secret, from which that secret cannot be computed.
+/// Derives the leader's next secret from its current one. The derivation is one-way.
 pub(crate) fn next_secret(secret: &[u8; 16]) -> [u8; 16] {
     let mut next = [0; 16];
     derive("quorate next secret", &[secret], &mut next);
@@ -101,8 +102,8 @@ pub(crate) fn apply_keystream(key: &Key, bytes: &mut [u8]) {
     }
 }
 
-/// Encrypts one account's attachment in place, and writes its seal. `secret` is the leader's, and `known` is the key of
-/// the stored attachment with which this one will be compared.
+/// Encrypts one account's attachment in place, and writes its seal. `secret` is the leader's secret, and `known` is the
+/// key of the stored attachment with which this one will be compared.
 pub(crate) fn encrypt(
     own: &mut [Transfer],
     secret: Option<&[u8; 16]>,
@@ -111,7 +112,8 @@ pub(crate) fn encrypt(
 ) {
     let (terms, mut text) = pieces::decode(own);
     if pieces::terms_of(&own[0]).is_none() {
-        // The client sent no secret, so there is no room for a seal. The length makes the pieces malformed.
+        // The client sent no secret, so there is no room for a seal. The pieces are then refused for their invalid
+        // length.
         text.fill(0);
         pieces::overwrite(own, &text);
         return own[0].code.set(u16::MAX);

@@ -3,9 +3,11 @@
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The operation with which a restore repeats the erasures that came after the restored time. Its body is an array of
-/// [`Erasure`]. It also clears the log indexes of all erasures, because they refer to the old cluster's log. Clients
-/// cannot send it, so it never appears in a log.
+/// The operation with which a restore repeats the erasures that happened after the point in time being restored. Its
+/// body is an array of [`Erasure`].
+///
+/// It also clears the log indexes of all erasures, because they refer to the old cluster's log. Clients cannot send it,
+/// so it never appears in a log.
 pub const REPEAT_ERASURES: u8 = 199;
 
 /// The latest erasure of an account's attachment.
@@ -18,10 +20,11 @@ pub struct Erasure {
     pub account: U128,
     /// The time of the erasure. It covers every attachment that the account had before.
     pub time: U64,
-    /// The index after that of the erasure's log entry. It is 0 for an erasure from below format level 7, from before a
-    /// restore, or from the group that this one was split from.
+    /// The log index of the erasure's entry, plus 1. It is 0 if the erasure happened below format level 7, before a
+    /// restore, or in the parent group before a split.
     pub log_end: U64,
-    /// The fingerprint of the attachment that the same entry has stored after the erasure, or zeros.
+    /// If the same log entry stored a new attachment after the erasure, this is that attachment's fingerprint.
+    /// Otherwise it is zeros.
     pub kept: [u8; 8],
     /// Padding, because the size of a table's row must be a power of two.
     zero: [u8; 24],
@@ -39,11 +42,11 @@ impl Erasure {
     }
 }
 
-/// The numbers in the body of `get_erasures` (198): the time after which erasures are wanted, and the position in the
-/// group's table at which the page begins.
+/// The count of numbers in the body of `get_erasures` (198). The first number is the time after which erasures are
+/// wanted. The second is the position in the group's table at which the page begins.
 pub(crate) const ERASURE_BOUNDS: usize = 2;
 
-/// The start of the reply to `get_erasures`, which an array of [`Erasure`] follows.
+/// The header of the reply to `get_erasures`. An array of [`Erasure`] follows it.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct ErasurePage {
@@ -53,7 +56,7 @@ pub struct ErasurePage {
     pub next: U64,
 }
 
-/// The reading of a group's erasures with `get_erasures`, page by page. It does no I/O.
+/// The client-side state for reading a group's erasures page by page with `get_erasures`. It does no I/O.
 #[derive(Clone, Debug)]
 pub struct ErasureLookup {
     after: u64,

@@ -1,5 +1,5 @@
-//! The execution of a transfer in a group that has rules. It is apart from the general code, so that a
-//! group without rules pays only for one branch.
+//! The execution of a transfer in a group that has rules. It is separate from the general code, so that a group without
+//! rules pays only for one branch.
 
 use rows::widest;
 use rules::facts::Facts;
@@ -91,8 +91,7 @@ impl TransferCreation<'_> {
         Ok(movement.timestamp)
     }
 
-    /// If the transfer that was just stored is pending, records to which of the rules' running totals
-    /// it was added.
+    /// If the transfer that was just stored is pending, records which running totals of the rules include it.
     #[inline(always)]
     pub(super) fn note_totals(&mut self, event: &Transfer, ahead: &Ahead, counted: Counted) {
         if !counted.is_empty() && event.flags().has(TransferFlags::PENDING) {
@@ -142,9 +141,10 @@ impl TransferCreation<'_> {
         Ok(resolution.timestamp)
     }
 
-    /// Returns whether a refused event's id stays usable for a retry. If it does and the event is
-    /// imported, the command's later events fail too. Storing them would make this event's
-    /// timestamp too old for the retry.
+    /// Returns whether a refused event's id stays usable for a retry. If so, and if the event is imported, the
+    /// command's later events fail too.
+    ///
+    /// If they were stored, this event's timestamp would be too old for the retry.
     #[inline(never)]
     pub(super) fn keeps_id(&mut self, event: &Transfer) -> bool {
         let acting = self.books.rules.acting.as_ref();

@@ -1,6 +1,7 @@
 //! Validates and stores the details of transfers. Details arrive in *pieces*, which are extra events directly before
-//! their transfer. They are validated when their last piece is executed, and are stored once their transfer has
-//! succeeded.
+//! their transfer.
+//!
+//! The details are validated at the last piece, and are stored once the transfer has succeeded.
 
 use rules::rights::Right;
 
@@ -15,7 +16,9 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::transfer_table::Known;
 
 impl TransferCreation<'_> {
-    /// Validates a piece. The details are checked as a whole at their last piece, which fails if they must be refused.
+    /// Validates a piece. The details are checked as a whole at the last piece, and that piece fails if they are
+    /// invalid.
+    ///
     /// Errors in the transfer itself are reported later, when the transfer's own event is executed.
     #[inline(never)]
     pub(super) fn judge_piece(&mut self, index: usize) -> Result<(), S> {
@@ -53,7 +56,7 @@ impl TransferCreation<'_> {
         owner: &Transfer,
         row: TransferRow,
     ) -> Result<(), S> {
-        // A client without the right must not be able to test guesses of the details.
+        // A client that lacks the right for this ledger must not be able to test guesses of the details.
         if self.hidden(owner.id.get()).is_some() {
             return Ok(());
         }
@@ -92,8 +95,10 @@ impl TransferCreation<'_> {
         failure.filter(|_| may_spend).map_or(Ok(()), Err)
     }
 
-    /// Returns whether a value date lies in the closed period of the transfer's ledger. A transfer that names another
-    /// ledger than that of its debit account or its hold fails for that reason.
+    /// Returns whether a value date lies in the closed period of the transfer's ledger.
+    ///
+    /// If the transfer's ledger differs from that of its debit account or its pending transfer, the transfer fails
+    /// because of that mismatch instead.
     fn is_in_closed_period(&self, owner: &Transfer, value_date: u64) -> bool {
         let books = &*self.books;
         if value_date == 0 || books.ledger_states.is_empty() {
@@ -113,7 +118,7 @@ impl TransferCreation<'_> {
         })
     }
 
-    /// Stores the pieces before the event with this index, whose transfer is the newest row.
+    /// Stores the pieces of details that precede the event at this index. That event's transfer must be the newest row.
     #[inline(always)]
     pub(super) fn store_details(&mut self, index: usize) {
         if self.pieces > 0 {
@@ -149,8 +154,8 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// Records for the accounts of a chain how far its value dates lie from their booking, which bounds the part of
-    /// the history that a statement must read.
+    /// Records, for each account of a chain, how far the chain's value dates lie from the booking times. That distance
+    /// bounds how much history an account statement must read.
     #[inline(never)]
     fn record_value_dates(&mut self) {
         let (table, details) = (&self.books.transfers, &mut self.books.account_details);

@@ -1,8 +1,8 @@
 //! Selects the events that the fast path (`short_path`) may execute, using every check that does not depend on
 //! balances. A *window* is a run of events that are prefetched together.
 //!
-//! The selection is made once for a window, while no chain is open. It stays true while the window's events
-//! are executed by either path, because an event is not eligible if an earlier one names the same id.
+//! The selection is made once for a window, while no chain is open. The selection stays valid whichever path executes
+//! the window's events, because an event is not eligible if an earlier event names the same id.
 
 use super::window::{Positions, Window, each, first_positions};
 use crate::execute::resolution;
@@ -65,7 +65,7 @@ impl Window {
         eligible
     }
 
-    /// Returns those of the `candidates` whose ids are unused. It may omit some.
+    /// Returns the `candidates` whose ids are unused. The result may lack some of them.
     #[inline(always)]
     fn unused(&self, books: &Books, events: &[Transfer], mut candidates: Positions) -> Positions {
         let (transfers, mut repeats) = (&books.transfers, 0);
@@ -102,8 +102,10 @@ impl Window {
     }
 }
 
-/// Returns whether an event's own fields suit the fast path. That holds for a well-formed payment or hold of less than
-/// 2^64, and for a post or a void that only [`resolution::judge`] can refuse. The function has no branch.
+/// Returns whether an event's own fields suit the fast path.
+///
+/// They do for a well-formed single-phase or pending transfer with an amount below 2^64, and for a post or a void that
+/// only [`resolution::judge`] could refuse. The function is branch-free.
 #[inline(always)]
 fn has_usual_fields(event: &Transfer, timeout_max: u64) -> bool {
     let flags = event.flags();

@@ -100,9 +100,9 @@ impl TransferCreation<'_> {
         .get()
     }
 
-    /// Validates an event that has a reserved flag bit, which only a transaction's reservation may
-    /// have. It also checks the client's id, which the transfer will get when the reservation is
-    /// posted.
+    /// Validates an event that has the internal flag of a reservation, which only a cross-group transaction may set.
+    ///
+    /// It also checks the id that the client chose, which the transfer gets when the reservation is posted.
     #[cold]
     pub(super) fn may_promise(&self, event: &Transfer) -> Result<(), CreateTransferStatus> {
         use CreateTransferStatus as S;

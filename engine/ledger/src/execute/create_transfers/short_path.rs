@@ -1,12 +1,13 @@
-//! Executes consecutive payments, holds, posts, voids and chains of them together, which takes half the
-//! instructions of executing them one by one.
+//! The fast path, which executes a run of payments, holds, posts and voids together, including linked chains. That
+//! takes half the instructions of executing them one by one.
 //!
-//! An event takes this path if it is [eligible](super::eligibility), and if it succeeds with balances of 64
-//! bits. The first other event is left untouched, together with its chain, for the general code, which
-//! alone knows the statuses. So this file may be too strict, but must never accept what that code refuses.
+//! An event takes this path if it is [eligible](super::eligibility), and if it succeeds with balances that fit into 64
+//! bits. At the first event that does not qualify, the fast path stops. It leaves that event and its chain untouched
+//! for the general code, which alone decides statuses. So this file may be too strict, but must never accept what the
+//! general code refuses.
 //!
-//! One loop changes the accounts and writes the rows. The digest and the indexes are updated after it, so a
-//! chain that breaks has only its amounts to take back.
+//! One loop changes the accounts and writes the rows. The digest and the indexes are updated after that loop, so only
+//! the balance changes of a failed chain need to be undone.
 
 use core::hint::select_unpredictable;
 use core::ops::Range;
@@ -59,7 +60,7 @@ impl TransferCreation<'_> {
         })
     }
 
-    /// Returns the number of consecutive eligible events from the index `first` on, in whole chains.
+    /// Returns the number of consecutive eligible events from the index `first` on. Only complete chains count.
     #[inline(always)]
     fn eligible_stretch(&mut self, first: usize, times: Timestamps) -> usize {
         let (books, window, nth) = (&mut *self.books, &mut self.window, first % WINDOW);
@@ -147,8 +148,8 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// Opens the hold in this row, or ends the one that the row posts or voids. `nth` is the position of
-    /// the row's event in the window.
+    /// If this row is a pending transfer, opens it. If the row is a post or a void, ends its pending transfer. `nth` is
+    /// the position of the row's event in the window.
     #[inline(always)]
     fn note_pending(&mut self, row: TransferRow, nth: usize) {
         let (books, ahead) = (&mut *self.books, &self.window.ahead[nth]);
@@ -338,7 +339,8 @@ impl Stretch<'_> {
     }
 }
 
-/// Returns an account's four balances, if it has this id and this ledger, is open, and they fit into 64 bits.
+/// Returns an account's four balances, if the account is open, has this id and ledger, and all its balances fit into 64
+/// bits.
 #[inline(always)]
 fn narrow(account: &AccountState, id: u128, ledger: u32) -> Option<[u64; 4]> {
     let all = [

@@ -1,5 +1,5 @@
-//! The first pass over a window of events, which hashes their ids, guesses their rows, and brings all
-//! that their execution will read into the processor's cache.
+//! The first pass over a window (a short run of events). It hashes the events' ids, guesses their rows, and prefetches
+//! everything that their execution will read.
 //!
 //! A prefetch that misses the TLB stalls the processor until the page tables have been walked, which
 //! takes especially long in a virtual machine. These walks overlap only if few instructions lie between
@@ -70,7 +70,7 @@ impl Ahead {
 /// What the first pass has found out about the events of one window.
 pub(super) struct Window {
     pub(super) ahead: [Ahead; WINDOW],
-    /// The events that name their own accounts, which excludes posts, voids and pieces of details.
+    /// The events that specify their accounts themselves. Posts, voids and pieces of details do not.
     pub(super) moving: Positions,
     pub(super) resolving: Positions,
     pub(super) pending: Positions,
@@ -115,7 +115,7 @@ impl Window {
         self.prefetch_accounts(books);
     }
 
-    /// Sorts the events by kind and hashes their ids. Returns whether one of these may be in a chapter.
+    /// Sorts the events by kind and hashes their ids. Returns whether one of the ids may be in a chapter.
     #[inline(always)]
     fn classify(
         &mut self,
@@ -150,8 +150,8 @@ impl Window {
         let transfers = &books.transfers;
         self.is_rising = is_rising;
         self.may_be_in_runs = transfers.may_have_in_runs(least, most);
-        // A single random id raises the highest id for good. Comparing only with that id would disable this shortcut,
-        // although the random id leaves the other indexes once its row is old.
+        // One random id raises the highest id permanently. A comparison with only the highest id would therefore
+        // disable this shortcut forever, even after the random id's row has become old and left the indexes.
         self.is_new = least > transfers.id_max()
             || !(self.may_be_in_runs || has_suspects || transfers.may_have_strays(least, most));
         self.eligible = None;
@@ -181,7 +181,7 @@ impl Window {
         }
     }
 
-    /// Guesses the slots of pending transfers, which it also prefetches, and the rows of accounts.
+    /// Guesses the rows of the accounts and the slots of the pending transfers, and prefetches those slots.
     #[inline(always)]
     fn guess(&mut self, books: &Books) {
         for nth in each(self.resolving) {

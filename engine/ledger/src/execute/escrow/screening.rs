@@ -1,8 +1,9 @@
-//! Proves for a whole batch that none of its events must wait for an intent, which is the usual case.
+//! A fast check (the *screening*) that no event of a batch must wait for an intent (a prepared part of a two-phase
+//! commit). Usually none must.
 //!
-//! [`Escrow`](super::Escrow) follows the bounds of every account with an escrow from event to event, and
-//! looks up the pending transfer of every post. The screening instead examines each such account once,
-//! and compares what it can spare with all that the batch could take.
+//! [`Escrow`](super::Escrow) follows the bounds of every account with an escrow from event to event, and looks up the
+//! pending transfer of every post. The screening instead examines each such account once, and compares the account's
+//! available amount with the most that the batch could take.
 //!
 //! The screening may fail for a batch that need not wait, and `Escrow` then decides. So it may be too
 //! strict, but must never pass a batch in which `Escrow` would hold an event.
@@ -13,7 +14,7 @@ use crate::records::account::AccountFlags;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 
-/// A batch is screened only if there are at most this many escrows for each of its events.
+/// A batch is screened only if the group has at most this many escrows per event in the batch.
 const ESCROWS_PER_EVENT: usize = 2;
 
 /// The kinds of events that the screening tells apart.
@@ -28,7 +29,8 @@ enum Kind {
 }
 
 impl Books {
-    /// Returns true only if no event of this batch must wait for an intent, whichever transfers expire first.
+    /// Returns true only if no event of this batch must wait for an intent, even if pending transfers expire before the
+    /// batch runs.
     pub(super) fn passes_screening(&self, events: &[Transfer]) -> bool {
         let intents = &self.transactions.intents;
         if intents.escrows().len() > ESCROWS_PER_EVENT * events.len()
@@ -68,8 +70,10 @@ impl Books {
         }
     }
 
-    /// Returns the bounds of each account that an intent uses, that has a balance limit, and that may have less than
-    /// `sum` available. Returns `None` if an account could make an event wait whatever its amount.
+    /// Returns the bounds of the accounts that might run short. Such an account is used by an intent, has a balance
+    /// limit, and may have less than `sum` available.
+    ///
+    /// Returns `None` if an account could block an event of any amount.
     fn accounts_short_of(&self, sum: i128) -> Option<IdMap<Bounds>> {
         let mut short = IdMap::with_hasher(self.hasher);
         for (id, escrow) in self.transactions.intents.escrows() {
@@ -127,7 +131,7 @@ mod tests {
 
     const ACCOUNTS: u64 = 9;
 
-    /// Returns the transfer with this id. A post or a void names one of the ids from `first` on.
+    /// Returns a test transfer with this id. If it is a post or a void, its `pending_id` is `first` or a later id.
     fn transfer(id: u128, first: u128) -> Transfer {
         let below = |salt: u128, bound| u128::from(id_hash(id | salt << 64) % bound);
         let one = Transfer::new(id + below(0, 200) / 199, 1, 1)
@@ -144,7 +148,7 @@ mod tests {
         }
     }
 
-    /// Returns books with the transfers from the id `first` on, and with an intent for the two after those.
+    /// Returns books that contain transfers with ids from `first` on, and an intent with the next two transfers.
     fn books_with_intent(first: u128) -> Books {
         let mut books = Books::new(&Limits::default(), IdHasher::new(first));
         books.features = Features::of(LEVEL_MAX);

@@ -6,10 +6,10 @@
 //!
 //! The index grows by linear hashing, one bucket at a time, while too many live entries are pushed out.
 //!
-//! - A bucket holds the newest eight of its entries, newest first. Its other live entries are in the
-//!   overflow, which thus needs a search only if the bucket's last entry is live.
-//! - An entry has only the lower half of its row number, because fewer than 2^32 rows are live. An
-//!   entry that is older than that may seem live again, so the caller compares the row.
+//! - A bucket holds the newest eight of its entries, newest first. Its older live entries are in the *overflow*, which
+//!   all buckets share. A lookup searches the overflow only if the bucket's last entry is live.
+//! - An entry has only the lower half of its row number, because fewer than 2^32 rows are live. An entry that is 2^32
+//!   rows old may seem live again, so the caller compares the row.
 //! - The layout depends on the hash function, but no result does.
 
 use core::ops::RangeInclusive;
@@ -19,15 +19,15 @@ use crate::memory::buckets::{Bucket, WIDTH};
 use crate::memory::pages::{ChunkSource, Pages};
 use crate::memory::prefetch::prefetch;
 
-/// The index grows while it has fewer than this many buckets for each overflowed entry. A bucket then has about three
-/// live entries, and one search in a hundred reaches the overflow.
+/// The index grows while it has fewer than this many buckets per entry in the overflow. At that ratio, a bucket has
+/// about three live entries, and one search in a hundred reaches the overflow.
 const BUCKETS_PER_OVERFLOW: usize = 128;
 
 /// The most buckets that one insertion adds.
 const SPLITS_MAX: usize = 2;
 
-/// A tag and the lower half of its row's number. The tag's bits are reversed, so that the entries of a
-/// bucket are adjacent in the overflow.
+/// A tag and the lower 32 bits of a row number. The tag's bits are reversed, so that the entries of one bucket are
+/// adjacent in the sorted overflow.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     reversed_tag: u32,
@@ -58,7 +58,7 @@ pub(crate) struct Strays {
     overflow: BTreeSet<Entry>,
     /// The first row whose entry is live.
     first: u64,
-    /// A row number above those of all entries.
+    /// A row number that is greater than that of every entry.
     end: u64,
     /// The entries of the bucket that is being rearranged.
     taken: Vec<Entry>,
@@ -77,7 +77,7 @@ impl Strays {
         }
     }
 
-    /// Takes the memory for further buckets from `prefaulted` whenever that has some.
+    /// Takes the memory for further buckets from `prefaulted`, whenever that source has memory available.
     pub(crate) fn draw_on(&mut self, prefaulted: ChunkSource) {
         self.buckets.draw_on(prefaulted);
     }
@@ -110,8 +110,8 @@ impl Strays {
         }
     }
 
-    /// Returns a live row that has this hash, and for which `is_it` returns true. That function may also
-    /// get rows that do not exist.
+    /// Returns a live row that has this hash, and for which `is_it` returns true. `is_it` may also be called with rows
+    /// that do not exist.
     #[inline]
     pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u64) -> bool) -> Option<u64> {
         if self.is_empty() {
@@ -174,7 +174,7 @@ impl Strays {
         self.put_back();
     }
 
-    /// Lets the entries of the rows before `first` expire. If no others are left, it frees all memory.
+    /// Expires the entries of the rows before `first`. If no live entries are left, it frees all memory.
     pub(crate) fn expire_before(&mut self, first: u64) {
         if self.end <= first {
             return self.start_at(first);
@@ -188,7 +188,8 @@ impl Strays {
         self.buckets.bytes() + self.overflow.len() * 2 * size_of::<Entry>()
     }
 
-    /// Returns the bucket of a tag. If that bucket has not been split off yet, it is one in the lower half.
+    /// Returns the bucket of a tag. If the index has not grown to that bucket yet, it returns the corresponding bucket
+    /// in the lower half.
     #[inline(always)]
     fn address(&self, tag: u32) -> usize {
         let wide = tag as usize & self.mask;
@@ -233,8 +234,8 @@ impl Strays {
         }
     }
 
-    /// Divides the live entries of a bucket into those that stay and those that move, in their order. It
-    /// has no branch, because each would be mispredicted every other time.
+    /// Divides the live entries of a splitting bucket into those that stay and those that move, and keeps their order.
+    /// The code is branch-free, because a branch would be mispredicted half of the time.
     #[inline(always)]
     fn halves(&self, bucket: &Bucket, moves: impl Fn(u32) -> bool) -> [Bucket; 2] {
         let (mut halves, mut counts, is_live) = ([Bucket::EMPTY; 2], [0; 2], self.liveness());

@@ -107,7 +107,7 @@ fn chunks_that_are_prefaulted_come_first_and_stay_and_without_them_it_goes_on() 
     assert_eq!(rows.chunks.len() + rows.spare.len(), 6, "all stay");
 }
 
-/// Returns a table of 2,048 rows to a chunk, in which each of the first `count` rows repeats its number.
+/// Returns a table with `count` rows and 2,048 rows per chunk. Each row is filled with its own row number.
 fn numbered(count: u64) -> Pages<[u64; 512]> {
     let mut rows = Pages::new();
     (0..count).for_each(|n| rows.push([n; 512]));

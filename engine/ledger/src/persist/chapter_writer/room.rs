@@ -12,8 +12,8 @@ use crate::tables::common_values;
 pub(crate) struct Room {
     /// Output bytes that the caller has not yet received.
     pub(super) out: Vec<u8>,
-    /// The table of offsets that follows the section being written: that of the packed blocks, or that
-    /// of the balances.
+    /// The offset table that will follow the current section. It has the offsets of the packed blocks or of the
+    /// balances.
     pub(super) starts: Vec<u8>,
     /// For a tier-0 chapter, the entries of the id index and of the field index, grouped by slice.
     pub(super) ids: Vec<Vec<u64>>,

@@ -1,8 +1,9 @@
 //! Finds the transactions that have created given accounts.
 //!
-//! No row leads from an account to its transaction. But the transaction's record has the timestamps of its accounts, and
-//! it is the first record that ends at or after them. The table of transfers is indexed only by the times of transfers,
-//! and a bulk load puts millions of rows between two of those. An exponential search finds the place among them.
+//! An account has no link to its transaction. But the transaction's record holds the timestamps of the accounts that it
+//! created. So the wanted record is the first whose last timestamp is not before the account's. The transfer table is
+//! indexed only by the times of transfers, and a bulk load of accounts puts millions of rows between two transfers. An
+//! exponential search finds the record among those rows.
 
 use core::ops::Range;
 
@@ -36,13 +37,13 @@ pub(super) fn begin(books: &Books, permit: Permit) -> Box<dyn Cursor> {
 #[derive(Clone)]
 struct Creators {
     permit: Permit,
-    /// The number of accounts that are dealt with.
+    /// The number of accounts for which the search is finished.
     done: usize,
     /// The next row that may be the record for an account.
     row: usize,
     search: Option<Search>,
-    /// The timestamps in the transaction record that was read last. The transaction's number is kept if it spans groups
-    /// and is not yet in the reply.
+    /// The range of timestamps in the transaction record that was read last. The transaction's number is kept too, if
+    /// the transaction spans groups and is not yet in the reply.
     latest: Span,
     unlisted: Option<U128>,
 }
@@ -104,7 +105,7 @@ struct Search {
     end: usize,
     /// The greatest distance of the next probe from the end of `rows`.
     stride: usize,
-    /// The number of rows without a time that the present probe has passed.
+    /// The number of rows without a timestamp that the current probe has skipped.
     passed: usize,
 }
 

@@ -3,9 +3,9 @@
 //!
 //! - At the first split, the founder's lane is cut into as many parts as [`LANES_MAX`] allows. The members take
 //!   these parts in the order of their creation.
-//! - Each further member takes half of the lane of an earlier one, its *donor*. The members are donors in
-//!   turn, so no lane is more than twice as wide as another.
-//! - A lane only ever shrinks to a part of itself. So a split concerns no other group than its donor.
+//! - Each further member takes half of the lane of an earlier one, its *donor*. The members take turns as donors, so no
+//!   lane is more than twice as wide as another.
+//! - A lane never gains timestamps. So a split changes the lane of no existing group except the donor.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +49,10 @@ impl Member {
         factor.ilog2() as u8
     }
 
-    /// Returns the nanoseconds between two timestamps of the founding group before any split. It is a multiple of the
-    /// distance below format level 7, so an upgrade only removes timestamps from the group's set.
+    /// Returns the interval in nanoseconds between the founding group's timestamps before any split.
+    ///
+    /// It is a multiple of the interval that is used below format level 7, so an upgrade only removes timestamps from
+    /// the group's lane.
     pub(crate) const fn founder_step(self) -> u64 {
         match self.founding_groups {
             groups @ ..=LANES_MAX => groups,
