@@ -1,13 +1,12 @@
-//! Limits the timestamps that a request claims to have seen. The ledger advances its time past them, so
-//! a false claim could expire other clients' pending transfers.
+//! Clamps the timestamps that a request claims to have seen. The ledger advances its time past these timestamps, so a
+//! false claim could expire other clients' pending transfers.
 //!
 //! - A client cannot have seen a later timestamp than the fastest clock of the cluster can give.
 //! - A sender that only reads does not advance the time at all.
-//! - A `close_time` request whose timestamp is slightly beyond those limits waits. If its timestamp
-//!   were lowered, the query that it serves could miss acknowledged writes.
-//! - From format level 5 on, a request to reserve or resolve waits too. Lowering its timestamp could
-//!   date a post before the decision to commit, and a restore could then include only part of the
-//!   chain.
+//! - A `close_time` request waits if its timestamp is slightly beyond those limits. If the timestamp were clamped
+//!   instead, the query that follows the request could miss acknowledged writes.
+//! - From format level 5 on, a request to reserve or resolve waits too. Clamping its timestamp could date a post before
+//!   the decision to commit, and a restore could then include only part of the chain.
 
 use machine::sender::Sender;
 use zerocopy::IntoBytes;
@@ -20,8 +19,8 @@ use crate::tables::lane::Lane;
 /// The longest time, in nanoseconds, that a `close_time` request waits for the clock.
 const WAIT_NS_MAX: u64 = 2_000_000_000;
 
-/// Returns whether this is a `close_time` request that must wait, because its timestamp is slightly
-/// later than any that its sender can have seen.
+/// Returns whether this is a `close_time` request that must wait. It must if its timestamp is slightly later than any
+/// timestamp that its sender can have seen.
 #[inline]
 pub(crate) fn is_early(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -> bool {
     operation == CLOSE_TIME
@@ -58,9 +57,10 @@ pub(crate) fn would_lose_order(
             Ok(Request::Write(request)) if latest(&request) > Some(reached))
 }
 
-/// Returns the body with its timestamps limited to what the sender can have seen, or `None` if the
-/// request has no such timestamps or the sender may not send it. A request to reserve is large, so it
-/// is returned only if it changes.
+/// Returns the body with its timestamps clamped to what the sender can have seen. Returns `None` if the request has no
+/// such timestamps, or if the sender may not send it.
+///
+/// A reserve request is large, so it is returned only if it changes.
 pub(crate) fn confine(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -> Option<Vec<u8>> {
     let latest = sender.latest_time.saturating_add(lane.lead());
     let mut confined = Vec::new();

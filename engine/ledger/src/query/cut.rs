@@ -78,7 +78,7 @@ fn candidates(books: &Books, time: u64, permit: Permit) -> Box<dyn Cursor> {
     cursor(move |slice| scan.advance(slice))
 }
 
-/// Returns whether this row lies inside a chain, that is, whether the last transfer before it has the flag `linked`.
+/// Returns whether this row lies inside a chain, that is, whether the last visible row before it is a linked transfer.
 fn ends_within_chain(books: &Books, row: usize) -> bool {
     let mapped = books.transfers.rows().chapter_set().first_row();
     let mut earlier = (mapped..row)

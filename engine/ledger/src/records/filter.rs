@@ -119,8 +119,8 @@ const _: () = assert!(size_of::<QueryFilter>() == 64);
 impl QueryFilter {
     /// The flag that returns the newest results first.
     pub const REVERSED: u32 = 1 << 0;
-    /// The flag with which a group that took part in a split returns the accounts that it has created, in
-    /// place of those that it has now. Anywhere else it makes the filter invalid.
+    /// The flag that makes a group return the accounts that it created, instead of the accounts that it has now. It is
+    /// valid only in a group that has taken part in a split.
     pub const CREATED_HERE: u32 = 1 << 31;
 
     /// Returns the filter's time range, or `None` if the filter is invalid.

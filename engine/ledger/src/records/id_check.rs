@@ -1,8 +1,8 @@
 //! The wire format of the check that keeps a transfer's id unique in a cluster with several groups.
 //!
 //! A write first makes its ids visible in its own group: its session *claims* them, or a prepared transaction or an
-//! [`Announcement`] holds them. It then asks the other groups about them, and is executed only afterwards. Of two
-//! writes that race for an id, at least one therefore sees the other.
+//! [`Announcement`] holds them. The other groups are then asked about these ids, and the write is executed only after
+//! they have answered. If two writes race for an id, at least one of them therefore sees the other.
 //!
 //! ```text
 //! operation                  request                                reply
@@ -29,16 +29,16 @@ pub const CLAIM_IDS_TOLD: u8 = 181;
 /// The operation that ends every claim on one of the given ids.
 pub const REVOKE_CLAIMS: u8 = 182;
 
-/// The most elements of a [`question`].
+/// The maximum number of elements in a [`question`].
 pub const QUESTION_MAX: usize = 1 + 3 * EVENTS_MAX;
 
-/// The most elements of an encoded [`Announcement`].
+/// The maximum number of elements in an encoded [`Announcement`].
 pub const ANNOUNCEMENT_MAX: usize = 2 + EVENTS_MAX;
 
 /// The size of the body of `set_unique_ids`.
 pub const SETTING_BYTES: usize = 1;
 
-/// Returns whether an operation belongs to the check. None of them changes a row of the ledger.
+/// Returns whether an operation belongs to the id check. These operations change no row of the ledger.
 #[must_use]
 pub const fn is_check(operation: u8) -> bool {
     matches!(operation, CLAIM_IDS..=184 | 187..=189)
@@ -52,7 +52,8 @@ pub enum UniqueIds {
     /// The ids of all transfers are checked.
     #[default]
     All = 0,
-    /// Only the ids in requests with details are checked. That includes every transfer that is created with a name.
+    /// Only the ids in requests with details are checked. That includes every transfer whose id the client derives from
+    /// a name.
     Names = 1,
 }
 
@@ -106,8 +107,8 @@ pub struct Finding {
     pub ledgers: [U32; 2],
 }
 
-/// A request that makes a transaction's deciding group lock the transaction's ids until it is asked to prepare the
-/// events.
+/// A request that makes a transaction's deciding group lock the transaction's ids until the group is asked to prepare
+/// the events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announcement {
     /// The transaction's number.
@@ -131,7 +132,7 @@ impl Announcement {
         Vec::from_iter(all.map(u128::to_le_bytes)).into_flattened()
     }
 
-    /// Decodes a body, and drops the id 0, which no transfer can have. Returns `None` if it lacks the head.
+    /// Decodes a body, and drops the id 0, which no transfer can have. Returns `None` if the body has no header.
     pub(crate) fn decode(body: &[U128]) -> Option<Self> {
         let ([number, facts], ids) = body.split_first_chunk::<2>()?;
         let mut ids = Vec::from_iter(ids.iter().map(|id| id.get()));
@@ -146,9 +147,10 @@ impl Announcement {
     }
 }
 
-/// Returns the body of `check_transfer_ids`. The group answers with three lists: the `ids` that it has used or that a
-/// prepared transaction holds, the `accounts` that it lacks, and the `holds` that are not open in it. The `ids` must
-/// ascend.
+/// Returns the body of `check_transfer_ids`.
+///
+/// The group answers with three lists: the `ids` that are used or that a prepared transaction holds, the `accounts`
+/// that the group lacks, and the `holds` that are not open in the group. The `ids` must be in ascending order.
 #[must_use]
 pub fn question(ids: &[u128], accounts: &[u128], holds: &[u128]) -> Vec<u8> {
     let counts = ids.len() as u128 | (accounts.len() as u128) << 32;
@@ -159,7 +161,7 @@ pub fn question(ids: &[u128], accounts: &[u128], holds: &[u128]) -> Vec<u8> {
     body
 }
 
-/// Returns the ids, the accounts and the holds of a [`question`]. Counts that exceed the body are cut to it.
+/// Returns the ids, the accounts and the holds of a [`question`]. A count that exceeds the body's length is clamped.
 #[must_use]
 pub fn lists_of(question: &[u8]) -> [&[U128]; 3] {
     let elements = <[U128]>::ref_from_bytes(question).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! The *state* of a ledger: how far its books are closed, and the correction of its currency.
+//! The *state* of a ledger: the time up to which its accounting period is closed, and any correction of its currency.
 //!
-//! Whether it may change depends on the ledger's accounts and open transactions. So the ledger's own group keeps it,
-//! while group 0 keeps all definitions. It needs format level 7.
+//! Whether the state may change depends on the ledger's accounts and open transactions. So the ledger's own group keeps
+//! the state, while group 0 keeps the definitions of all ledgers. States need format level 7.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -12,7 +12,7 @@ use crate::records::transfer::Transfer;
 
 const CURRENCY_BYTES: usize = LedgerDefinition::CURRENCY_BYTES_MAX;
 
-/// The offset of a currency in an event, where a transfer has its two accounts.
+/// The offset of the currency in an event. The currency takes the place of a transfer's two account ids.
 const CURRENCY_OFFSET: usize = 16;
 
 /// The part of a ledger's books that is closed. All times are in nanoseconds since the Unix epoch.
@@ -101,7 +101,7 @@ pub enum StateChange<'a> {
     Close(u64),
     /// Shortens the closed period.
     Reopen {
-        /// The first time that is open afterwards.
+        /// The start of the reopened time. The closed period then ends just before it.
         from: u64,
         /// The [`ClosedPeriod::changed_at`] that the period must still have, so that a delayed copy of the change
         /// cannot undo a later closing.
@@ -133,7 +133,7 @@ impl<'a> StateChange<'a> {
         event
     }
 
-    /// Parses an event. Returns `None` if [`Self::event`] cannot have made it.
+    /// Parses an event. Returns `None` unless it has the form that [`Self::event`] produces.
     pub(crate) fn of(event: &'a Transfer) -> Option<Self> {
         let value = event.user_data_64.get();
         let change = match event.user_data_32.get() {

@@ -34,7 +34,7 @@ pub const MOMENTS_MAX: usize = 256;
 /// The maximum number of transactions, of 32 bytes each, in one reply to `get_open_transactions`.
 pub(crate) const OPEN_TRANSACTIONS_MAX: usize = EVENTS_MAX * 128 / 32;
 
-/// The maximum number of sets of limits in one `raise_limits` request.
+/// The maximum number of elements in one `raise_limits` request. Each element has a limit for every table.
 pub(crate) const RAISES_MAX: usize = 1;
 
 /// The maximum number of an account's rows that one `get_account_sums` request reads.
@@ -59,12 +59,14 @@ pub const COMMAND_TIME_MAX: u64 = TIMESTAMP_MAX - (1 << 50);
 /// that a ledger can ever hold.
 pub const ROWS_MAX: usize = (1 << 31) - 2;
 
-/// The maximum number of transfers in a group from [`LONG_BOOKS_LEVEL`] on, which take about 50 TB
-/// of chapters. At that level, a transfer limit of [`ROWS_MAX`] is raised to this value.
+/// The maximum number of transfers in a group from [`LONG_BOOKS_LEVEL`] on. That many take about 50 TB of chapters. At
+/// that level, a transfer limit of [`ROWS_MAX`] is raised to this value.
 pub const TRANSFERS_MAX: usize = 1 << 40;
 
-/// The maximum number of transfers in a group from [`HORIZON_LEVEL`] on, which last nine years at a
-/// million a second. At that level, a transfer limit of [`TRANSFERS_MAX`] is raised to this value.
+/// The maximum number of transfers in a group from [`HORIZON_LEVEL`] on. It is reached after nine years at a million
+/// transfers per second.
+///
+/// At that level, a transfer limit of [`TRANSFERS_MAX`] is raised to this value.
 pub(crate) const TRANSFERS_MAX_WITH_HORIZON: usize = 1 << 48;
 
 /// The maximum number of rows of all kinds. It is twice the number of transfers, because each
@@ -77,9 +79,10 @@ const _: () = assert!(EVENT_ROWS_MAX <= HISTORY_ROWS_MAX);
 /// [`PACKING_LEVEL`] on it is treated as [`ROWS_MAX`], because transfers are then stored on disk.
 pub(crate) const TRANSFERS_MAX_UNSAID: usize = 1 << 24;
 
-/// The number of lanes (disjoint sets of timestamps) up to which no group can run out of timestamps. Each lane then has
-/// 15 million timestamps per second, which is more than a core can apply. Below level 7, further groups share these
-/// lanes.
+/// The maximum number of lanes (disjoint sets of timestamps) at which no group can run out of timestamps. Each lane
+/// then has 15 million timestamps per second, which is more than a core can apply.
+///
+/// Below format level 7, further groups share these lanes.
 pub const LANES_MAX: u64 = 64;
 
 /// The maximum number of nanoseconds by which a timestamp in a transaction request may move a

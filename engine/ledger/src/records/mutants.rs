@@ -62,7 +62,7 @@ pub enum Mutant {
     SlicesMixMoments,
     /// A transfer may spend money that an open intent (a prepared part of a two-phase commit) needs.
     IntentTakesNothing,
-    /// A transfer is judged without waiting for an intent that would pay the amount in.
+    /// A transfer is validated without waiting for an open intent that would pay money into its account.
     RefusedForAnIntent,
     /// If a chain's events fail in several groups, each of them uses up its id, although only the first
     /// should.
@@ -102,7 +102,7 @@ pub enum Mutant {
     ExpiresInBothGroups,
     /// A transfer is stored without the flag that leads to its details.
     DetailsDropped,
-    /// A condition on an account's version does not keep other writes away while its transaction is open.
+    /// A condition on an account's version does not block other writes to the account while the transaction is open.
     ConditionNotHeld,
     /// A read does not wait for the open intents whose posts would change its reply.
     ReadsPassIntents,

@@ -13,7 +13,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::records::limits::EVENTS_MAX;
 use crate::records::transaction::{Framed, State, number_of};
 
-/// A filter that selects one page of the payments whose part in this group is posted, newest first.
+/// A filter that selects one page of payments, newest first. It lists only payments for which this group has posted its
+/// part.
 #[derive(
     Clone,
     Copy,
@@ -63,8 +64,8 @@ pub struct PaymentPart {
     pub partner: U64,
     /// The hash of the chain's events, or 0.
     pub fingerprint: U64,
-    /// The timestamp of the part's post or void, or the time since which it is open. A part that was
-    /// never reserved has no events, and has a timestamp only from format level 5 on.
+    /// The timestamp at which the part was posted or voided or, for an open part, at which it was opened. A part that
+    /// was never reserved has no events, and has a timestamp only from format level 5 on.
     pub timestamp: U64,
     /// In the entry that ends a page, the value for [`PostedFilter::page`].
     pub next_page: U64,
@@ -96,7 +97,7 @@ const _: () = assert!(size_of::<PostedFilter>() == 16 && size_of::<PaymentPart>(
 #[repr(C)]
 #[non_exhaustive]
 pub struct PaymentTrace {
-    /// The part, whose timestamp is that of its last step.
+    /// The part. Its `timestamp` is the time of its latest step.
     pub part: PaymentPart,
     /// The timestamp at which the group reserved the part or last renewed it, or 0 if it never did.
     pub reserved_at: U64,
@@ -112,7 +113,7 @@ impl PaymentPart {
         self.state.get() == state as u32
     }
 
-    /// Returns the entry that ends a page, after which the rows below `next_page` remain.
+    /// Returns the entry that ends a page. The next page continues with the rows below `next_page`.
     pub(crate) fn end_of_page(next_page: usize) -> Self {
         Self {
             next_page: (next_page as u64).into(),

@@ -30,9 +30,10 @@ pub struct Moment {
 const _: () = assert!(size_of::<Moment>() == 32);
 
 impl Moment {
-    /// The value of `reserved` that allows the result's field `changed` to be 0. The query then need
-    /// not read old history if the account has not changed since the requested time. A node of format
-    /// level 5 or below leaves such an element out of its reply.
+    /// The value of `reserved` that allows the result's field `changed` to be 0. The query then need not read old
+    /// history if the account has not changed since the requested time.
+    ///
+    /// A node at format level 5 or below returns no result for a request element with this value.
     pub const WITHOUT_CHANGED: u64 = 1;
 }
 

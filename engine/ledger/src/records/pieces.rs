@@ -17,9 +17,9 @@
 //!
 //! The first piece may hold [`Terms`], and the others hold the attachment.
 //!
-//! The sets of statuses for transfers and accounts are part of earlier releases, and cannot be extended. A failure that
-//! concerns details is therefore reported as an ordinary status *of a piece*, which [`fold`] translates into a
-//! [`DetailStatus`].
+//! Earlier releases have fixed the sets of statuses for transfers and accounts, so these sets cannot be extended. A
+//! failure that concerns details is therefore reported as an ordinary status *of a piece*, which [`fold`] translates
+//! into a [`DetailStatus`].
 
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::little_endian::{U64, U128};
@@ -37,7 +37,8 @@ use crate::records::transfer::{Transfer, TransferFlags};
 pub const PIECE_BYTES: usize = 100;
 /// The most pieces that one event can have.
 pub(crate) const PIECES_MAX: usize = 1 + ATTACHMENT_BYTES_MAX.div_ceil(PIECE_BYTES);
-/// The upper half of a piece's timestamp. Its highest bit makes it invalid even in an import.
+/// The upper half of a piece's timestamp. Its highest bit is set, so the timestamp is invalid even for an imported
+/// event.
 const TAG: u64 = 0xDE7A_1150;
 
 pub(crate) const OTHER_ATTACHMENT: T = T::ExistsWithDifferentUserData128;
@@ -65,9 +66,11 @@ pub(crate) const MUST_NOT_LEAVE: T = T::PendingTransferHasDifferentLedger;
 )]
 #[repr(C)]
 pub struct Terms {
-    /// The debit account and the credit account, each only if it has a condition on its version. If neither has one,
-    /// the two values may instead be the key and the fingerprint of a [note](Events::transfer_after_note) that must
-    /// exist.
+    /// The debit account and the credit account. Each is set only if the transfer has a condition on that account's
+    /// version.
+    ///
+    /// Without such conditions, the two values may instead be the key and the fingerprint of a
+    /// [note](Events::transfer_after_note) that must exist.
     pub accounts: [U128; 2],
     pub(crate) versions: [U64; 2],
     /// Random bytes, from which the key of an account's attachment is derived.
@@ -129,7 +132,7 @@ impl Content {
         piece.as_mut_bytes()[120..124].copy_from_slice(&self.bytes[96..]);
     }
 
-    /// Returns the terms and the attachment that these contents hold together.
+    /// Joins the contents of several pieces, and returns the terms and the attachment that they hold.
     pub(crate) fn join(all: impl Iterator<Item = Self>) -> (Terms, Vec<u8>) {
         let (mut terms, mut attachment) = (Terms::default(), Vec::new());
         for Self { bytes, length } in all {
@@ -252,18 +255,21 @@ pub enum Subject {
     /// A check of permission. The lookup returns an empty result if the caller may read the key's ledger, and no result
     /// otherwise.
     Readable,
-    /// The timestamp of the newest row of the group whose loss an operator has accepted.
+    /// The timestamp of the group's newest lost row. Only losses that an operator has accepted count.
     LastLoss,
-    /// The [ranges of history](crate::value_dates) in which the account with this id has value dates far from their
-    /// booking. They are returned in place of an attachment, and are not found if there are none.
+    /// The [ranges of history](crate::value_dates) in which this account has value dates far from their booking times.
+    /// The result holds the ranges in place of an attachment.
+    ///
+    /// The lookup finds nothing if there are no such ranges.
     DistantDates,
-    /// A hash of the set of ledgers that the caller may read, in place of a timestamp. It is 0 for all ledgers.
+    /// A hash of the set of ledgers that the caller may read, or 0 if the caller may read all. The result holds it in
+    /// place of a timestamp.
     ReadRights,
-    /// The [state](crate::ledger_state) of the ledger with this number, in place of an attachment. The ledger's own group
-    /// has it.
+    /// The [state](crate::ledger_state) of the ledger with this number. The result holds it in place of an attachment.
+    /// Only the ledger's own group has the state.
     LedgerState,
-    /// The [zones](crate::value_dates) of the account with this id, in place of an attachment. They are not found if it
-    /// has few distant value dates.
+    /// The [zones](crate::value_dates) of the account with this id. The result holds them in place of an attachment.
+    /// The lookup finds nothing if the account has few distant value dates.
     DateZones,
 }
 
@@ -288,8 +294,10 @@ impl Subject {
     }
 }
 
-/// An event of `put_attachments`: a piece, or the event that the pieces before it belong to. An event that is not a
-/// piece has the [`Subject`] in `code`, and the ledger whose rights apply in `user_data_32`.
+/// An event of `put_attachments`. It is either a piece, or the event to which the preceding pieces belong.
+///
+/// In the second case, `code` holds the [`Subject`], and `user_data_32` holds the ledger in which the caller needs the
+/// right.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct AttachmentEvent(pub Transfer);
@@ -348,8 +356,10 @@ impl Events {
         );
     }
 
-    /// Adds an event of `create_transfers` that fails as malformed unless its group already has this note. The note and
-    /// the transfer can therefore be sent without waiting in between. Conditions on versions are left out.
+    /// Adds an event of `create_transfers` that fails as malformed unless its group already has this note. A client can
+    /// therefore send the transfer without waiting for the note's reply.
+    ///
+    /// Any conditions on account versions are ignored.
     pub fn transfer_after_note(
         &mut self,
         transfer: &Transfer,
@@ -414,17 +424,21 @@ impl Events {
         );
     }
 
-    /// Adds the event of `put_attachments` that defines a ledger. It can have another currency than the stored one only
-    /// if it `copies_correction` that the ledger's own group has made in its [state](crate::ledger_state). Readers
-    /// take the currency from that state, and never from the copy.
+    /// Adds the event of `put_attachments` that defines a ledger. The currency may differ from the stored one only if
+    /// `copies_correction` is true.
+    ///
+    /// The event then copies a correction that the ledger's own group has made in the ledger's
+    /// [state](crate::ledger_state). Readers take the currency from that state, and never from the copy.
     pub fn definition(&mut self, definition: &LedgerDefinition, copies_correction: bool) {
         let mut owner = Transfer::new(definition.ledger.into(), 0, Subject::Ledger as u16);
         owner.user_data_64.set(copies_correction.into());
         self.push(&owner, &Terms::default(), &definition.encode(), 0);
     }
 
-    /// Adds the event of `put_attachments` that writes a note about a transfer. The note needs the same right as that
-    /// transfer, and if the caller lacks it, the audit trail records a refusal of that transfer.
+    /// Adds the event of `put_attachments` that writes a note about a transfer. Writing the note needs the same right
+    /// as creating that transfer.
+    ///
+    /// If the caller lacks the right, the audit trail records a refusal of the transfer.
     pub fn note(&mut self, key: u128, about: &Transfer, bytes: &[u8]) {
         let owner = Transfer {
             debit_account_id: about.debit_account_id,
@@ -440,7 +454,8 @@ impl Events {
 }
 
 /// Returns the key of a note that concerns the whole cluster instead of one ledger. Every client may read such a note.
-/// To write it, a client must have the right to read all ledgers, as it must for a reconciliation.
+///
+/// Writing the note needs the right to read all ledgers, which a reconciliation needs too.
 #[must_use]
 pub fn cluster_note_key(purpose: &str, subject: u128) -> u128 {
     let hash = blake3::derive_key(purpose, &subject.to_le_bytes());
@@ -450,7 +465,7 @@ pub fn cluster_note_key(purpose: &str, subject: u128) -> u128 {
 /// The keys from this one on are those of [`cluster_note_key`].
 pub(crate) const CLUSTER_NOTE_KEY_MIN: u128 = u128::MAX << 64;
 
-/// Returns the fields that a note's event has kept of the transfer that was given to [`Events::note`].
+/// Returns those fields of the transfer passed to [`Events::note`] that the note's event stores.
 pub(crate) fn noted_transfer(note: &Transfer) -> Transfer {
     let code = note.user_data_64.get() as u16;
     Transfer::new(note.pending_id.get(), note.user_data_32.get(), code)
@@ -458,7 +473,7 @@ pub(crate) fn noted_transfer(note: &Transfer) -> Transfer {
         .with_amount(note.amount.get())
 }
 
-/// Returns one result for each event of a write, from the results of the events and of their pieces.
+/// Merges the results of each event and of its pieces, and returns one result per event.
 #[must_use]
 pub fn fold(mut results: &[CreateResult], counts: &[u32], has_accounts: bool) -> Vec<CreateResult> {
     let own = |count: &u32| {
@@ -476,7 +491,7 @@ pub fn fold(mut results: &[CreateResult], counts: &[u32], has_accounts: bool) ->
     counts.iter().map_while(own).collect()
 }
 
-/// Translates the status of a piece. Returns `None` if it means the same as for any event.
+/// Translates the status of a piece into a status about details. Returns `None` if the status has its ordinary meaning.
 fn meaning(piece: &CreateResult, has_accounts: bool) -> Option<DetailStatus> {
     use DetailStatus as D;
     if has_accounts {

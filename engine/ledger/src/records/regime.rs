@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::transaction::Framed;
 
-/// The size in bytes after which a reply of `get_trail` takes no further record.
+/// Once a reply of `get_trail` has this many bytes, no further record is added.
 pub(crate) const TRAIL_PAGE_BYTES: usize = 64 << 10;
 
 /// The beginning of the reply to `get_rules`. The record of the requested version follows it.
@@ -40,13 +40,15 @@ pub struct RulesState {
 }
 
 impl RulesState {
-    /// The body of `get_rules` that requests the policy in force and then the waiting one, each after its
-    /// length in four bytes. They are in memory, whereas the records of their versions may be in old history.
+    /// The body of `get_rules` that requests the active policy and then the policy that awaits activation. In the
+    /// reply, a four-byte length precedes each.
+    ///
+    /// Both are in memory, whereas the audit records of their versions may be in old history.
     pub const ACTIVE_POLICIES: u64 = 1 << 63;
 }
 
-/// The whole reply to `get_rules` or `get_trail` if the requested record is among the rows whose loss an operator
-/// has accepted.
+/// The whole reply to `get_rules` or `get_trail` if the requested record is lost, and an operator has accepted the
+/// loss.
 pub const RECORD_LOST: &[u8] = &[0];
 
 /// The body of `get_trail`, which returns records from the newest to the oldest.
@@ -85,9 +87,11 @@ impl TrailFilter {
     }
 }
 
-/// Returns the id under which the audit record of a refusal is found. A refused transfer uses its own
-/// id, which can never be used again. Other events get a hash of their id, because that id stays usable
-/// or belongs to another table or region.
+/// Returns the id under which the audit record of a refusal is found. For a refused transfer, this is the transfer's
+/// own id, which can never be used again.
+///
+/// For any other event it is a hash of the event's id, because that id stays usable or belongs to another table or
+/// region.
 pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
     let seed = match subject {
         Subject::Transfer | Subject::Resolution => return id,
@@ -101,7 +105,7 @@ pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
     xxh3_128_with_seed(&id.to_le_bytes(), seed) & !3 | 1
 }
 
-/// One subject for each of the keys that [`refusal_key`] can give an id.
+/// [`refusal_key`] can derive several keys from one id. This list has one subject for each of those keys.
 pub(crate) const KEYED_SUBJECTS: [Subject; 4] = [
     Subject::Transfer,
     Subject::Outgoing,

@@ -41,8 +41,8 @@ pub(crate) struct Record {
     pub(crate) gate: u64,
     pub(crate) partner: u64,
     pub(crate) groups: u16,
-    /// The hash of the group's events, if the transaction has had an intent, and otherwise 0. After a
-    /// void, it is the fingerprint of the chain's failed event, or 1 if no event is to blame.
+    /// The hash of the group's events if the transaction had an intent, and otherwise 0. After a void, it is the
+    /// fingerprint of the chain's failed event, or 1 if no event caused the void.
     pub(crate) events_hash: u64,
     /// The timestamps of the transaction's ended intent. It is `None` if the transaction uses
     /// reservations, whose rows show its state.
@@ -71,8 +71,8 @@ impl Record {
         self.gate == 0 && self.first_group >> 32 == 0
     }
 
-    /// The record that is assumed when a client's row already has the record's id. The group then
-    /// refuses the transaction.
+    /// The record that stands in when a client has already used the transaction's number as the id of another row. The
+    /// group then refuses the transaction.
     pub(crate) const FOREIGN: Self = Self {
         refusal: Some((0, CreateTransferStatus::IdAlreadyFailed.number())),
         first_group: 0,

@@ -1,4 +1,4 @@
-//! The part of filters and results that is needed to merge the replies of several groups.
+//! The fields of filters and results that are needed to merge the replies of several groups.
 
 use std::mem::offset_of;
 

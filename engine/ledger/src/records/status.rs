@@ -65,9 +65,9 @@ statuses! {
         LinkedEventFailed = 1, "linked_event_failed";
         /// The last event of the request has the flag `linked`, so its chain has no end.
         LinkedEventChainOpen = 2, "linked_event_chain_open";
-        /// The request's first event is imported, this one is not.
+        /// The request's first event is imported, but this event is not.
         ImportedEventExpected = 22, "imported_event_expected";
-        /// This event is imported, the request's first is not.
+        /// This event is imported, but the request's first event is not.
         ImportedEventNotExpected = 23, "imported_event_not_expected";
         /// The timestamp is not 0. Only an imported event may set its timestamp.
         TimestampMustBeZero = 3, "timestamp_must_be_zero";
@@ -128,9 +128,9 @@ statuses! {
         LinkedEventFailed = 1, "linked_event_failed";
         /// The last event of the request has the flag `linked`, so its chain has no end.
         LinkedEventChainOpen = 2, "linked_event_chain_open";
-        /// The request's first event is imported, this one is not.
+        /// The request's first event is imported, but this event is not.
         ImportedEventExpected = 56, "imported_event_expected";
-        /// This event is imported, the request's first is not.
+        /// This event is imported, but the request's first event is not.
         ImportedEventNotExpected = 57, "imported_event_not_expected";
         /// The timestamp is not 0. Only an imported event may set its timestamp.
         TimestampMustBeZero = 3, "timestamp_must_be_zero";
@@ -259,10 +259,10 @@ statuses! {
         OverflowsCredits = 52, "overflows_credits";
         /// The transfer's expiry time would exceed the largest timestamp, 2^63 - 1.
         OverflowsTimeout = 53, "overflows_timeout";
-        /// The debit account's debits would exceed its credits by more than it allows. The
+        /// The debit account's debits would exceed its credits by more than its credit limit, if it has one. The
         /// transfer's id cannot be used again.
         ExceedsCredits = 54, "exceeds_credits";
-        /// The credit account's credits would exceed its debits by more than it allows. The
+        /// The credit account's credits would exceed its debits by more than its credit limit, if it has one. The
         /// transfer's id cannot be used again.
         ExceedsDebits = 55, "exceeds_debits";
         /// The group has reached its limit of unresolved pending transfers. TigerBeetle does not
@@ -289,7 +289,7 @@ statuses! {
         IdAlreadyTaken = 36, "id_already_taken";
         /// The id is taken by a change of another account's limit.
         ExistsWithDifferentAccountId = 37, "exists_with_different_account_id";
-        /// The id is taken by a change to a different amount.
+        /// The id is taken by a change that sets a different limit.
         ExistsWithDifferentAmount = 39, "exists_with_different_amount";
         /// An identical change exists already. The limit may have been changed again since then.
         Exists = 46, "exists";
@@ -328,9 +328,10 @@ statuses! {
         MustHaveTheSameLedgerAsAccount = 24, "must_have_the_same_ledger_as_account";
         /// No version of the rules names this mark, or no rule with a total has this name.
         NameNotFound = 1005, "name_not_found";
-        /// An amendment that sets or removes a mark (a label such as `frozen`) on an owner of accounts is sent to every
-        /// group in turn. Some groups have applied it, and then another has refused it. The client derives this status
-        /// from the groups' answers, and no group returns it.
+        /// Only some groups have applied the amendment, because a later group refused it.
+        ///
+        /// This can happen to a mark (a label such as `frozen`) on an owner of accounts, which the client sends to
+        /// every group in turn. The client derives this status from the groups' answers, and no group returns it.
         PartlyMade = 1009, "partly_made";
     }
 }
@@ -341,13 +342,13 @@ statuses! {
     PutRulesStatus {
         /// The group has accepted the version.
         Created = 0xFFFF_FFFF, "created";
-        /// The body is no version of the rules.
+        /// The body is not a valid version of the rules.
         Malformed = 4, "malformed";
         /// This version is the group's newest already.
         Exists = 46, "exists";
-        /// The version's number is not the one after that of the group's newest.
+        /// The version's number does not directly follow the number of the group's newest version.
         NotTheNextVersion = 1006, "not_the_next_version";
-        /// Fewer than two approvers of the version before have signed this one.
+        /// Fewer than two of the previous version's approvers have signed this version.
         TooFewSignatures = 1007, "too_few_signatures";
         /// This version and the earlier ones together name more than 32 marks.
         TooManyMarks = 1008, "too_many_marks";
@@ -364,7 +365,7 @@ statuses! {
         /// The attachment is too long, the value date is out of range, or a condition is on an
         /// account that the transfer does not name.
         MalformedDetails = 1016, "malformed_details";
-        /// The id is taken by an event that differs only in its details, and has another attachment.
+        /// The id is taken by an account or a transfer that has the same fields but another attachment.
         ExistsWithDifferentAttachment = 1010, "exists_with_different_attachment";
         /// The id is taken by a transfer that differs only in its value date.
         ExistsWithDifferentValueDate = 1011, "exists_with_different_value_date";
@@ -394,7 +395,7 @@ statuses! {
         AccountNotFound = 21, "account_not_found";
         /// The same bytes are stored already.
         Exists = 46, "exists";
-        /// Other bytes are stored, which this write must not replace.
+        /// Different bytes are already stored, and this write may not replace them.
         ExistsWithDifferentAttachment = 1010, "exists_with_different_attachment";
         /// The ledger is defined with another scale.
         ScaleMustNotChange = 1018, "scale_must_not_change";
@@ -404,7 +405,8 @@ statuses! {
         Full = 1002, "full";
         /// The period that is to be closed has not ended yet.
         PeriodNotOver = 1021, "period_not_over";
-        /// An open chain over several groups may still book what the change would forbid. Send it again.
+        /// An open cross-group transaction may still book something that the change would forbid. Send the change
+        /// again.
         TryAgain = 1022, "try_again";
     }
 }
@@ -435,7 +437,8 @@ impl CreateTransferStatus {
 )]
 #[repr(C)]
 pub struct CreateResult {
-    /// The object's own timestamp if it was created or existed, else the time when it was refused.
+    /// The timestamp of the account, transfer or limit if it was created or already existed. Otherwise it is the time
+    /// at which the event was refused.
     pub timestamp: U64,
     /// A [`CreateAccountStatus`] or [`CreateTransferStatus`], by number.
     pub status: U32,

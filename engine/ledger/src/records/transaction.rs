@@ -20,8 +20,8 @@
 //!   `resolve` ends it. Its `pending_id` is the id that the posted transfer will have, and no other
 //!   transfer can use that id in the meantime.
 //! - Resolving a reserved transaction cannot fail.
-//! - A group stores `first_group` and returns it unchanged. It is interpreted only by coordinators, and
-//!   by the *resolvers* that finish abandoned transactions.
+//! - A group stores `first_group` and returns it unchanged. That value is interpreted only by coordinators, and by the
+//!   *resolvers* that finish abandoned transactions.
 //!
 //! From format level 5 on, a request with a [`Context`] creates an *intent*, which holds the events
 //! without executing them. These rules then apply:
@@ -29,8 +29,8 @@
 //! - The events may have any flags, and are stored exactly as they were sent.
 //! - If an event violates a rule, the state is still "reserved", and the answer has the event's
 //!   index and status as the group's *failure*. Such a transaction can only be voided.
-//! - A transaction's record answers only for the events that it was created for. Other events under
-//!   the same number get [`NUMBER_TAKEN`].
+//! - A transaction's record applies only to the events for which it was created. Other events under the same number get
+//!   [`NUMBER_TAKEN`].
 //! - If the result depends on another open transaction, the group answers "busy" with the status
 //!   [`HELD`].
 //! - If the deciding group (the *decider*) is in another cluster, the chain's first group in the
@@ -143,7 +143,8 @@ pub struct Reserve {
     pub reserved: [u8; 28],
 }
 
-/// The facts about a whole chain that each of its groups records. They are zero for a reservation.
+/// The facts about a whole chain, which each of the chain's groups records. They are all zero if the transaction uses
+/// reservations.
 #[derive(
     Clone,
     Copy,
@@ -169,8 +170,8 @@ pub struct Context {
     pub partner: U64,
     /// A combination of [`Self::GATE`] and the constants after it.
     pub flags: U16,
-    /// The number of groups that have events of a payment between regions, or of a transaction that creates a chain of
-    /// accounts in several groups. Otherwise it is 0.
+    /// The number of groups that have events of the transaction. It is set only for a payment between regions and for a
+    /// chain that creates accounts in several groups. Otherwise it is 0.
     pub groups: U16,
 }
 
@@ -179,7 +180,7 @@ pub const ID_INTENDED: u8 = 1;
 /// The answer of `check_account_ids` for the id of an account.
 pub const ID_EXISTS: u8 = 2;
 
-/// A chain reports when it began to wait in ticks of 2^25 ns, or 34 ms. The count wraps after `TICKS`.
+/// The time at which a chain began to wait is reported in ticks of 2^25 ns, or 34 ms. The count wraps after `TICKS`.
 const TICK_BITS: u32 = 25;
 const TICKS: u64 = (1 << 10) - 1;
 
@@ -196,29 +197,30 @@ impl Context {
     pub const ACCOUNTS: u16 = 1 << 2;
     /// The first event of the client's batch has the flag `imported`, so all events need it.
     pub const IMPORTS: u16 = 1 << 3;
-    /// The previous part in the request comes earlier in the client's batch, and must not be overtaken.
-    /// This part is therefore answered "busy" if that one must wait or, from format level 6 on, if that
-    /// one was voided or its ledger has moved.
+    /// The previous part in the request comes earlier in the client's batch, and must not be overtaken. This part is
+    /// therefore answered "busy" if the previous part must wait.
+    ///
+    /// From format level 6 on, it is also answered "busy" if the previous part was voided or that part's ledger has
+    /// moved.
     pub const FOLLOWS: u16 = 1 << 4;
 
-    /// All other groups have reserved, and this one decides. From format level 6 on, it may then post
-    /// its events at once. The flag counts only together with [`Self::AT_HOME`].
+    /// All other groups have reserved, and this one decides. From format level 6 on, this group may then post its
+    /// events at once. The flag counts only together with [`Self::AT_HOME`].
     pub const LAST_AGENT: u16 = 1 << 15;
 
     /// The bits of the flags that [`Self::waiting_since`] sets.
     pub const WAITING: u16 = (TICKS as u16) << 5;
 
-    /// Returns the context with a request to add the chain to its accounts' wait queues, as having
-    /// waited since this timestamp. Bits 5 to 14 of the flags have that time, coarsely and modulo
-    /// 34 s.
+    /// Returns a context that asks the group to add the chain to its accounts' wait queues, as if it had waited since
+    /// this timestamp. Bits 5 to 14 of the flags store that time, coarsely and modulo 34 s.
     #[must_use]
     pub fn waiting_since(mut self, timestamp: u64) -> Self {
         self.flags |= (1 + ((timestamp >> TICK_BITS) % TICKS) as u16) << 5;
         self
     }
 
-    /// Returns the time since which the chain has waited, if it is to join the queues. Another
-    /// group's clock may be ahead of `now`.
+    /// If the chain asks to join the wait queues, returns the time since which it has waited. That time may come from a
+    /// group whose clock is ahead of `now`.
     pub(crate) fn waits_since(&self, now: u64) -> Option<u64> {
         let tick = (u64::from(self.flags.get() >> 5) & TICKS).checked_sub(1)?;
         let latest = (now >> TICK_BITS) + TICKS / 16;
@@ -240,7 +242,9 @@ impl Reserve {
     }
 
     /// Returns the same request, in which this many transfers for other regions follow the group's own events. The
-    /// group judges them by its rules, and the index of a failed one continues after those of its own events.
+    /// group checks these transfers against its rules.
+    ///
+    /// In an answer, they are numbered after the group's own events.
     #[must_use]
     pub fn with_outgoing(mut self, outgoing: u16) -> Self {
         self.events
@@ -305,7 +309,7 @@ impl Resolve {
     /// retried.
     pub const FOLLOWS: u8 = 1 << 2;
 
-    /// Returns the request with exactly these flags, which only intents heed.
+    /// Returns the request with exactly these flags. The flags affect only transactions that use intents.
     #[must_use]
     pub const fn with_flags(mut self, flags: u8) -> Self {
         self.reserved[8] = flags;
@@ -380,9 +384,10 @@ pub struct Answer {
     /// time of the void or of this answer. If an intent was voided because its event failed with
     /// `exists`, it is the timestamp of the existing transfer or account.
     pub timestamp: U64,
-    /// If the state is `Reserved`, the deciding group that the reservation recorded. If it is
-    /// `Posted` or `Void`, the fingerprint that the other groups need; see [`Resolve::reserved`].
-    /// If the answer to a [`TELL`] is `Unknown`, the time of the last row whose loss the group has
+    /// The meaning depends on the state. If it is `Reserved`, this is the deciding group that the reservation recorded.
+    ///
+    /// If it is `Posted` or `Void`, the fingerprint that the other groups need; see [`Resolve::reserved`]. If the
+    /// answer to a [`TELL`] is `Unknown`, the time of the group's last lost row, among the losses that an operator has
     /// accepted. Otherwise it is zero.
     pub first_group: U64,
 }
@@ -502,8 +507,9 @@ const _: () = assert!(size_of::<Reserve>() == 64 && size_of::<Resolve>() == 48);
 const _: () = assert!(size_of::<Answer>() == 32 && size_of::<OpenFilter>() == 32);
 const _: () = assert!(size_of::<OpenTransaction>() == 32);
 
-/// The value of [`Answer::skipped`] for a prepared transaction in a group that has taken part in a split. A coordinator
-/// that knows of only one group thus learns that it has to check the ids in the others.
+/// The value of [`Answer::skipped`] for a prepared transaction in a group that has taken part in a split.
+///
+/// It tells a coordinator that knows of only one group that there are others, in which the ids must be checked too.
 pub const HAS_SIBLINGS: u32 = 1;
 
 /// The value of [`Resolve::posts`] that only returns the state and changes nothing.
@@ -530,7 +536,7 @@ pub const HELD: u32 = 1101;
 /// The status of a [`State::Refused`] answer if the record under this number is for other events.
 pub const NUMBER_TAKEN: u32 = 1102;
 
-/// The status of a void after which the chain takes another attempt. Clients never see it.
+/// The status of a void after which the coordinator attempts the chain again. Clients never see it.
 pub const RESTARTED: u32 = 1103;
 
 /// The status of a [`State::Busy`] answer if an earlier part must wait; see [`Context::FOLLOWS`].

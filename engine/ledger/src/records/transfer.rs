@@ -76,7 +76,7 @@ pub struct Transfer {
 
 const _: () = assert!(size_of::<Transfer>() == 128 && align_of::<Transfer>() == 1);
 
-/// The number of nanoseconds in a second, which is the unit of [`Transfer::timeout`].
+/// The number of nanoseconds in a second. [`Transfer::timeout`] counts in seconds.
 pub const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 impl Transfer {
@@ -125,16 +125,15 @@ impl Transfer {
         self
     }
 
-    /// Returns the same transfer as a reservation that expires after so many seconds, or never if
-    /// that is 0.
+    /// Returns the transfer as a pending transfer that expires after this many seconds, or never if the number is 0.
     #[must_use]
     pub fn pending(mut self, timeout_seconds: u32) -> Self {
         self.timeout = timeout_seconds.into();
         self.with_flags(TransferFlags::PENDING)
     }
 
-    /// Returns the same transfer as the one that posts a reservation. It posts the full amount
-    /// unless [`Self::with_amount`] is called afterwards.
+    /// Returns the transfer as a post of this pending transfer. It posts the full amount unless [`Self::with_amount`]
+    /// is called afterwards.
     #[must_use]
     pub fn posting(mut self, pending_id: u128) -> Self {
         self.pending_id = pending_id.into();
@@ -142,7 +141,7 @@ impl Transfer {
             .with_flags(TransferFlags::POST_PENDING_TRANSFER)
     }
 
-    /// Returns the same transfer as the one that voids a reservation.
+    /// Returns the transfer as a void of this pending transfer.
     #[must_use]
     pub fn voiding(mut self, pending_id: u128) -> Self {
         self.pending_id = pending_id.into();

@@ -5,7 +5,8 @@
 //! reply     time 8, next 8, then TrialLines
 //! ```
 //!
-//! The pages go through the accounts in the order of their creation, so a position is a timestamp.
+//! The pages go through the accounts in the order of their creation, so a page's start position (`from`, `next`) is an
+//! account's timestamp.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -13,7 +14,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::records::cut::{GroupCut, Span};
 use crate::records::transaction::Framed;
 
-/// The most lines of one page.
+/// The maximum number of lines on one page.
 pub const LINES_MAX: u32 = 16_000;
 
 /// A trial balance that is read page by page from one group.
@@ -26,7 +27,7 @@ pub struct TrialBalance {
     pub ledger: u32,
     /// True if each account gets a line, and false if each code of each ledger gets one.
     pub by_account: bool,
-    /// The most lines of a page.
+    /// The maximum number of lines on a page.
     pub limit: u32,
     /// The position of the next page, or `None` after the last one.
     pub from: Option<u64>,
@@ -59,8 +60,10 @@ impl TrialBalance {
         Some([head.as_bytes(), self.cut.late.as_bytes()].concat())
     }
 
-    /// Moves past a page and returns its lines, or `None` if the reply is no page. The lines are sorted by ledger,
-    /// code and account. A code may have a line on several pages, and a page may be empty although others follow.
+    /// Parses a page, advances to the next one, and returns the page's lines. Returns `None` if the reply is malformed.
+    /// The lines are sorted by ledger, code and account.
+    ///
+    /// A code may have a line on several pages, and a page may be empty although others follow.
     pub fn answered<'a>(&mut self, reply: &'a [u8]) -> Option<&'a [TrialLine]> {
         let (head, lines) = ReplyHead::ref_from_prefix(reply).ok()?;
         let lines = <[TrialLine]>::ref_from_bytes(lines).ok()?;

@@ -1,10 +1,12 @@
-//! Bounds on an account's value dates, which say where a statement by value date finds its transfers.
+//! Bounds on an account's value dates. They tell which parts of the history must be read for an account statement that
+//! is ordered by value date.
 //!
-//! The history is in the order of booking. Most value dates lie near their booking, so one *spread* for the whole
-//! history covers them. A distant date would widen that spread for ever, and every statement would read years of
-//! transfers. Distant dates are therefore covered by a few *stretches* of the history, each with a spread of its own.
+//! The history is ordered by booking time. A *spread* is the largest distance between value dates and their booking
+//! times. Most value dates lie near their booking times, so one spread covers them for the whole history. A single
+//! distant date would widen that spread permanently, and every statement would then read years of transfers. Distant
+//! dates are therefore covered by a few *stretches* (ranges of booking times), each with its own spread.
 //!
-//! An account with many distant dates also has *zones*, which narrow those bounds and have sums.
+//! An account with many distant dates also has *zones*, which give tighter bounds and hold the sums of their transfers.
 
 use std::ops::RangeInclusive;
 
@@ -55,8 +57,8 @@ impl Spread {
     }
 }
 
-/// A range of booking times, from `first` to `last`, and a bound on how far the value dates of its transfers lie from
-/// them. It is unused if `last` is 0.
+/// A range of booking times from `first` to `last`, with the spread of the value dates in that range. The stretch is
+/// unused if `last` is 0.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Stretch {
@@ -74,8 +76,8 @@ impl Stretch {
         }
     }
 
-    /// Returns a measure of the needless reads that the stretch causes. Its length says how much a statement reads,
-    /// and its spread says how many statements do.
+    /// Returns a measure of the needless reads that the stretch causes. The longer the stretch, the more rows a
+    /// statement reads. The wider its spread, the more statements must read it.
     fn cost(self) -> i128 {
         let [before, after] = self.spread.0.map(|seconds| i128::from(seconds.get()));
         i128::from(self.last.get().abs_diff(self.first.get())) * (before + after)
@@ -88,8 +90,8 @@ impl Stretch {
 pub(crate) struct Stretches([Stretch; STRETCHES_MAX]);
 
 impl Stretches {
-    /// Extends the stretches to cover another transfer. If all are in use, it merges the two whose union causes the
-    /// fewest needless reads.
+    /// Extends the stretches to cover another transfer. If all stretches are in use, it merges the two whose union
+    /// causes the fewest needless reads.
     pub(crate) fn add(&mut self, booked: u64, spread: Spread) {
         let new = Stretch {
             first: booked.into(),
@@ -113,7 +115,7 @@ impl Stretches {
     }
 }
 
-/// The bounds that tell in which parts of the history an account's transfers with given value dates can be.
+/// Bounds that tell which parts of the history can contain an account's transfers with given value dates.
 #[derive(Clone, Debug, Default)]
 pub struct ValueDates {
     /// The spread of the near value dates, in nanoseconds.
@@ -135,7 +137,8 @@ impl ValueDates {
         }
     }
 
-    /// Adds the attachment in the details of [`Subject::DateZones`](crate::pieces::Subject::DateZones).
+    /// Adds the zones that a lookup of [`Subject::DateZones`](crate::pieces::Subject::DateZones) has returned as its
+    /// attachment.
     #[must_use]
     pub fn with_zones(self, zones: &[u8]) -> Self {
         let zones = <[Zone]>::ref_from_bytes(zones).unwrap_or_default().to_vec();
@@ -161,8 +164,10 @@ impl ValueDates {
         })
     }
 
-    /// Returns the earliest period within `booked` that may have transfers which were booked on one side of `time` and
-    /// take effect on the other. It may leave out those that count in [`Self::crossing_sums`] until the end of `booked`.
+    /// Returns the earliest period within `booked` that may contain *crossing* transfers. Such a transfer was booked
+    /// before `time` and takes effect after it, or the reverse.
+    ///
+    /// The result may skip transfers that [`Self::crossing_sums`] already counts up to the end of `booked`.
     #[must_use]
     pub fn next_crossing(
         &self,
@@ -175,8 +180,10 @@ impl ValueDates {
         })
     }
 
-    /// Returns what the zones until the booking time `until` add to the debits and the credits that were booked until
-    /// `time`, if transfers count by value date. The sums are modulo 2^128.
+    /// Returns the corrections that turn the debits and credits booked up to `time` into debits and credits by value
+    /// date. Only the zones up to the booking time `until` contribute.
+    ///
+    /// The sums are modulo 2^128.
     #[must_use]
     pub fn crossing_sums(&self, time: u64, until: u64) -> [u128; 2] {
         [0, 1].map(|side| {
@@ -195,8 +202,10 @@ impl ValueDates {
             && zone.is_some_and(|zone| zone.first <= booked && zone.factor(time, until).is_some())
     }
 
-    /// Shortens a range of dates, as far as the zones prove that it keeps its first `count` transfers, or its last ones
-    /// if it `is_reversed`. Only transfers that were booked until `until` count.
+    /// Shortens a range of value dates so that it still contains its first `count` transfers, or its last `count` if
+    /// `is_reversed`. The zones determine how far that is safe.
+    ///
+    /// Only transfers that were booked up to `until` count.
     #[must_use]
     pub fn narrowed(
         &self,
@@ -230,7 +239,8 @@ impl ValueDates {
         self.zones.partition_point(|zone| zone.last < booked)
     }
 
-    /// Returns the earliest period in which the spreads allow such value dates, without the zones that are not wanted.
+    /// Returns the earliest period that, according to the spreads, may contain such value dates. It skips the zones
+    /// that the caller does not want.
     fn next_within(
         &self,
         first: u64,
@@ -243,7 +253,7 @@ impl ValueDates {
             start..=end.min(last.saturating_add(before)).min(*booked.end())
         };
         let zones = &self.zones[..];
-        // No distant date was booked between two zones either.
+        // The gap between two zones contains no distant value date, so it can be skipped too.
         let with_gaps = |at: usize| {
             let (earlier, later) = (zones[..at].last(), zones.get(at + 1));
             earlier.map_or(zones[at].first.get(), |one| {
@@ -274,7 +284,7 @@ mod tests {
     const DAY: u64 = 24 * 3_600 * NANOS_PER_SECOND;
     const YEAR: u64 = 365 * DAY;
 
-    /// Returns the bounds on transfers that are given by their booking times and their value dates.
+    /// Returns the bounds for these transfers, each of which is a booking time and a value date.
     fn bounds(transfers: &[(u64, u64)]) -> ValueDates {
         let (mut near, mut distant) = (Spread::new_zeroed(), Stretches::new_zeroed());
         for &(booked, value_date) in transfers {
@@ -286,7 +296,7 @@ mod tests {
         ValueDates::new(near.nanoseconds(), distant.as_bytes())
     }
 
-    /// Returns the transfers that a statement from `first` to `last` reads, or else the balance at `last`.
+    /// Returns the transfers that must be read for a statement from `first` to `last`, or for the balance at `last`.
     fn read(transfers: &[(u64, u64)], first: u64, last: u64) -> Vec<(u64, u64)> {
         let (bounds, mut from, mut found) = (bounds(transfers), 1, Vec::new());
         let next = |from: u64| match first <= last {

@@ -1,7 +1,7 @@
 //! Sorts index entries with equal hashes by id when chapter indexes are merged.
 //!
-//! An entry holds only a hash, so sorting by id can require reading old rows. This module reads as
-//! few as possible.
+//! An entry holds only a hash, so sorting by id can require reading old rows. This module reads as few rows as
+//! possible.
 //!
 //! - Colliding entries from one lower index are already sorted, and the id ranges in the footers
 //!   give the order of most others. If ids increase over time, hardly any row is read.

@@ -54,14 +54,15 @@ impl IndexMerge {
         }
     }
 
-    /// Returns whether ids increase from chapter to chapter, so that hardly any must be read.
+    /// Returns whether ids increase from chapter to chapter, so that hardly any id must be read from a row.
     pub(crate) fn ids_rise(&self, shape: Shape) -> bool {
         RowChapters::new(&self.row_chapters, self.row_bits, shape).rise()
     }
 
-    /// Takes one step of reading ahead the ids of colliding entries, and returns false if none was left.
-    /// The first steps find the collisions, one index slice each. The later steps read the ids, one
-    /// tier-0 chapter each.
+    /// Performs one step of reading ahead the ids of colliding entries. Returns false if no step was left. The first
+    /// steps find the collisions, one index slice each.
+    ///
+    /// The later steps read the ids, one tier-0 chapter each.
     pub(crate) fn read_ids(&mut self, shape: Shape, step: usize, entries: &mut IndexSlice) -> bool {
         let row_chapters = RowChapters::new(&self.row_chapters, self.row_bits, shape);
         match step.checked_sub(shape.slices()) {
@@ -93,7 +94,7 @@ impl IndexMerge {
         entries.join(shape, slice, lower, is_thinned.then_some(self.row_bits));
     }
 
-    /// Sorts entries with one hash by their ids.
+    /// Sorts entries that have the same hash by their ids.
     pub(crate) fn sort_collision(&mut self, shape: Shape, same: &mut [u64]) {
         let row_chapters = RowChapters::new(&self.row_chapters, self.row_bits, shape);
         self.collisions.sort(row_chapters, same);

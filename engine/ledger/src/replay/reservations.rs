@@ -68,8 +68,8 @@ impl Transacting<'_> {
         }
     }
 
-    /// Returns the answer for events that cannot be reserved now, because their ids are held or a
-    /// table is full.
+    /// Returns the answer if the events cannot be reserved now, because another transaction holds their ids or a table
+    /// is full.
     fn has_to_wait(&self, number: u128, own: &[Transfer]) -> Option<Answer> {
         let (books, open) = (&*self.books, &self.books.transactions);
         let busy = Answer::new(State::Busy, self.at.first);
@@ -227,7 +227,7 @@ impl Books {
         })
     }
 
-    /// Returns the state of a transaction that has made its reservations, as an answer at the time `now`.
+    /// Returns the answer that reports, at the time `now`, the state of a transaction that has made its reservations.
     pub(crate) fn state_of_reservations(&self, number: u128, record: &Record, now: u64) -> Answer {
         let (row, reservation) = self.stored(id(number, Part::Reservation, 0));
         match (reservation.id != 0).then(|| self.outcome(row)).flatten() {
@@ -249,8 +249,8 @@ impl Books {
         }
     }
 
-    /// Returns whether `is_later` holds for both the id of the void and the id of the post of a
-    /// transaction's first reservation.
+    /// Takes the two ids under which a transaction's first reservation would be voided or posted. Returns whether
+    /// `is_later` holds for both.
     pub(crate) fn ended_later(&self, number: u128, is_later: impl Fn(u128) -> bool) -> bool {
         let post = || self.stored(id(number, Part::Reservation, 0)).1.pending_id;
         is_later(id(number, Part::Void, 0)) && is_later(post().get())

@@ -1,9 +1,9 @@
-//! The table with the details of accounts, in which an account without any has no entry.
+//! The table with the details of accounts, such as their attachments. An account without details has no entry.
 //!
-//! An account's attachment lies in rows of the history, which never change. So that it can still be erased,
-//! those rows are encrypted with a key that only this table has (crypto-shredding). The log and earlier
-//! snapshots have the key too, so the table also records each erasure: a node then purges its files, the stored
-//! copies are [redacted](crate::redaction), and a restore repeats the erasure.
+//! An account's attachment lies in rows of the history, which never change. To allow an erasure anyway, those rows are
+//! encrypted with a key that only this table has (crypto-shredding). The log and earlier snapshots have the key too, so
+//! the table also records each erasure. After an erasure, a node purges its files, the stored copies are
+//! [redacted](crate::redaction), and a restore repeats the erasure.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -79,7 +79,7 @@ pub(crate) struct AccountDetails {
     pub(crate) erasures: ByAccount<Erasure>,
     /// The latest time in `erasures`.
     pub(crate) erased_at: u64,
-    /// A number that rises whenever the table may have discarded a key. It is not replicated.
+    /// A counter that increases whenever the table may have discarded an encryption key. It is not replicated.
     pub(crate) discards: u64,
 }
 
@@ -114,8 +114,10 @@ impl AccountDetails {
         self.erased_at = self.erased_at.max(erasure.time.get());
     }
 
-    /// Notes that the log entry at `index` has changed an account's attachment. An erasure also applies to the keys in
-    /// its own entry, except for the key of the attachment that is in force after the entry.
+    /// Notes that the log entry at `index` has changed an account's attachment.
+    ///
+    /// An erasure also covers the keys in its own log entry, except for the key of the attachment that the account has
+    /// after that entry.
     pub(crate) fn bound_erasure(&mut self, account: u128, index: u64) {
         let entry = self.of(account);
         if let Some(mut erasure) = self.erasures.find(account)
@@ -126,15 +128,15 @@ impl AccountDetails {
         }
     }
 
-    /// Clears the log indexes of all erasures, because the state continues with another log.
+    /// Clears the log indexes of all erasures, because they refer to a log that this state no longer follows.
     pub(crate) fn leave_log(&mut self) {
         for row in 0..self.erasures.rows.len() {
             self.erasures.rows.get_mut(row).log_end = U64::ZERO;
         }
     }
 
-    /// Records the erasures from before the format level that keeps such records. Only those of accounts that have no
-    /// newer attachment can be recognized.
+    /// Adds records for the erasures that happened at a format level that kept no such records. An erasure can be
+    /// recognized only if the account has had no attachment since.
     pub(crate) fn record_earlier_erasures(&mut self) {
         for row in 0..self.entries.rows.len() {
             let entry = *self.entries.rows.get(row);
@@ -163,7 +165,7 @@ impl AccountDetails {
         }
     }
 
-    /// Removes the entries of the accounts for which `keep` is false, and thus their keys.
+    /// Removes the entries, including the encryption keys, of the accounts for which `keep` is false.
     pub(crate) fn retain(&mut self, keep: impl Fn(u128) -> bool) {
         self.discards += u64::from(self.changed_at > 0);
         self.distant_dates.retain(&keep);

@@ -1,15 +1,16 @@
 //! The table of accounts, with one row of two cache lines for each account, in order of creation.
 //!
-//! - Rows keep their numbers, except at a split. Otherwise only a failed chain removes rows, namely those that it added.
+//! - Rows keep their numbers, except at a split. Apart from splits, rows are removed only when a failed chain rolls
+//!   back the rows that it added.
 //! - Timestamps increase strictly from row to row.
 //! - The sum of an account's pending and posted debits never overflows, and neither does that of
 //!   its credits. Each transfer checks this first.
 //! - Rows may live in memory-mapped spill files, which the operating system pages in and out. In
 //!   that case a command first prefetches all rows that it needs, except those on recently used
 //!   pages.
-//! - Every write updates the rows' checksums. A row in a spill file is verified at each access, because
-//!   the kernel may have read it from the disk again. Rows in memory are verified by the scrub, and all
-//!   rows by a snapshot.
+//! - Every write updates the rows' checksums. A row in a spill file is verified at each access, because the kernel may
+//!   have read it from the disk again. A background scrub verifies the rows in memory, and writing a snapshot verifies
+//!   all rows.
 
 use core::ops::Range;
 use std::collections::BTreeSet;
@@ -40,7 +41,7 @@ pub(crate) struct Unwatched<'a> {
     pub(crate) checksums: &'a mut AccountChecksums,
 }
 
-/// The most ledgers that the table lists.
+/// The maximum number of distinct ledgers that the table keeps track of.
 const LEDGERS_LISTED: usize = 256;
 
 pub(crate) struct AccountTable {
@@ -211,7 +212,8 @@ impl AccountTable {
         rows.map(|row| (row, self.get(row)))
     }
 
-    /// Searches the segment around a row for a value in any field of user data; see [`SegmentIndex::search`].
+    /// Searches the segment that contains `row` for accounts with this value in any user-data field; see
+    /// [`SegmentIndex::search`].
     pub(crate) fn with_user_data(&self, row: usize, value: u128) -> Option<(Vec<usize>, usize)> {
         let hashes = |row| {
             let one = self.get(row);
@@ -250,8 +252,8 @@ impl AccountTable {
         self.checksums.change(row, self.rows.get_mut(row), write);
     }
 
-    /// Returns the rows for writing, unless a read or a snapshot in progress must see accounts before they
-    /// change, or each access must be verified.
+    /// Returns direct write access to the rows. Returns `None` if a read or a snapshot in progress must see accounts
+    /// before they change, or if each access must be verified.
     #[inline(always)]
     pub(crate) fn unwatched(&mut self) -> Option<Unwatched<'_>> {
         let is_unwatched = self.parked.is_empty() && !self.is_elsewhere();

@@ -1,5 +1,7 @@
-//! The active rules of a group: the version in force, the one that waits for its activation time,
-//! their *totals* (the running sums per customer that rules limit), and the end of the audit trail.
+//! The active rules of a group.
+//!
+//! They are the version in force and the version that awaits activation, their *totals* (the running sums per customer
+//! on which rules set limits), and the end of the audit trail.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -105,7 +107,7 @@ impl Permit {
         (self.ledgers(Right::Read)).is_none_or(|own| own.overlaps(ledgers))
     }
 
-    /// Returns a hash of the set of ledgers that the caller may read, or 0 if that has all.
+    /// Returns a hash of the set of ledgers that the caller may read, or 0 if the caller may read all ledgers.
     pub(crate) fn hash_of_readable(&self) -> u64 {
         let some = self.ledgers(Right::Read).filter(|own| !own.is_all());
         some.map_or(0, |own| {
@@ -155,8 +157,7 @@ pub(crate) struct RuleDecision {
     pub(crate) sites: u8,
     /// The transaction's transfers, in order, that count towards the rules' totals until it is posted or voided.
     pub(crate) counted: Vec<(Facts, Counted)>,
-    /// The sums that depend on the intent's outcome, each as its table's serial number and its
-    /// customer.
+    /// The sums that depend on the intent's outcome. Each is given as the serial number of its table and its customer.
     pub(crate) sums: Vec<(u32, u128)>,
     /// The transfers that the chain sends to other regions.
     pub(crate) outgoing: Vec<Facts>,
@@ -223,8 +224,8 @@ pub(crate) struct ActiveRules {
     /// The current command's posts of transfers that a rule held. They stay here until the audit trail
     /// records them.
     pub(crate) releases: Vec<Change>,
-    /// The number of sites to which the log must be replicated before any answer produced since the
-    /// last `take_sites` is sent.
+    /// The number of sites to which the log must be replicated before answers are sent. It applies to all answers since
+    /// the last `take_sites`.
     pub(crate) sites: u8,
 }
 
@@ -303,7 +304,8 @@ impl ActiveRules {
         }
     }
 
-    /// Begins a caller's command, or continues it under a version that has just come into force.
+    /// Begins a command on behalf of a caller. It is also called within a command, when a new version of the rules has
+    /// just come into force.
     pub(crate) fn act_for(&mut self, caller: Caller) {
         self.acting = Some(Acting {
             caller,

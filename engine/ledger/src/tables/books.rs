@@ -62,7 +62,8 @@ pub(crate) struct Books {
     pub(crate) partners: Partners,
     pub(crate) rules: ActiveRules,
     pub(crate) ownership: OwnershipTable,
-    /// The operator's choice of the transfers whose ids are checked against all groups. It counts only in group 0.
+    /// The setting that says which transfer ids are checked for uniqueness across all groups. Only group 0's value is
+    /// used.
     pub(crate) unique_ids: UniqueIds,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
@@ -143,9 +144,10 @@ impl Books {
         self.accounts.fetch(reservation.credit);
     }
 
-    /// Returns the time at which the next pending transfer expires. None expires while a prepared
-    /// transaction has imported events, because their past timestamps must not follow that of an
-    /// expiry's row.
+    /// Returns the time at which the next pending transfer expires. Nothing expires while a prepared transaction has
+    /// imported events.
+    ///
+    /// Their timestamps lie in the past, so no expiry row may be added before their rows.
     pub(crate) fn next_expiry(&self) -> Option<u64> {
         let next = self.pendings.next_expiry();
         next.filter(|_| !self.transactions.intents.has_imports)

@@ -88,9 +88,11 @@ impl Wanted {
         Self(conditions)
     }
 
-    /// Calls `visit` for each range of a chapter's rows that may meet all conditions, forwards or
-    /// backwards, until `visit` breaks. Each range lies within one block or, for a sparse index,
-    /// within one of the files of rows that the index covers.
+    /// Calls `visit` for each range of a chapter's rows that may meet all conditions, forwards or backwards, until
+    /// `visit` breaks.
+    ///
+    /// Each range lies within one block or, for a sparse index, within one of the tier-0 chapters that the index
+    /// covers.
     pub(crate) fn visit(
         &self,
         set: &ChapterSet,
@@ -149,8 +151,8 @@ impl Wanted {
 }
 
 impl ChapterSet {
-    /// Returns a row of the first tier-0 chapter in `range`, forwards or backwards, that may have a
-    /// block that meets all conditions.
+    /// Finds the first tier-0 chapter in `range`, searching forwards or backwards, that may have a block which meets
+    /// all conditions. Returns one of that chapter's rows.
     pub(crate) fn first_wanted(
         &self,
         range: Range<usize>,

@@ -1,9 +1,8 @@
-//! The cursor of a read that runs in time slices, and the way in which a table keeps the read
-//! consistent.
+//! The cursor of a read that runs in time slices, and how a table keeps such a read consistent.
 //!
-//! Commands are applied between a read's slices. Rows of the history never change, so most cursors
-//! only remember how many rows there were at first. A cursor over accounts or open transactions is
-//! *parked* in that table between slices, and sees each row before it changes (copy-on-write).
+//! Commands are applied between a read's slices. Rows of the history never change, so most cursors only remember how
+//! many rows existed when the read began. A cursor over accounts or open transactions is *parked* in that table between
+//! slices, and sees each row before it changes (copy-on-write).
 //!
 //! - A table has at most [`PARKED_MAX`] parked cursors, because every change must notify each of
 //!   them.
@@ -37,7 +36,7 @@ pub(crate) enum Table {
     Transactions,
 }
 
-/// The way in which a cursor obtains an answer that holds at one instant.
+/// How a cursor makes its answer reflect the state at a single instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum View {
     /// It reads only rows that never change, and answers as of its first slice.
@@ -58,8 +57,9 @@ pub(crate) trait Cursor: Send {
         View::History
     }
 
-    /// Returns a copy from which the read can be repeated if this cursor misses the cache of old history. A cursor
-    /// needs no copy if it reads no history, or discards by itself whatever follows a miss.
+    /// Returns a copy of the cursor, from which the read can be repeated after a miss in the cache of old history.
+    ///
+    /// A cursor needs no copy if it reads no history, or if it discards its own results after a miss.
     fn fork(&self) -> Option<Box<dyn Cursor>> {
         None
     }
@@ -67,8 +67,8 @@ pub(crate) trait Cursor: Send {
     /// Shows a parked cursor an account that is about to change.
     fn account_changes(&mut self, _row: usize, _account: &AccountState) {}
 
-    /// Notifies a parked cursor that a transaction is opened, or that it is closed after having
-    /// been open `since` that timestamp.
+    /// Notifies a parked cursor that a transaction is being opened or closed. If it is being closed, `since` is the
+    /// timestamp at which it was opened.
     fn transaction_changes(&mut self, _number: u128, _since: Option<u64>) {}
 }
 
@@ -82,7 +82,7 @@ impl<F: FnMut(&mut Slice<'_>) -> bool + Clone + Send + 'static> Cursor for F {
     }
 }
 
-/// A read's handle of its parked cursor.
+/// The handle by which a read finds its parked cursor.
 pub(crate) struct Ticket(Arc<()>);
 
 /// The cursors of paused reads, which a table notifies before it changes a row.

@@ -1,9 +1,12 @@
-//! The table of the accounts' [zones](crate::records::date_zone), from format level 7 on.
+//! The table of [zones](crate::records::date_zone), from format level 7 on. A zone summarizes consecutive transfers of
+//! one account whose value dates are distant from their booking times.
 //!
-//! - An account's newest zone is open, and takes its next transfer with a distant value date. Readers see only the
-//!   closed zones, which change seldom.
-//! - An account has a bounded number of closed zones. At that bound neighbours are joined, and later zones grow as large.
-//! - The zones of an account are in the order of booking, and leave out no distant date between the first and the last.
+//! - An account's newest zone is open, and receives the account's next transfer with a distant value date. Readers see
+//!   only the closed zones, which change seldom.
+//! - An account has a bounded number of closed zones. When it reaches that bound, adjacent zones are merged, and later
+//!   zones grow to the size of the merged zones.
+//! - The zones of an account are in the order of booking, and they cover every distant value date from the first zone
+//!   to the last.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +20,12 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::records::value_dates::Spread;
 use crate::tables::by_account::{ByAccount, OfAccount};
 
-/// The fewest transfers of a closed zone.
+/// The minimum number of transfers in a closed zone.
 const TRANSFERS_MIN: u64 = 128;
-/// The number of closed zones at which those of an account are joined.
+/// When an account has this many closed zones, adjacent zones are merged.
 const ACCOUNT_ZONES_MAX: usize = 512;
-/// The most closed zones of a group, which a snapshot copies at once. Beyond it, the open zones stay open.
+/// The maximum number of closed zones in a group. It is bounded because a snapshot copies them all at once. At this
+/// limit, open zones stay open.
 const ZONES_MAX: usize = 1 << 17;
 /// The expected number of accounts with an open zone.
 const OPEN_EXPECTED: usize = 1 << 18;
@@ -63,7 +67,7 @@ impl OfAccount for ZoneRow {
 #[repr(C)]
 pub(crate) struct DistantRun {
     since: U64,
-    /// The number of all the group's transfers at the end of the run, or 0 if there has been none.
+    /// The group's total number of transfers at the end of the run, or 0 if there has been no run.
     transfers: U64,
 }
 
@@ -89,8 +93,8 @@ impl DateZones {
         self.closed.get(&account).map_or(&[], Vec::as_slice)
     }
 
-    /// Takes the transfers of a chain that have value dates, in order. With that chain the group has this many
-    /// `transfers`, and its history ends at the time `end`.
+    /// Adds a chain's transfers that have value dates, in order. `transfers` is the group's number of transfers
+    /// including this chain, and `end` is the time at which the group's history ends.
     pub(crate) fn add(
         &mut self,
         dated: impl Iterator<Item = (Transfer, u64)> + Clone,
@@ -126,7 +130,7 @@ impl DateZones {
         }
     }
 
-    /// Adds the zone of one transfer to an account's open zone, and closes that if it is full.
+    /// Adds the zone of one transfer to an account's open zone, and closes the open zone if it is full.
     fn extend(&mut self, account: U128, new: Zone) {
         let open = (self.open.find(account.get())).filter(|row| row.zone.transfers != 0);
         let mut zone = open.map_or(new, |row| row.zone.joined(new));
@@ -168,7 +172,8 @@ impl DateZones {
         Some(self.run).filter(|run| run.transfers != 0)
     }
 
-    /// Restores the open zones in one frame of a snapshot. Like the next two, it returns `None` if that is malformed.
+    /// Restores the open zones in one frame of a snapshot. Like the next two functions, it returns `None` if the frame
+    /// is malformed.
     pub(crate) fn restore_open(&mut self, frame: &[u8]) -> Option<()> {
         let rows = <[ZoneRow]>::ref_from_bytes(frame).ok()?;
         rows.iter().for_each(|row| self.open.put(*row));

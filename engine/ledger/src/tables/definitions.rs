@@ -1,18 +1,19 @@
-//! The definitions of ledgers. They stay in memory, because a payment in decimals needs its ledger's scale.
+//! The definitions of ledgers (name, currency and scale). They stay in memory, because converting a decimal amount
+//! needs the ledger's scale (its number of decimal places).
 //!
-//! From format level 7 on, a definition keeps its first currency. Only the ledger's own group can tell whether that may be
-//! corrected, so readers take a correction from there. The copy of a correction in this table cannot be verified, and
-//! serves only to judge later definitions.
+//! From format level 7 on, a definition keeps its first currency. Only the ledger's own group can tell whether the
+//! currency may be corrected, so readers take corrections from that group. This table's copy of a correction cannot be
+//! verified, and is used only to validate later definitions.
 
 use std::collections::BTreeMap;
 
 use crate::records::details::LedgerDefinition;
 use crate::records::status::PutStatus;
 
-/// The most ledgers that can be defined.
+/// The maximum number of ledgers that can be defined.
 const DEFINITIONS_MAX: usize = 100_000;
 
-/// The meaning of a definition whose currency differs from that of its ledger.
+/// How to treat a new definition whose currency differs from the stored one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OtherCurrency {
     Replaces,
@@ -67,7 +68,8 @@ impl Definitions {
         PutStatus::Created
     }
 
-    /// Makes the copy of a correction part of the definition, for a ledger that is known to have no accounts.
+    /// Replaces the currency in a ledger's definition by its copied correction. The ledger must be known to have no
+    /// accounts.
     pub(crate) fn accept_correction(&mut self, ledger: u32) {
         if let Some((currency, at)) =
             (self.corrections.remove(&ledger)).zip(self.positions.get(&ledger))
@@ -76,7 +78,8 @@ impl Definitions {
         }
     }
 
-    /// Encodes all definitions, and then once more each that has a correction, with that currency.
+    /// Encodes all definitions. Each definition that has a correction is then encoded a second time, with the corrected
+    /// currency.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::from_iter(self.all.iter().flat_map(LedgerDefinition::encode));
         for (ledger, currency) in &self.corrections {

@@ -12,9 +12,9 @@
 //! - the reply to every command, so that refusals count too;
 //! - the clock and the row counts, which are added when the digest is read.
 //!
-//! From format level 7 on, the transfers and their balances enter as the command's new rows, which XXH3
-//! hashes a block at a time where they lie. Below that level, each transfer enters by itself, together
-//! with the flags and the timestamps of its accounts.
+//! From format level 7 on, the transfers and their balances are hashed in the form of the command's new rows. XXH3
+//! hashes these rows in place, a block at a time. Below that level, each transfer is hashed separately, together with
+//! the flags and the timestamps of its accounts.
 //!
 //! Each update is a bijection of the previous value, so two replicas that differ once keep
 //! differing under the same inputs. The value depends on how the log divides events into commands,
@@ -29,7 +29,8 @@ use crate::records::credit_limit::CreditLimit;
 use crate::records::transfer::Transfer;
 use crate::tables::event_rows::EventRows;
 
-/// The number of rows that are hashed together. A block ends at a multiple of it, or with its command.
+/// The number of rows that are hashed together. A block ends at a row number that is a multiple of this, or at the end
+/// of the command.
 const BLOCK_ROWS: usize = 64;
 
 /// The multiplier of the hash. It is odd, and therefore invertible modulo 2^128.
@@ -125,7 +126,7 @@ impl Digest {
         self.state = folded(self.state, value);
     }
 
-    /// Begins a command of format level 7 or later, whose rows are those from `first` on.
+    /// Begins a command at format level 7 or later. The command's rows start at row `first`.
     pub(crate) const fn begin_rows(&mut self, first: usize) {
         self.new_rows = Some(NewRows {
             next: first,
@@ -133,7 +134,7 @@ impl Digest {
         });
     }
 
-    /// Returns whether the current command's transfers enter as rows, so that [`Self::moved`] does nothing.
+    /// Returns whether the current command's transfers are hashed as rows, in which case [`Self::moved`] does nothing.
     #[inline(always)]
     pub(crate) const fn hashes_rows(&self) -> bool {
         self.new_rows.is_some()
@@ -147,7 +148,7 @@ impl Digest {
         }
     }
 
-    /// Adds the rows of the command that [`Self::begin_rows`] has begun to the digest.
+    /// Adds to the digest all rows that the command has written since [`Self::begin_rows`].
     pub(crate) fn end_rows(&mut self, table: &EventRows) {
         let Some(mut new_rows) = self.new_rows.take() else {
             return;
@@ -208,7 +209,7 @@ impl Digest {
         self.fold(xxh3_64(hash));
     }
 
-    /// Adds to the digest the new values of the rules' running totals in which a transfer counts.
+    /// Adds to the digest the new values of the running totals that a transfer has changed.
     #[inline]
     pub(crate) fn counted(&mut self, sums: u128) {
         self.fold(pair(sums, 10));

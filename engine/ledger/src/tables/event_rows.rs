@@ -195,7 +195,8 @@ impl EventRows {
         }
     }
 
-    /// Frees all memory but that of the rows which are in no chapter, unless those fill a chapter.
+    /// Frees all memory except that of the rows which are not in a chapter yet. It does nothing if there are enough
+    /// such rows to fill a chapter.
     pub(crate) fn shrink(&mut self) {
         if (self.len() - self.attached) >> self.chapter_set.row_bits().unwrap_or(0) > 0 {
             return;
@@ -278,8 +279,10 @@ impl EventRows {
             .get(row.0, self.get(row).has(TransferFlags::WIDE))
     }
 
-    /// Acts as [`Self::balances`] for a reader that goes through the rows in order. A chapter finds one row's
-    /// balances only by decoding those before it, so the following ones are decoded too, and kept in `ahead`.
+    /// Acts as [`Self::balances`] for a reader that goes through the rows in order. To find one row's balances, a
+    /// chapter must decode those of the preceding rows.
+    ///
+    /// So this function decodes the following rows' balances too, and caches them in `ahead`.
     pub(crate) fn balances_in_order(&self, row: TransferRow, ahead: &mut BalancesAhead) -> Both {
         let number = row.0 as usize;
         if number >= self.attached {
@@ -339,9 +342,11 @@ impl EventRows {
         }
     }
 
-    /// Lets `write` fill unused rows with transfers, and the matching entries with the balances after each. No account
-    /// may be closed. `write` gets space for at least `wanted` rows, unless a chunk of memory ends earlier, and returns
-    /// how many it has filled. This function appends them and returns that number.
+    /// Lets `write` fill unused rows with transfers, and the matching entries with the balances after each. None of the
+    /// transfers' accounts may be closed.
+    ///
+    /// `write` gets space for at least `wanted` rows, unless a chunk of memory ends earlier, and returns how many it
+    /// has filled. This function appends them and returns that number.
     #[inline(always)]
     pub(crate) fn append(
         &mut self,
@@ -356,7 +361,8 @@ impl EventRows {
         count
     }
 
-    /// Prefetches the memory of the row after the next `skipped`, and of its balances.
+    /// Prefetches the memory for the row that lies `skipped` rows past the end of the table, and for that row's
+    /// balances.
     #[inline(always)]
     pub(crate) fn prefetch_upcoming(&self, skipped: usize) {
         let (rows, lines) = (self.rows.upcoming(skipped), self.balances.upcoming(skipped));

@@ -1,7 +1,7 @@
 //! The constant fields of the accounts that splits have moved from this group to others.
 //!
-//! The original group still needs them, because its change stream keeps the transfers from before the
-//! split, and shows these fields with each.
+//! The original group still needs them, because its change stream keeps the transfers from before the split, and shows
+//! these fields with each transfer.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! The horizon is the row at which old history ends. Below it, applying an entry reads only the
-//! *prefetched* rows, which the leader has put into the log before that entry.
+//! The horizon is the row at which old history ends.
+//!
+//! When a log entry is applied, the only old rows that it can read are the *prefetched* rows, which the leader has put
+//! into the log ahead of that entry.
 //!
 //! - The horizon and the prefetched rows change no reply, timestamp or digest.
 //! - Prefetched rows never become stale, so they may stay until the next prefetch replaces them.
@@ -20,12 +22,11 @@ use crate::tables::outcomes::Ended;
 use crate::volumes::old_chapter::OldEvents;
 use crate::volumes::row_format::EventFormat;
 
-/// The operation of an entry with rows from below the horizon, which the next command may need.
-/// Its payload is one byte, which is 1 if the rows add to those of the previous entry, and an array
-/// of rows.
+/// The operation of a log entry that carries old rows which the next command may need. The payload is one byte and an
+/// array of rows. The byte is 1 if the rows are added to those of the previous entry.
 pub(crate) const RECALL: u8 = 227;
 
-/// A row from below the horizon, as a log entry with prefetched rows and a snapshot hold it.
+/// A row from below the horizon, in the form in which log entries and snapshots store prefetched rows.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct PrefetchedRow {
@@ -80,7 +81,8 @@ impl OldRows {
         }
     }
 
-    /// If this row's loss was accepted, returns the end of the range of lost rows around it.
+    /// If this row is lost and an operator has accepted the loss, returns the end of the range of lost rows that
+    /// contains it.
     pub(crate) fn end_of_loss(&self, row: usize) -> Option<usize> {
         let end = self.losses.end_around(self.reader.chapter_of(row))?;
         Some(self.reader.first_row_of(end))

@@ -1,9 +1,10 @@
 //! The table of intents, which are this group's prepared parts of two-phase commits from format level 5
 //! on.
 //!
-//! An intent holds events that were validated but not executed. It changes no balance and adds no
-//! row, so no read sees it. It keeps its events executable by holding their ids and by *escrows* on
-//! their accounts, which other writes must respect ([`crate::execute::escrow`]).
+//! An intent holds events that were validated but not executed. It changes no balance and adds no row, so no read sees
+//! it. To keep its events executable, it locks their ids and places *escrows* on their accounts. An escrow is the most
+//! that the intent can take from an account or add to it, and other writes must respect it
+//! ([`crate::execute::escrow`]).
 
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -18,7 +19,7 @@ use crate::records::transaction::{ANNOUNCED, Context};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::active_rules::RuleDecision;
 
-/// The number of ids that count as one event, in a snapshot and in the limits, if an intent holds only ids.
+/// If an intent holds only ids, this many ids count as one event, both in a snapshot and against the limits.
 pub(crate) const IDS_PER_ELEMENT: usize = size_of::<Transfer>() / size_of::<u128>();
 
 /// The fixed-size header of an intent. A snapshot stores it as it is, followed by the intent's events
@@ -100,7 +101,7 @@ impl IntentHead {
 pub(crate) struct AccountEscrow {
     /// The number of intents that name the account.
     pub(crate) intents: u32,
-    /// The number of those that need the account to stay exactly as it is.
+    /// The number of those intents that need the account to stay exactly as it is.
     pub(crate) exclusive: u32,
     /// The most by which those intents can lower the amount that the account may still spend under its
     /// balance limit.
@@ -129,8 +130,8 @@ pub(crate) struct Intents {
     escrows: IdMap<AccountEscrow>,
     /// The sum of all intents' weights, which counts against the limit on open reservations.
     pub(crate) events: usize,
-    /// True while an intent has imported events. Their timestamps are in the past, so no other row
-    /// may be added before them.
+    /// True while an intent has imported events. Their timestamps are in the past, so no other row may be added before
+    /// the intent is resolved.
     pub(crate) has_imports: bool,
 }
 
@@ -183,7 +184,7 @@ impl Intents {
         open.find_map(|(number, intent)| intent.ids().any(|one| one == id).then_some(*number))
     }
 
-    /// Returns the pieces of an account that an intent would create, if it has any.
+    /// If an intent would create this account with an attachment, returns the attachment's pieces.
     pub(crate) fn pieces_of_account(&self, account: u128) -> Option<&[Transfer]> {
         self.escrow(account).filter(|one| one.exclusive > 0)?;
         let all = self.open.values();

@@ -12,8 +12,9 @@ use crate::records::mutants::{Mutant, is_planted};
 /// An upper bound on the full batches that a leader proposes with the same wall-clock time.
 const BURST: u64 = 64;
 
-/// The nanoseconds by which a group with few timestamps may run ahead of the clock before its writes wait. This exceeds
-/// the usual difference between the nodes' clocks, which requests carry from group to group.
+/// The nanoseconds by which a group with few timestamps may run ahead of the clock before its writes wait.
+///
+/// It exceeds the usual skew between the nodes' clocks, because requests carry timestamps from one group to another.
 const OVERDRAFT_NS: u64 = 250_000_000;
 
 /// The set of timestamps that leave `remainder` when divided by `step`.
@@ -43,7 +44,9 @@ impl Lane {
     }
 
     /// Returns a group's lane from format level 7 on, which is a subset of [`Self::shared`]. `halvings` says how often
-    /// it has been halved, also for new groups that this group's directory does not list yet.
+    /// the lane has been halved.
+    ///
+    /// That includes halvings for new groups that this group's directory does not list yet.
     pub(crate) fn exclusive(member: Member, halvings: u8) -> Self {
         if is_planted(Mutant::LanesShared) {
             return Self::ALL;
@@ -53,7 +56,8 @@ impl Lane {
         Self { remainder, step }
     }
 
-    /// Returns a group's lane at the format levels 3 to 6, where groups share lanes once those are all taken.
+    /// Returns a group's lane at the format levels 3 to 6. At those levels, groups share lanes if there are more groups
+    /// than lanes.
     pub(crate) fn shared(member: Member) -> Self {
         if is_planted(Mutant::LanesShared) {
             return Self::ALL;

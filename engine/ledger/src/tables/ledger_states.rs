@@ -1,4 +1,5 @@
-//! The [states](crate::ledger_state) of the group's own ledgers. A ledger that never had a change has no entry.
+//! The [states](crate::ledger_state) (closed period and corrected currency) of the group's own ledgers. A ledger whose
+//! state was never changed has no entry.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use zerocopy::FromBytes;
 
 use crate::records::ledger_state::LedgerState;
 
-/// The most ledgers of one group that can have a state.
+/// The maximum number of ledgers with a state in one group.
 const STATES_MAX: usize = 100_000;
 
 #[derive(Default)]
@@ -25,7 +26,8 @@ impl LedgerStates {
         (self.find(ledger).copied()).unwrap_or_else(|| LedgerState::new(ledger))
     }
 
-    /// Returns whether a time lies in a ledger's closed period. The time 0, which stands for none, never does.
+    /// Returns whether a time lies in a ledger's closed period. The time 0 means "no time", and never lies in that
+    /// period.
     #[inline]
     pub(crate) fn is_closed(&self, ledger: u32, time: u64) -> bool {
         time != 0 && (self.find(ledger)).is_some_and(|state| time <= state.closed_through.get())

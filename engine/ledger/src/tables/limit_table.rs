@@ -24,8 +24,10 @@ pub(crate) struct LimitState {
 /// The value of [`LimitState::change`] for an account that has only ever had marks.
 pub(crate) const NO_CHANGE: u64 = u64::MAX;
 
-/// The placeholder row for an account that has left the group. The row is not removed, because
-/// `get_marked` pages by row number. From format level 7 on, it keeps its `change`, and has the account's id in `amount`.
+/// The placeholder row for an account that has left the group. The row is not removed, because `get_marked` pages by
+/// row number.
+///
+/// From format level 7 on, the placeholder keeps the account's `change`, and has the account's id in `amount`.
 pub(crate) const VACANT: LimitState = LimitState {
     amount: 0,
     change: NO_CHANGE,
@@ -44,9 +46,10 @@ const _: () = assert!(LIMIT_BYTES == 32);
 /// plus 1.
 pub(crate) struct CreditLimits {
     pub(crate) rows: Freezing<LimitState>,
-    /// The newest change of each account that has left the group, as far as its placeholder has it.
+    /// For each account that has left the group, the row of the newest change to its limit, if its placeholder records
+    /// that row.
     moved: BTreeMap<u128, u64>,
-    /// True if a placeholder does not say whose it was.
+    /// True if some placeholder does not record the id of its account.
     has_anonymous: bool,
 }
 

@@ -23,9 +23,10 @@ pub(crate) struct OpenTransactions {
     counts: BTreeMap<u32, u64>,
     /// The number of open reservations that debit or credit an account, keyed by account id.
     accounts: BTreeMap<u128, u64>,
-    /// The transactions that this group may still abort on its own, because it has not yet handed their
-    /// outcome over to the deciding cluster. This group is each transaction's first group in the
-    /// client's region.
+    /// The transactions that this group may still abort on its own, because it has not yet handed their outcome over to
+    /// the deciding cluster.
+    ///
+    /// For each of them, this group is the chain's first group in the client's region.
     pub(crate) undelegated: BTreeSet<u128>,
     /// The reads in progress that must learn of each change to `since`.
     pub(crate) parked: Parked,
@@ -137,8 +138,8 @@ impl OpenTransactions {
         intent
     }
 
-    /// Tells the events that wait for an open intent's accounts that the intent is ending, or is still
-    /// being worked on.
+    /// Notifies the events that are queued on an open intent's accounts that the intent is ending, or that its
+    /// coordinator is still active.
     pub(crate) fn note_progress(&mut self, number: u128, now: u64) {
         if self.waiters.is_empty() {
             return;
@@ -147,9 +148,8 @@ impl OpenTransactions {
             return;
         };
         let accounts = intent.escrows.iter().map(|(account, _)| *account);
-        // While a payment is stuck, the events that wait for its accounts let younger chains overtake
-        // them. When the payment makes progress, passing 0 as its opening time gives all these events
-        // their priority back.
+        // While a payment is stuck, the events that wait for its accounts let younger chains overtake them. Once the
+        // payment makes progress, the opening time 0 restores the priority of all these events.
         let opened_at = if is_stuck(intent, now) {
             0
         } else {
@@ -160,7 +160,8 @@ impl OpenTransactions {
         }
     }
 
-    /// Returns whether a payment between regions has held this account for longer than a healthy region needs.
+    /// Returns whether a payment between regions has held this account for longer than a healthy region needs to finish
+    /// it.
     pub(crate) fn has_stuck_payment(&self, account: u128, now: u64) -> bool {
         let old = self
             .since

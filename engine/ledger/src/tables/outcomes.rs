@@ -46,7 +46,8 @@ pub(crate) type OutcomeLine = [u8; 64];
 
 const EMPTY: OutcomeLine = [0; 64];
 
-/// A line of outcomes and its *date*, which is a row number above those of all rows that set them.
+/// A line of outcomes and its *date*. The date is a row number greater than that of every row that has set an outcome
+/// in the line.
 type Dated = (OutcomeLine, u64);
 
 /// The form of the lines in a snapshot.
@@ -54,7 +55,7 @@ type Dated = (OutcomeLine, u64);
 pub(crate) enum Form {
     /// All lines, without their numbers.
     Plain,
-    /// Each line follows its number, and empty lines other than the last are skipped.
+    /// Each line is preceded by its number. Empty lines are skipped, except for the last line.
     Numbered,
     /// Like `Numbered`, with the row count at the line's last change between the number and the
     /// line.
